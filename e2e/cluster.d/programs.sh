@@ -57,7 +57,8 @@ build_go_programs() {
 go_build() {
     local started=$SECONDS
     [[ -x $programs/bin/$1 ]] && return
-    CGO_ENABLED=0 nice go build -mod=readonly -trimpath -buildvcs=false \
+    # The compiler need not make what `-w` tells the linker to leave out.
+    CGO_ENABLED=0 nice go build -mod=readonly -trimpath -buildvcs=false -gcflags=all=-dwarf=false \
         -ldflags "-s -w -X k8s.io/component-base/version.gitVersion=$kubernetes_version" -o "$programs/bin/$1.new" "$2"
     mv "$programs/bin/$1.new" "$programs/bin/$1"
     echo "$1: $((SECONDS - started)) s"

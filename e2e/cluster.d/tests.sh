@@ -3,6 +3,10 @@
 # Those that only `e2e/run long kubernetes` runs.
 kubernetes_long=(certificates lab_leader_loss lab_quiet scale upgrade)
 
+# What keeps the objects of the cluster that the tests start: etcd or quorate.
+cluster_store=${QUORATE_STORE:-etcd}
+store_leader_seconds=30
+
 # kubernetes_tests short|long [FILTER]
 kubernetes_tests() {
     local which=$1 beside=() skipped=() alone=() together=() file name is
@@ -36,6 +40,7 @@ kubernetes_tests() {
         section "Kubernetes: up"
         use_cluster
         beside=(e2e/cluster shell)
+        [[ $cluster_store == etcd ]] || begin_losses
     fi
     # No network from here on. Most tests wait for pods more than they compute.
     section "Kubernetes tests, three at a time"
@@ -44,10 +49,42 @@ kubernetes_tests() {
     section "Kubernetes tests that need the cluster for themselves"
     "${beside[@]}" cargo test --locked --offline --workspace --test kubernetes -- \
         --test-threads=1 "${skipped[@]}" "${together[@]}" "$@"
+    [[ -z ${api_server_began:-} ]] || end_losses
     if [[ ${cluster_is_ours:-} ]]; then
         section "Kubernetes: down"
         e2e/cluster down
     fi
+}
+
+# From now on, each leader of the cluster's store is killed after `store_leader_seconds`.
+begin_losses() {
+    # This fails if the cluster runs already on an etcd.
+    e2e/cluster up --store quorate >/dev/null
+    api_server_began=$(api_server_start_time)
+    start_job losses lose_leaders
+}
+
+lose_leaders() {
+    while e2e/cluster lose-leader; do
+        echo killed
+        sleep $store_leader_seconds
+    done
+}
+
+# Fails unless there was a leader to kill each time, and the API server is still the same process.
+end_losses() {
+    if ! kill -0 "${job_pids[losses]}" 2>/dev/null; then
+        await_job losses
+        return 1
+    fi
+    echo "the store's leader was killed $(grep -c '^killed$' "${job_logs[losses]}") times"
+    end_job losses
+    [[ $(api_server_start_time) == "$api_server_began" ]] || { echo "the API server has restarted" >&2; return 1; }
+    echo "the API server never restarted"
+}
+
+api_server_start_time() {
+    e2e/cluster shell kubectl get --raw /metrics | grep '^process_start_time_seconds '
 }
 
 # Brings the cluster up, to end with this script however that ends; one that runs already is used, and left.
@@ -59,7 +96,7 @@ use_cluster() {
     flock "$use"
     if ! e2e/cluster status >/dev/null 2>&1; then
         cluster_is_ours=1
-        e2e/cluster up --owner $$ {use}>&-
+        e2e/cluster up --owner $$ --store "$cluster_store" {use}>&-
     fi
     e2e/cluster load "${image_files[@]}" {use}>&-
 }
@@ -117,7 +154,7 @@ s3_server() {
     local version=v1.8.0 place
     place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/versitygw-$version
     if [[ ! -x $place/versitygw ]]; then
-        GOBIN=$place CGO_ENABLED=0 go install -trimpath -ldflags "-s -w" \
+        GOBIN=$place CGO_ENABLED=0 go install -trimpath -gcflags=all=-dwarf=false -ldflags "-s -w" \
             "github.com/versity/versitygw/cmd/versitygw@$version" >&2
     fi
     echo "$place/versitygw"
