@@ -368,8 +368,8 @@ pub struct NodeStatus {
     pub leader: Option<NodeId>,
     /// Whether it leads and may answer clients.
     pub serving: bool,
-    /// Whether the member belongs to the group, knows a leader, and has applied all that it knows
-    /// to be committed.
+    /// Whether the member belongs to the group, knows a leader, and has caught up with what it knows to be committed.
+    /// It then stays ready while at most 1,024 committed entries wait to be applied.
     pub ready: bool,
     /// Whether the member is a voter that has applied all that it knows to be committed, but has heard no leader for
     /// longer than elections take. It can still answer what needs no quorum.

@@ -38,6 +38,7 @@ use crate::raft::server::PeerServer;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::{Machine, StateMachine};
 use crate::raft::types::{MemberNode, TypeConfig};
+use crate::status::Readiness;
 use crate::succession::Past;
 use crate::timers::{config, timers};
 use crate::tls::Certificates;
@@ -147,6 +148,7 @@ pub(crate) struct Member {
     pub(crate) handed_over: Mutex<Option<(u64, NodeId)>>,
     pub(crate) past: Mutex<Past>,
     pub(crate) catch_up: CatchUp,
+    pub(crate) readiness: Readiness,
     /// Ticks when anything in the status may have changed.
     pub(crate) changed: watch::Sender<()>,
     pub(crate) failure: watch::Sender<Option<String>>,
@@ -203,6 +205,7 @@ impl Member {
             handed_over: Mutex::new(None),
             past: Mutex::default(),
             catch_up: CatchUp::begin(),
+            readiness: Readiness::new(),
             changed: watch::channel(()).0,
             failure: watch::channel(None).0,
             alarm: Mutex::new(None),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -19,7 +20,37 @@ use crate::{MemberInfo, NodeId, NodeStatus, Role, Succession};
 /// group that can elect has done so by then. Raft names the old leader until there is a new one.
 const ELECTIONS_WITHOUT_LEADER: u32 = 5;
 
+/// A member with more committed entries than this still to apply has to catch up again before it is ready.
+const UNAPPLIED_MAX: u64 = 1024;
+
 type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+/// Tells a member that catches up from one that is busy: while clients write, some entries are always committed but not applied.
+#[derive(Debug)]
+pub(crate) struct Readiness {
+    /// The commit index at the first look since the member has a leader and is not far behind.
+    must_apply: AtomicU64,
+}
+
+impl Readiness {
+    pub(crate) fn new() -> Self {
+        Self {
+            must_apply: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    fn look(&self, has_leader: bool, applied: u64, committed: u64) -> bool {
+        if !has_leader || committed.saturating_sub(applied) > UNAPPLIED_MAX {
+            self.must_apply.store(u64::MAX, Ordering::Relaxed);
+            return false;
+        }
+        applied
+            >= self
+                .must_apply
+                .fetch_min(committed, Ordering::Relaxed)
+                .min(committed)
+    }
+}
 
 pub(crate) fn status(member: &Member) -> NodeStatus {
     let alarm = member
@@ -62,15 +93,11 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let commit_index = index(metrics.local_committed);
     let membership = metrics.membership_config.membership();
     let own_id = running.identity.node_id;
+    let has_leader = leader.is_some() && membership.get_node(&own_id).is_some();
     let status = NodeStatus {
         group_id: Some(running.identity.group_id),
         node_id: Some(running.identity.node_id),
-        role: match metrics.state {
-            ServerState::Leader => Role::Leader,
-            ServerState::Candidate => Role::Candidate,
-            ServerState::Follower => Role::Follower,
-            ServerState::Learner | ServerState::Shutdown => Role::Learner,
-        },
+        role: role(metrics.state),
         term: metrics.current_term,
         commit_index,
         applied_index,
@@ -79,7 +106,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         snapshot_index: index(metrics.snapshot),
         leader,
         serving: member.lease.is_valid(),
-        ready: leader.is_some() && applied_index >= commit_index && membership.get_node(&own_id).is_some(),
+        ready: member.readiness.look(has_leader, applied_index, commit_index),
         cut_off: leader.is_none()
             && running.leader_silent_for() >= patience
             && applied_index >= commit_index
@@ -93,6 +120,15 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         return as_cache(status);
     }
     status
+}
+
+const fn role(state: ServerState) -> Role {
+    match state {
+        ServerState::Leader => Role::Leader,
+        ServerState::Candidate => Role::Candidate,
+        ServerState::Follower => Role::Follower,
+        ServerState::Learner | ServerState::Shutdown => Role::Learner,
+    }
 }
 
 fn succession(member: &Member, metrics: &Metrics) -> Option<Succession> {
@@ -154,6 +190,32 @@ impl Default for NodeStatus {
             alarm: None,
             peer_certificates: None,
             succession: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_member_stays_ready_and_one_that_catches_up_is_not() {
+        let readiness = Readiness::new();
+        for (has_leader, applied, committed, is_ready) in [
+            (true, 3, 20, false),
+            (true, 20, 21, true),
+            (true, 90, 95, true),
+            (true, 90, 5000, false),
+            (true, 4990, 5000, false),
+            (true, 5000, 5002, true),
+            (false, 5002, 5002, false),
+            (true, 5002, 5010, false),
+        ] {
+            assert_eq!(
+                readiness.look(has_leader, applied, committed),
+                is_ready,
+                "{applied} of {committed}"
+            );
         }
     }
 }
