@@ -218,6 +218,22 @@ fn old_revisions_make_room_for_new_ones() {
 }
 
 #[test]
+fn a_transaction_reads_a_revision_that_its_own_changes_push_out() {
+    let mut state = KvState::default();
+    apply(&mut state, Change::KeepPast { bytes_max: 2000 });
+    for value in ["old", "new"] {
+        run(&mut state, vec![put("key", value)]);
+    }
+    let old = state.find(&everything(2)).unwrap();
+    let done = run(
+        &mut state,
+        vec![put("large", &"x".repeat(2000)), Step::Range(everything(2))],
+    );
+    assert_eq!(read(&state, 2), Err(Declined::Compacted));
+    assert_eq!(done[1], StepDone::Range(old));
+}
+
+#[test]
 fn ranges_are_filtered_sorted_and_cut() {
     let mut state = store();
     for (key, value) in [("a", "3"), ("b", "1"), ("c", "2"), ("a", "3")] {

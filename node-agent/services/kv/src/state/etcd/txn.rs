@@ -1,19 +1,29 @@
 //! Carries transactions out: first everything is checked, then everything is done.
 
+use std::collections::VecDeque;
+
 use replication::LogTime;
 
 use super::{Declined, Delete, Found, Pair, Put, Range, Span, Step, StepDone, Txn, TxnDone};
 use crate::state::{Key, KvState, Lifetime, Origin, Outcome};
 
+/// What is found out before a transaction changes anything, in the order of its steps.
+#[derive(Default)]
+struct Decided {
+    /// Whether the comparisons of each transaction hold.
+    branches: VecDeque<bool>,
+    /// What the ranges with a revision find. The transaction's own changes may push that revision out of the history.
+    past: VecDeque<Found>,
+}
+
 impl KvState {
     /// Carries a transaction out. Its changes make one revision.
     pub(in crate::state) fn carry_out(&mut self, at: LogTime, txn: Txn) -> Outcome {
-        let mut branches = Vec::new();
-        if let Err(declined) = self.decide(&txn, &mut branches) {
+        let mut decided = Decided::default();
+        if let Err(declined) = self.decide(&txn, &mut decided) {
             return Outcome::Declined(declined);
         }
-        let mut branches = branches.into_iter();
-        let done = self.together(|state| state.run(at, txn, &mut branches));
+        let done = self.together(|state| state.run(at, txn, &mut decided));
         Outcome::Txn {
             done,
             revision: self.revision,
@@ -41,12 +51,12 @@ impl KvState {
 
     /// Decides which branch each transaction takes, inner ones after the outer one, and whether all of their steps can be
     /// done.
-    fn decide(&self, txn: &Txn, branches: &mut Vec<bool>) -> Result<(), Declined> {
+    fn decide(&self, txn: &Txn, decided: &mut Decided) -> Result<(), Declined> {
         let holds = txn.compare.iter().all(|one| self.compares(one));
-        branches.push(holds);
+        decided.branches.push_back(holds);
         for step in if holds { &txn.then } else { &txn.otherwise } {
             match step {
-                Step::Range(range) => self.check_revision(range.revision)?,
+                Step::Range(range) if range.revision > 0 => decided.past.push_back(self.find(range)?),
                 Step::Put(put) => {
                     let keeps = put.value.is_none() || put.lease.is_none();
                     if keeps && !self.items.contains_key(&*put.key) {
@@ -59,32 +69,36 @@ impl KvState {
                         return Err(Declined::NoLease);
                     }
                 }
-                Step::Delete(_) => {}
-                Step::Txn(txn) => self.decide(txn, branches)?,
+                Step::Range(_) | Step::Delete(_) => {}
+                Step::Txn(txn) => self.decide(txn, decided)?,
             }
         }
         Ok(())
     }
 
     /// Does what [`KvState::decide`] has decided.
-    fn run(&mut self, at: LogTime, txn: Txn, branches: &mut impl Iterator<Item = bool>) -> TxnDone {
-        let holds = branches.next().unwrap_or_default();
+    fn run(&mut self, at: LogTime, txn: Txn, decided: &mut Decided) -> TxnDone {
+        let holds = decided.branches.pop_front().unwrap_or_default();
         let steps = if holds { txn.then } else { txn.otherwise };
         let mut done = Vec::with_capacity(steps.len());
         for step in steps {
             done.push(match step {
-                Step::Range(range) => StepDone::Range(self.found(&range)),
+                Step::Range(range) => StepDone::Range(self.found(&range, decided)),
                 Step::Put(put) => self.store(at, put),
                 Step::Delete(delete) => self.remove(&delete),
-                Step::Txn(txn) => StepDone::Txn(self.run(at, *txn, branches)),
+                Step::Txn(txn) => StepDone::Txn(self.run(at, *txn, decided)),
             });
         }
         TxnDone { holds, steps: done }
     }
 
-    /// What a range finds; its revision was checked before.
-    fn found(&self, range: &Range) -> Found {
-        self.find(range).unwrap_or_default()
+    fn found(&self, range: &Range, decided: &mut Decided) -> Found {
+        let found = match range.revision {
+            0 => self.find(range).ok(),
+            _ => decided.past.pop_front(),
+        };
+        // The present revision can always be read, and all others were.
+        found.unwrap_or_default()
     }
 
     fn store(&mut self, at: LogTime, put: Put) -> StepDone {
