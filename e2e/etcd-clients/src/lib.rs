@@ -149,7 +149,7 @@ impl Load {
 
     /// Sends a request and writes down what became of it. A watch lasts so long; others must be carried out within the time,
     /// if there is one.
-    async fn ask(&self, client: &str, member: usize, request: Request, time: Option<Duration>) -> Answer {
+    pub async fn ask(&self, client: &str, member: usize, request: Request, time: Option<Duration>) -> Answer {
         let called = self.members.now();
         let asked = messages::ask(self.way(member), &request, time);
         let answer = tokio::time::timeout(ANSWER_WITHIN, asked).await;

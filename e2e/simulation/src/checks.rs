@@ -74,7 +74,7 @@ fn table(operations: &[Operation], key: &str) -> String {
 }
 
 /// Hash of what clients did, after that of others (FNV-1a).
-fn digest(before: u32, done: &[impl std::fmt::Debug]) -> u32 {
+pub(crate) fn digest(before: u32, done: &[impl std::fmt::Debug]) -> u32 {
     done.iter().fold(before, |digest, one| {
         format!("{one:?}").bytes().fold(digest, |digest, byte| {
             (digest ^ u32::from(byte)).wrapping_mul(0x0100_0193)

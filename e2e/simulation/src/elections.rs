@@ -44,6 +44,7 @@ impl Group<'_> {
             members,
             lasts: Duration::ZERO,
             clients: 0,
+            retention: None,
         };
         let world = Arc::new(World::new(plan, root, 1000));
         let mut sim = turmoil::Builder::new()

@@ -49,6 +49,11 @@ impl Members for Doors {
     }
 }
 
+/// The way to the members, and the notes of what clients asked them.
+pub(crate) fn load(world: &Arc<World>) -> Arc<Load> {
+    Load::new(Arc::new(Doors(world.clone())), world.plan.seed, PAUSE)
+}
+
 /// Runs the clients until the simulation ends, and reads the past at every member.
 pub(crate) async fn run(world: Arc<World>) {
     let mut rng = StdRng::seed_from_u64(world.plan.seed ^ 0xe7cd);
@@ -57,7 +62,7 @@ pub(crate) async fn run(world: Arc<World>) {
     while world.watched.count() == 0 && !world.stopped() {
         tokio::time::sleep(PAUSE).await;
     }
-    let load = Load::new(Arc::new(Doors(world.clone())), world.plan.seed, PAUSE);
+    let load = load(&world);
     futures::future::join_all(load.clients(CLIENTS)).await;
     if let Err(how) = load.end().await {
         world.broke(format!("clients of etcd's API: {how}"));

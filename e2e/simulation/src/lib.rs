@@ -25,6 +25,7 @@ mod membership;
 mod pairs;
 mod records;
 mod restarted_voter;
+mod retention;
 mod seeds;
 mod serving;
 mod staged;

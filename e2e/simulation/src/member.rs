@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use kv::api::{Answer, Refusal};
-use kv::server::simulated::Front;
+use kv::server::simulated::{Front, Retention};
 use kv::state::KvState;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 use wal::simulation::Disk;
 
-use crate::world::{TICK, clock_ns};
+use crate::world::{Plan, TICK, clock_ns};
 
 /// Where members listen for each other.
 const PEER_PORT: u16 = 7000;
@@ -44,6 +44,8 @@ pub(crate) struct Machine {
     pub(crate) disk: Disk,
     pub(crate) skew_ms: Arc<AtomicI64>,
     snapshot_every: u64,
+    retention: Option<Retention>,
+    jumped: Mutex<Duration>,
     /// While this is set, the requests of clients wait.
     stalled: AtomicBool,
     door: Mutex<Option<mpsc::UnboundedSender<Job>>>,
@@ -70,8 +72,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Machine {
-    pub(crate) fn new(number: usize, root: &std::path::Path, seed: u64, snapshot_every: u64) -> Arc<Self> {
-        let mut rng = StdRng::seed_from_u64(seed ^ (number as u64 + 1));
+    pub(crate) fn new(number: usize, root: &std::path::Path, plan: Plan, snapshot_every: u64) -> Arc<Self> {
+        let mut rng = StdRng::seed_from_u64(plan.seed ^ (number as u64 + 1));
         // Time of a disk access in nanoseconds: mostly short, sometimes long.
         let latency = Box::new(move || match rng.random_range(0..20) {
             0 => rng.random_range(5_000_000..30_000_000),
@@ -83,6 +85,8 @@ impl Machine {
             disk: Disk::new(Arc::new(clock_ns), latency),
             skew_ms: Arc::default(),
             snapshot_every,
+            retention: plan.retention,
+            jumped: Mutex::default(),
             stalled: AtomicBool::new(false),
             door: Mutex::new(None),
             jumps: Mutex::new(None),
@@ -122,7 +126,12 @@ impl Machine {
             }
         };
         let tasks = TaskTracker::new();
-        let opened = Front::open(self.directory.join("outbox"), replica.clone(), &tasks);
+        let opened = Front::open(
+            self.directory.join("outbox"),
+            replica.clone(),
+            self.retention,
+            &tasks,
+        );
         let front = match opened.await {
             Ok(front) => front,
             Err(error) => {
@@ -190,7 +199,13 @@ impl Machine {
         // Jumps have a channel of their own, because requests wait while the member is stalled.
         if let Some(jumps) = &*lock(&self.jumps) {
             jumps.send(by).ok();
+            *lock(&self.jumped) += by;
         }
+    }
+
+    /// The sum of all jumps of its clock.
+    pub(crate) fn jumped(&self) -> Duration {
+        *lock(&self.jumped)
     }
 
     /// Runs something inside of the member and waits for its result. If that takes too long the future is

@@ -15,7 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use wal::planted::{acted, plant};
 
 use crate::world::{Plan, events, run};
-use crate::{bugs, elections, suspicion};
+use crate::{bugs, checks, elections, retention, suspicion};
 
 /// Simulates groups of key-value members under faults and checks what their clients saw.
 #[derive(Parser)]
@@ -57,8 +57,13 @@ struct Arguments {
     /// Runs only this seed, in this process, and prints everything.
     #[arg(long)]
     one: Option<u64>,
+    /// Lets the group of every seed compact its past by itself. Without this, every fifth seed does that in a second run.
+    #[arg(long)]
+    retention: bool,
 }
 
+/// See `--retention`.
+const RETENTION_EVERY: u64 = 5;
 /// A simulation with fewer operations has checked nothing, and fails.
 const OPERATIONS_A_SEED_MIN: usize = 100;
 /// A simulation fails, too, with fewer watched changes, records
@@ -115,8 +120,17 @@ fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<()> {
         members: if seed.is_multiple_of(2) { 3 } else { 5 },
         lasts: Duration::from_secs(arguments.seconds),
         clients: 6,
+        retention: arguments.retention.then(|| retention::of_seed(seed)),
     };
-    let summary = with_seed(seed, || run(plan)).with_context(|| format!("seed {seed}"))?;
+    if let Some(limits) = plan.retention {
+        let summary = with_seed(seed, || run(plan, |world, _| retention::check(world, limits)));
+        println!(
+            "{}",
+            summary.with_context(|| format!("seed {seed} with --retention"))?
+        );
+        return Ok(());
+    }
+    let summary = with_seed(seed, || run(plan, checks::check)).with_context(|| format!("seed {seed}"))?;
     println!("{summary}");
     if let Some(name) = &arguments.plant {
         println!("{name} acted {} times, and was not found", acted());
@@ -136,7 +150,7 @@ fn one(arguments: &Arguments, seed: u64) -> anyhow::Result<()> {
 }
 
 /// Runs a seed in a process of its own: whether it passed, and what it printed.
-fn child(arguments: &Arguments, seed: u64) -> anyhow::Result<(bool, String)> {
+fn child(arguments: &Arguments, seed: u64, retention: bool) -> anyhow::Result<(bool, String)> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args([
         "--one",
@@ -147,6 +161,7 @@ fn child(arguments: &Arguments, seed: u64) -> anyhow::Result<(bool, String)> {
     if let Some(name) = &arguments.plant {
         command.args(["--plant", name]);
     }
+    command.args(retention.then_some("--retention"));
     output(&mut command)
 }
 
@@ -180,7 +195,9 @@ fn all(arguments: &Arguments) -> anyhow::Result<()> {
                         return;
                     }
                     let twice = seed < first + arguments.twice && arguments.plant.is_none();
-                    if let Some(how) = wrong(arguments, seed, twice) {
+                    let has_second = !arguments.retention && seed.is_multiple_of(RETENTION_EVERY);
+                    let second = || has_second.then(|| wrong(arguments, seed, true, twice)).flatten();
+                    if let Some(how) = wrong(arguments, seed, arguments.retention, twice).or_else(second) {
                         failed().push((seed, how));
                     }
                 }
@@ -227,8 +244,8 @@ fn summary(said: &str) -> &str {
 }
 
 /// What is wrong with a seed, if anything.
-fn wrong(arguments: &Arguments, seed: u64, twice: bool) -> Option<String> {
-    let (passed, said) = match child(arguments, seed) {
+fn wrong(arguments: &Arguments, seed: u64, retention: bool, twice: bool) -> Option<String> {
+    let (passed, said) = match child(arguments, seed, retention) {
         Ok(ended) => ended,
         Err(error) => return Some(format!("{error:#}")),
     };
@@ -236,7 +253,7 @@ fn wrong(arguments: &Arguments, seed: u64, twice: bool) -> Option<String> {
         return Some(said);
     }
     if twice {
-        match child(arguments, seed) {
+        match child(arguments, seed, retention) {
             Ok((_, again)) if summary(&again) == summary(&said) => {}
             Ok((_, again)) => return Some(format!("not the same twice:\n{said}{again}")),
             Err(error) => return Some(format!("{error:#}")),

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{anyhow, ensure};
+use kv::server::simulated::Retention;
 use linearizability::Operation;
 use linearizability::revisions::{Call, Checked};
 use rand::rngs::StdRng;
@@ -19,7 +20,7 @@ use crate::member::Machine;
 use crate::records::Records;
 use crate::serving::Serving;
 use crate::watchers::Watched;
-use crate::{checks, clients, leases, local, membership, records};
+use crate::{clients, leases, local, membership, records, retention};
 
 /// What is simulated.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) lasts: Duration,
     /// Number of clients with consistent operations.
     pub(crate) clients: u64,
+    /// Small limits for the past, with the clients of `retention.rs` in the place of all others.
+    pub(crate) retention: Option<Retention>,
 }
 
 /// What all parts share.
@@ -158,7 +161,7 @@ impl std::fmt::Display for Summary {
 impl World {
     /// A world whose members keep their files in `root`.
     pub(crate) fn new(plan: Plan, root: &Path, snapshot_every: u64) -> Self {
-        let machines = (0..plan.members).map(|number| Machine::new(number, root, plan.seed, snapshot_every));
+        let machines = (0..plan.members).map(|number| Machine::new(number, root, plan, snapshot_every));
         Self {
             plan,
             machines: machines.collect(),
@@ -224,18 +227,23 @@ const HEALS_WITHIN: Duration = Duration::from_secs(60);
 /// How long clients may take to end their last operations.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs one simulation. The error says what went wrong, and lists all events.
-pub(crate) fn run(plan: Plan) -> anyhow::Result<Summary> {
+/// Runs one simulation, and then `check`. The error says what went wrong, and lists all events.
+pub(crate) fn run<T>(
+    plan: Plan,
+    check: impl FnOnce(&World, Count) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let root = tempfile::tempdir()?;
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let snapshot_every = rng.random_range(20..200);
     let world = Arc::new(World::new(plan, root.path(), snapshot_every));
     let failed =
         |error: anyhow::Error| anyhow!("{error:#}\n\nwhat happened (virtual seconds):\n{}", events());
-    simulate(&world, &mut rng).map_err(failed)
+    simulate(&world, &mut rng)
+        .and_then(|faults| check(&world, faults))
+        .map_err(failed)
 }
 
-fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<Summary> {
+fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<Count> {
     let plan = world.plan;
     let mut sim = turmoil::Builder::new()
         .rng_seed(rng.random())
@@ -255,6 +263,10 @@ fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<Summary> {
     sim.client("membership", async move { membership::keep(shared).await });
     let shared = world.clone();
     sim.client("clients", async move {
+        if let Some(limits) = plan.retention {
+            retention::run(&shared, limits).await;
+            return Ok(());
+        }
         clients::run(&shared).await;
         records::end(&shared).await;
         local::run(&shared).await;
@@ -315,5 +327,5 @@ fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<Summary> {
             }
         }
     }
-    checks::check(world, faults.count())
+    Ok(faults.count())
 }

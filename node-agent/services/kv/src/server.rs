@@ -54,6 +54,7 @@ use leader::LeaderClient;
 pub use metrics::Metrics;
 use numbers::Numbers;
 use outbox::{Merger, Outbox};
+use past::Retention;
 use reads::Reads;
 
 /// Options of the service. All numbers are greater than 0.
@@ -122,6 +123,7 @@ struct Context {
     member_port: u16,
     value_bytes_max: usize,
     quota_bytes: u64,
+    retention: Retention,
     /// One permit for each KiB that large request bodies may take together.
     bodies: Semaphore,
     doubt: Duration,
@@ -167,6 +169,7 @@ impl Context {
             member_port: options.member_listen.port(),
             value_bytes_max: options.value_bytes_max,
             quota_bytes: options.quota_bytes,
+            retention: Retention::of_quota(options.quota_bytes),
             bodies: Semaphore::new(bodies::BODIES_KIB_MAX as usize),
             doubt: options.doubt,
             policies: options.policies.clone(),

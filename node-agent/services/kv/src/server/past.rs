@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use replication::{Leadership, NodeId};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Context;
 use super::batcher::Proposal;
@@ -22,8 +22,8 @@ const QUOTA_PART: u64 = 4;
 const BYTES_MIN: u64 = 1 << 20;
 /// How long revisions stay readable that no client compacts.
 const KEPT_FOR: Duration = Duration::from_secs(3600);
-/// How often the leader notes its revision, to know later how old it is.
-const NOTED_EVERY: Duration = Duration::from_secs(60);
+/// How many times a member notes its revision within that time, to know later how old it is.
+const NOTES: u32 = 60;
 /// How long a member may take to say what it understands.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -36,15 +36,43 @@ pub(super) enum NoPast {
     Late,
 }
 
-impl Context {
-    const fn past_bytes_max(&self) -> u64 {
-        let part = self.quota_bytes / QUOTA_PART;
-        if part > BYTES_MIN { part } else { BYTES_MIN }
-    }
+/// How much of its past a group keeps if no client compacts it.
+#[derive(Debug, Clone, Copy)]
+#[cfg_attr(
+    not(simulation),
+    expect(unreachable_pub, reason = "only the simulation chooses it")
+)]
+pub struct Retention {
+    /// Bytes that old revisions may take.
+    pub bytes_max: u64,
+    /// How long a revision stays readable after the next one was written.
+    pub kept_for: Duration,
+}
 
+impl Retention {
+    pub(super) fn of_quota(quota_bytes: u64) -> Self {
+        Self {
+            bytes_max: BYTES_MIN.max(quota_bytes / QUOTA_PART),
+            kept_for: KEPT_FOR,
+        }
+    }
+}
+
+fn is_kept(state: &KvState) -> bool {
+    state.past_bytes_max().is_some()
+}
+
+impl Context {
     /// Makes sure that old revisions are kept from now on.
     pub(super) async fn keep_past(&self, deadline: Deadline) -> Result<(), NoPast> {
-        let is_kept = |state: &KvState| state.past_bytes_max().is_some();
+        if self.replica.local(is_kept) {
+            return Ok(());
+        }
+        // Boxed, or every request would carry room for what only the first one does.
+        Box::pin(self.begin_past(deadline)).await
+    }
+
+    async fn begin_past(&self, deadline: Deadline) -> Result<(), NoPast> {
         while !self.replica.local(is_kept) {
             // Another member may have seen to it already.
             match self.consistent(deadline, is_kept).await {
@@ -53,7 +81,7 @@ impl Context {
                 Some(false) => {}
             }
             if self.all_understand().await? {
-                let bytes_max = self.past_bytes_max();
+                let bytes_max = self.retention.bytes_max;
                 let keep = Proposal::own(Change::KeepPast { bytes_max });
                 tokio::select! {
                     _ = self.propose(keep) => {}
@@ -94,44 +122,39 @@ impl Context {
     }
 
     /// While this member leads: forgets revisions that are too old, and keeps to the present quota. Never ends.
+    ///
+    /// Followers note their revisions, too. Otherwise none would get old in a group whose leader changes often.
     pub(super) async fn forget_old_revisions(&self) {
+        let Retention { bytes_max, kept_for } = self.retention;
         let mut leadership = self.replica.leadership();
         let mut noted: VecDeque<(Instant, u64)> = VecDeque::new();
+        let (mut old, mut note_at) = (0, now());
         loop {
+            let read = |state: &KvState| (state.past_bytes_max(), state.readable_from(), state.revision());
+            let (kept, readable_from, revision) = self.replica.local(read);
+            if now() >= note_at {
+                noted.push_back((now(), revision));
+                note_at = now() + kept_for / NOTES;
+            }
+            while let Some((_, revision)) = noted.pop_front_if(|(at, _)| at.elapsed() > kept_for) {
+                old = revision;
+            }
             let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
-            let (kept, revision) = self
-                .replica
-                .local(|state| (state.past_bytes_max(), state.revision()));
-            let Some(bytes_max) = kept.filter(|_| leads) else {
-                noted.clear();
-                tokio::select! {
-                    changed = leadership.changed() => if changed.is_err() {
-                        return std::future::pending().await;
-                    },
-                    () = sleep(NOTED_EVERY) => {}
-                }
-                continue;
-            };
-            if bytes_max != self.past_bytes_max() {
-                let bytes_max = self.past_bytes_max();
-                // If it is not ordered, the next look tries again.
+            // What is not ordered is tried again at the next look.
+            if leads && kept.is_some_and(|kept| kept != bytes_max) {
                 self.propose(Proposal::own(Change::KeepPast { bytes_max }))
                     .await
                     .ok();
             }
-            noted.push_back((now(), revision));
-            let mut old = None;
-            while noted.front().is_some_and(|(at, _)| at.elapsed() > KEPT_FOR) {
-                old = noted.pop_front();
-            }
-            if let Some((_, revision)) = old
-                && revision > self.replica.local(KvState::readable_from)
-            {
-                self.propose(Proposal::own(Change::Compact { revision }))
+            if leads && kept.is_some() && old > readable_from {
+                self.propose(Proposal::own(Change::Compact { revision: old }))
                     .await
                     .ok();
             }
-            sleep(NOTED_EVERY).await;
+            tokio::select! {
+                Ok(()) = leadership.changed() => {}
+                () = sleep_until(note_at) => {}
+            }
         }
     }
 }

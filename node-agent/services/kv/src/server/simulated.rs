@@ -21,6 +21,7 @@ use tonic::body::Body;
 use super::answers::{found, timeout};
 use super::deadline::Deadline;
 use super::events::StreamEvent;
+pub use super::past::Retention;
 use super::perform::{Reply, TIMEOUT};
 use super::{Context, Metrics, Options, Shown, etcd};
 use crate::access::Grant;
@@ -61,23 +62,44 @@ pub const BUGS: &[Bug] = &[
         "old-read-shows-present",
         "A client of etcd's API that reads an old revision is shown the newest values.",
     ),
+    (
+        "past-kept-too-long",
+        "A group keeps four times as much of its past as it is to.",
+    ),
+    (
+        "past-dropped-early",
+        "A group keeps a quarter of the past that it is to keep.",
+    ),
 ];
 
 /// How long a caller in doubt waits beyond its timeout, before the answer is `unknown`.
 const DOUBT: Duration = Duration::from_secs(2);
+
+fn with_planted_bugs(mut retention: Retention) -> Retention {
+    if is_planted("past-kept-too-long") {
+        retention.bytes_max *= 4;
+        retention.kept_for *= 4;
+    }
+    if is_planted("past-dropped-early") {
+        retention.bytes_max /= 4;
+        retention.kept_for /= 4;
+    }
+    retention
+}
 
 /// The key-value service of one member, without its sockets.
 #[derive(Clone)]
 pub struct Front(Arc<Context>);
 
 impl Front {
-    /// Starts the service; its tasks run in `tasks`.
+    /// Starts the service; its tasks run in `tasks`. Without `retention` it keeps its past as real members do.
     ///
     /// # Errors
     /// When the outbox cannot be opened.
     pub async fn open(
         outbox_file: PathBuf,
         replica: Replica<KvState>,
+        retention: Option<Retention>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
         let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
@@ -97,7 +119,9 @@ impl Front {
             shown: Shown::default(),
             cache: None,
         };
-        let context = Arc::new(Context::open(&options, replica, tasks).await?);
+        let mut context = Context::open(&options, replica, tasks).await?;
+        context.retention = retention.map_or(context.retention, with_planted_bugs);
+        let context = Arc::new(context);
         context.answer_peers(Shutdown::new());
         Ok(Self(context))
     }
