@@ -4,6 +4,7 @@
 //! - `requests`, `messages`: etcd's messages as requests of the store, and its outcomes as messages
 //! - `keys`, `watch`, `leases`, `election`: what clients do with keys
 //! - `auth`, `cluster`, `maintenance`: what they ask of the group
+//! - `unary`: a short way for the calls that carry the load
 //! - `gateway`: the same calls in JSON
 
 mod auth;
@@ -16,6 +17,7 @@ mod leases;
 mod maintenance;
 mod messages;
 mod requests;
+mod unary;
 mod watch;
 
 use std::sync::Arc;
@@ -33,18 +35,21 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use replication::Shutdown;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
-use super::Context;
 use super::bodies::Arriving;
 use super::deadline::now;
+use super::{Context, Metrics};
 use calls::Calls;
 pub(super) use gateway::{answer as answer_json, is_path as is_json_path};
 
 /// Bytes that a request may have besides its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
+/// The head of a message in gRPC: whether it is compressed, and its length.
+const HEAD_BYTES: usize = 5;
 /// The version of etcd whose API this is. Kubernetes asks for it, to know what it can use.
 const VERSION: &str = "3.6.7";
 /// The version that all members of an etcd of this version agree on, and that of its files.
@@ -70,13 +75,22 @@ pub(super) async fn answer(
         request.uri().path(),
         "/etcdserverpb.Watch/Watch" | "/etcdserverpb.Lease/LeaseKeepAlive"
     ) {
-        return route(calls, request.map(Body::new)).await;
+        return Box::pin(route(calls, request.map(Body::new))).await;
     }
     let mut arriving = Arriving::new(request, &context.bodies);
     match arriving.body(bytes_max).await {
         Ok(message) => {
-            let request = arriving.request.map(|_| Body::new(Full::new(message)));
-            route(calls, request).await
+            let (mut request, began) = (arriving.request.map(|_| message), now());
+            if let Some(response) = unary::answer(&calls, &mut request).await {
+                count(
+                    &context.metrics,
+                    operation(request.uri().path()),
+                    &response,
+                    began,
+                );
+                return response;
+            }
+            Box::pin(route(calls, request.map(|message| Body::new(Full::new(message))))).await
         }
         Err(refusal) if refusal.status == StatusCode::PAYLOAD_TOO_LARGE => {
             Status::from(Error::RequestTooLarge).into_http()
@@ -96,6 +110,11 @@ async fn route(calls: Calls, request: Request<Body>) -> Response<Body> {
     let (metrics, began) = (calls.context.metrics.clone(), now());
     let operation = operation(request.uri().path());
     let response = served(calls, request).await;
+    count(&metrics, operation, &response, began);
+    response
+}
+
+fn count(metrics: &Metrics, operation: &str, response: &Response<Body>, began: Instant) {
     // A refusal has its status in the head, any other answer at its end.
     let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
     let outcome = match refused.as_ref().map(Status::message) {
@@ -105,7 +124,6 @@ async fn route(calls: Calls, request: Request<Body>) -> Response<Body> {
         Some(_) => "refused",
     };
     metrics.counted(operation, outcome, began.elapsed());
-    response
 }
 
 /// The label of a call among those of the store's own operations.

@@ -6,7 +6,9 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use http_body_util::Either;
+use hyper::Response;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -21,8 +23,9 @@ use super::{etcd, grpc};
 const PREFACE: &[u8; 4] = b"PRI ";
 /// How long to wait before looking again when a client has sent only a part of the preface.
 const DRIBBLE: Duration = Duration::from_millis(10);
-/// Requests of one connection that are under way at a time.
-const STREAMS_MAX: u32 = 128;
+/// Requests of one connection that are under way at a time; further ones wait in the client. A program has one connection
+/// for all its watches and all the locks that it waits for, and needs one more request to give a lock up.
+const STREAMS_MAX: u32 = 2048;
 /// Bytes in the head of a request.
 const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 /// How often a client is asked whether it is still there, and how long it may take to say so.
@@ -52,20 +55,21 @@ pub(super) async fn conversation(
     let until = shared.until.clone();
     let service = service_fn(move |mut request| {
         let shared = shared.clone();
-        async move {
-            shared.identify(&mut request);
-            // If all connection slots are taken, `http::answer` says so also to clients of gRPC: they
-            // understand the status code of HTTP.
-            Ok::<_, Infallible>(if grpc::is_grpc(&request) && !shared.is_full {
-                let ConnectionContext { context, until, .. } = shared;
-                let answer = match etcd::is_called(request.uri().path()) {
-                    true => etcd::answer(context, request, until).await,
-                    false => grpc::answer(context, request, until).await,
-                };
-                answer.map(Either::Right)
-            } else {
-                http::answer(&shared, request).await.map(Either::Left)
-            })
+        shared.identify(&mut request);
+        // Boxed one by one: a future for all three would be as large as the largest, and is copied several times on its way
+        // into a task. If all connection slots are taken, `http::answer` says so also to clients of gRPC: they understand
+        // the status code of HTTP.
+        let as_grpc = |answer: Response<_>| Ok::<_, Infallible>(answer.map(Either::Right));
+        if !grpc::is_grpc(&request) || shared.is_full {
+            async move { Ok(http::answer(&shared, request).await.map(Either::Left)) }.boxed()
+        } else if etcd::is_called(request.uri().path()) {
+            etcd::answer(shared.context, request, shared.until)
+                .map(as_grpc)
+                .boxed()
+        } else {
+            grpc::answer(shared.context, request, shared.until)
+                .map(as_grpc)
+                .boxed()
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())

@@ -9,20 +9,18 @@ use futures::stream;
 use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Uri};
 use kv_api::Refusal;
 use replication::Leadership;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::calls::Calls;
-use super::{COMMON_VERSION, VERSION, route};
+use super::{COMMON_VERSION, HEAD_BYTES, VERSION, route};
 use crate::access;
 use crate::server::bodies::Arriving;
 use crate::server::http::{ConnectionContext, Reply};
 
-/// The head of a message in gRPC: whether it is compressed, and its length.
-const HEAD_BYTES: usize = 5;
 const JSON: &str = "application/json";
 
 /// Whether a path belongs to etcd's API.
@@ -43,7 +41,7 @@ pub(crate) async fn answer(shared: &ConnectionContext, request: Request<Incoming
                 ),
             );
         }
-        "/health" | "/readyz" | "/livez" => return health(&calls, path),
+        "/health" | "/readyz" | "/livez" => return health(&calls, request.uri()),
         "/metrics" => return text(StatusCode::OK, metrics()),
         _ => {}
     }
@@ -218,13 +216,17 @@ fn unread(refusal: Refusal) -> Status {
 }
 
 /// Whether this member can serve. A member without a leader still answers what it knows, and so is alive.
-fn health(calls: &Calls, path: &str) -> Reply {
+fn health(calls: &Calls, uri: &Uri) -> Reply {
+    let (path, mut query) = (uri.path(), uri.query().unwrap_or_default().split('&'));
+    // Liveness probes that are older than `/livez` ask in the second way.
+    let asks_for_life =
+        path == "/livez" || path == "/health" && query.any(|pair| pair == "serializable=true");
     let replica = &calls.context.replica;
     let has_leader = match *replica.leadership().borrow() {
         Leadership::Leader { .. } => true,
         Leadership::Follower { leader } => leader.is_some() && replica.is_current(),
     };
-    let is_well = has_leader || path == "/livez";
+    let is_well = has_leader || asks_for_life;
     let status = match is_well {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,

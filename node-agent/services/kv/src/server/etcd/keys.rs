@@ -48,7 +48,7 @@ impl Kv for Calls {
             .get(CONSISTENT)
             .is_some_and(|given| given == "false")
         {
-            return self.put_here(request.metadata(), put).await;
+            return Box::pin(self.put_here(request.metadata(), put)).await;
         }
         let caller = self.begin(request.metadata()).await?;
         caller.check(Level::Write, &Span::one(put.key.clone()))?;

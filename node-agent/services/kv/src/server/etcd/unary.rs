@@ -1,0 +1,91 @@
+//! A short way for the calls that carry the load: those about keys, whose one message has arrived whole.
+//!
+//! The generated server reads every call as a stream, with a buffer of 8 KiB in each direction. It still answers all other
+//! calls, and says what is wrong with a message that is compressed, cut off or no protobuf.
+
+use std::future::ready;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use etcd_api::etcdserverpb::kv_server::Kv as _;
+use http_body_util::{BodyExt as _, Full};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Request, Response};
+use prost::Message;
+use tonic::body::Body;
+use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
+use tonic::{Extensions, Status};
+
+use super::HEAD_BYTES;
+use super::calls::Calls;
+
+/// Answers the call; none if it is left, unchanged, to the generated server.
+pub(super) async fn answer(calls: &Calls, request: &mut Request<Bytes>) -> Option<Response<Body>> {
+    Some(match request.uri().path().strip_prefix("/etcdserverpb.KV/")? {
+        "Range" => encode(calls.range(decode(request)?).await),
+        "Put" => encode(calls.put(decode(request)?).await),
+        "DeleteRange" => encode(calls.delete_range(decode(request)?).await),
+        "Txn" => encode(calls.txn(decode(request)?).await),
+        _ => return None,
+    })
+}
+
+/// Reads a Length-Prefixed-Message of "gRPC over HTTP2", and takes the request's metadata.
+fn decode<M: Message + Default>(request: &mut Request<Bytes>) -> Option<tonic::Request<M>> {
+    let mut body = request.body().clone();
+    let (compressed, length) = (body.try_get_u8().ok()?, body.try_get_u32().ok()?);
+    if compressed != 0 || length as usize != body.len() {
+        return None;
+    }
+    let message = M::decode(body).ok()?;
+    let metadata = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
+    Some(tonic::Request::from_parts(metadata, Extensions::new(), message))
+}
+
+fn encode(answer: Result<tonic::Response<impl Message>, Status>) -> Response<Body> {
+    let (metadata, message, _) = match answer {
+        Ok(answer) => answer.into_parts(),
+        Err(status) => return status.into_http(),
+    };
+    let Ok(length) = u32::try_from(message.encoded_len()) else {
+        return Status::resource_exhausted("the answer is larger than 4 GiB: ask for fewer keys").into_http();
+    };
+    let mut body = Vec::with_capacity(HEAD_BYTES + length as usize);
+    body.put_u8(0);
+    body.put_u32(length);
+    message.encode(&mut body).expect("a vector grows as needed");
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(
+        const { HeaderName::from_static("grpc-status") },
+        HeaderValue::from_static("0"),
+    );
+    // `map_frame` hides the length: gRPC's answers have no `content-length`.
+    let body = Full::<Bytes>::from(body).map_frame(|frame| frame);
+    let mut response = Response::new(Body::new(body.with_trailers(ready(Some(Ok(trailers))))));
+    *response.headers_mut() = metadata.into_headers();
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_api::etcdserverpb::PutRequest;
+
+    use super::*;
+
+    #[test]
+    fn only_one_whole_plain_message_is_taken() {
+        let key = |body: &'static [u8]| {
+            let request = Request::builder().header("token", "t");
+            let mut request = request.body(Bytes::from_static(body)).unwrap();
+            let taken = decode::<PutRequest>(&mut request);
+            assert_eq!(request.headers().contains_key("token"), taken.is_none());
+            taken.map(|taken| taken.into_inner().key)
+        };
+        assert_eq!(key(b"\0\0\0\0\x03\x0a\x01k").unwrap(), "k");
+        assert_eq!(key(b"\0\0\0"), None);
+        assert_eq!(key(b"\x01\0\0\0\x03\x0a\x01k"), None);
+        assert_eq!(key(b"\0\0\0\0\x04\x0a\x01k"), None);
+        assert_eq!(key(b"\0\0\0\0\0\x0a\x01k"), None);
+        assert_eq!(key(b"\0\0\0\0\x03\x0a\x02k"), None);
+    }
+}
