@@ -7,9 +7,14 @@ use std::fmt::Write as _;
 use std::fs;
 use std::process::Command;
 
-use e2e::clock::PATIENCE;
+use anyhow::{Context as _, ensure};
+use e2e::clock::{PATIENCE, eventually};
 use e2e::etcd::{Store, programs};
+use e2e::process::{Process, signal};
+use e2e::{Group, GroupOptions};
+use operator_api::config::ServiceKind;
 use regex_lite::Regex;
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 /// How many tests the API server's storage has, not counting their parts.
@@ -256,6 +261,8 @@ etcdctl txn <<< $'version("a") != "2"\n\n\nput a 3\nget a\n\n'
 etcdctl txn <<< $'value("a") > "2"\n\n\n\n'
 etcdctl txn <<< $'value("none") = ""\n\nget a\n\nget none\n\n'
 etcdctl txn <<< $'create("none") = "0"\n\nget a\n\nget none\n\n'
+etcdctl txn <<< $'version("none") > "-1"\nmod("none") != "-1"\n\n\n\n'
+etcdctl txn <<< $'mod("none") = "-1"\n\n\n\n'
 etcdctl txn -w json <<< $'\nput d 1\ndel a\nget --prefix ""\n\n\n'
 etcdctl txn -w fields <<< $'\nget d\n\n\n'
 etcdctl txn <<< $'\n\n\n'
@@ -296,6 +303,48 @@ until_text end etcdctl watch b --rev 6
 etcdctl compaction 7 --physical
 etcdctl get --prefix "" -w json
 "#;
+
+#[test]
+fn etcdctl_watches_on_while_one_member_after_the_other_is_stopped() {
+    let group = Group::start_with(GroupOptions {
+        service: ServiceKind::Kv,
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let endpoints = group.kv_member_ports().into_iter();
+    let endpoints: Vec<_> = endpoints.map(|port| format!("127.0.0.1:{port}")).collect();
+    let etcdctl = |words: &[&str]| {
+        let mut command = Command::new(programs().unwrap().join("etcdctl"));
+        command.env("ETCDCTL_ENDPOINTS", endpoints.join(",")).args(words);
+        Process::start("etcdctl", command, group.scratch().join(words[0])).unwrap()
+    };
+    let watch = etcdctl(&["watch", "key", "--rev=1"]);
+    let mut expected = String::new();
+    let mut is_told = |value: &str| {
+        etcdctl(&["put", "key", value]).succeed(PATIENCE).unwrap();
+        writeln!(expected, "PUT\nkey\n{value}").unwrap();
+        eventually("the watch tells each change once", PATIENCE, || {
+            let output = watch.output();
+            // The client's log is JSON.
+            let told = output.lines().filter(|line| !line.starts_with('{'));
+            ensure!(told.eq(expected.lines()), "{output}");
+            Ok(())
+        })
+        .unwrap();
+    };
+    is_told("first");
+    for index in 0..3 {
+        let pid = || e2e::group::pid(group.statuses()[index].as_ref()?).ok();
+        let stopped = eventually("the member answers", PATIENCE, || pid().context("no status")).unwrap();
+        signal(stopped, Signal::TERM).unwrap();
+        eventually("the member is started again", PATIENCE, || {
+            pid().filter(|pid| *pid != stopped).context("no new process")
+        })
+        .unwrap();
+        group.all_ready().unwrap();
+        is_told(&index.to_string());
+    }
+}
 
 #[test]
 fn etcdctl_holds_leases_locks_and_elections_as_on_etcd() {

@@ -6,20 +6,25 @@ mod support;
 
 use std::fs;
 
+use etcd_api::Error;
 use etcd_api::etcdserverpb::auth_client::AuthClient;
 use etcd_api::etcdserverpb::kv_client::KvClient;
 use etcd_api::etcdserverpb::lease_client::LeaseClient;
+use etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use etcd_api::etcdserverpb::watch_client::WatchClient;
 use etcd_api::etcdserverpb::watch_request::RequestUnion;
 use etcd_api::etcdserverpb::{
-    AuthenticateRequest, CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
-    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    AuthenticateRequest, CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    PutRequest, RangeRequest, StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse,
 };
+use etcd_api::v3electionpb::CampaignRequest;
+use etcd_api::v3electionpb::election_client::ElectionClient;
 use etcd_api::v3lockpb::lock_client::LockClient;
 use etcd_api::v3lockpb::{LockRequest, UnlockRequest};
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use kv::AccessFiles;
-use support::{Events, Group, eventually};
+use support::{Events, Group, eventually, within};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
@@ -236,6 +241,157 @@ async fn watches_end_when_what_they_wait_for_is_compacted_and_tell_their_progres
     let progress = answers.message().await.unwrap().unwrap();
     assert_eq!((progress.watch_id, progress.events.len()), (-1, 0));
     assert_eq!(progress.header.unwrap().revision, revision);
+}
+
+/// Stores a value; its revision.
+async fn store(channel: &Channel, key: &'static str, value: &'static str) -> i64 {
+    let stored = KvClient::new(channel.clone()).put(put(key, value)).await;
+    stored.unwrap().into_inner().header.unwrap().revision
+}
+
+async fn grant(channel: &Channel, id: i64) {
+    let grant = LeaseGrantRequest { ttl: 600, id };
+    LeaseClient::new(channel.clone())
+        .lease_grant(grant)
+        .await
+        .unwrap();
+}
+
+/// A client resumes after the revision of the last progress, and would get events twice.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_behind_a_watch_tells_no_progress() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, 0).await;
+    let seen_elsewhere = store(&channel, "a", "1").await + 1;
+    let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+    // The answer to the second watch shows that the member has dealt with the request for progress.
+    let resume = all_from(seen_elsewhere + 1);
+    let mut answers = watch(&channel, [resume.clone(), progress, resume]).await;
+    for _ in 0..2 {
+        assert!(answers.message().await.unwrap().unwrap().created);
+    }
+    store(&channel, "a", "2").await;
+    let progress = answers.message().await.unwrap().unwrap();
+    assert_eq!(
+        (progress.watch_id, progress.header.unwrap().revision),
+        (-1, seen_elsewhere)
+    );
+}
+
+/// After `no leader`, etcd's client gives its watches and leases up instead of asking another member.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_stops_says_so_to_watches_and_renewals() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, 1).await;
+    let mut answers = watch(&channel, [all_from(0)]).await;
+    assert!(answers.message().await.unwrap().unwrap().created);
+    let renewals = LeaseClient::new(channel)
+        .lease_keep_alive(stream::pending())
+        .await;
+    let mut renewals = renewals.unwrap().into_inner();
+    group.begin_stop(1).await;
+    for ended in [
+        answers.message().await.unwrap_err(),
+        renewals.message().await.unwrap_err(),
+    ] {
+        assert_eq!(ended.message(), Error::Stopped.text());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_shows_the_write_that_it_has_answered() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, (group.leader().await + 1) % 3).await;
+    for _ in 0..300 {
+        let revision = store(&channel, "a", "1").await;
+        let here = RangeRequest {
+            serializable: true,
+            ..range("a")
+        };
+        let read = KvClient::new(channel.clone()).range(here).await;
+        assert_eq!(read.unwrap().into_inner().header.unwrap().revision, revision);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_of_one_stream_share_log_entries_and_keep_their_order() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, group.leader().await).await;
+    grant(&channel, 7).await;
+    let entries = async || {
+        let status = MaintenanceClient::new(channel.clone())
+            .status(StatusRequest {})
+            .await;
+        status.unwrap().into_inner().raft_index
+    };
+    let before = entries().await;
+    let asked = stream::iter(1..=500).map(|id| LeaseKeepAliveRequest { id });
+    let answers = LeaseClient::new(channel.clone()).lease_keep_alive(asked).await;
+    let mut answers = answers.unwrap().into_inner();
+    for id in 1..=500 {
+        let answer = answers.message().await.unwrap().unwrap();
+        assert_eq!((answer.id, answer.ttl), (id, if id == 7 { 600 } else { 0 }));
+    }
+    assert!(entries().await - before < 250);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hundreds_wait_for_a_lock_on_the_connection_of_its_holder() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, 0).await;
+    futures::future::join_all((1..=200).map(|id| grant(&channel, id))).await;
+    let turns = (1..=200).map(async |lease| {
+        let (mut locks, name) = (LockClient::new(channel.clone()), "door".into());
+        let held = locks
+            .lock(LockRequest { name, lease })
+            .await
+            .unwrap()
+            .into_inner();
+        let left = locks
+            .unlock(UnlockRequest { key: held.key })
+            .await
+            .unwrap()
+            .into_inner();
+        (held.header.unwrap().revision, left.header.unwrap().revision)
+    });
+    let mut turns = within("all turns", futures::future::join_all(turns)).await;
+    turns.sort_unstable();
+    assert!(turns.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{turns:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_campaign_keeps_the_place_and_changes_its_value() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, 0).await;
+    grant(&channel, 1).await;
+    for value in ["old", "new", "new"] {
+        let campaign = CampaignRequest {
+            name: "chair".into(),
+            lease: 1,
+            value: value.into(),
+        };
+        ElectionClient::new(channel.clone())
+            .campaign(campaign)
+            .await
+            .unwrap();
+    }
+    let found = KvClient::new(channel).range(range("chair/1")).await;
+    let place = &found.unwrap().into_inner().kvs[0];
+    assert_eq!((&place.value[..], place.version), (&b"new"[..], 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_alone_is_alive_but_not_healthy() {
+    let mut group = Group::of_three().await;
+    for number in [1, 2] {
+        group.stop(number).await;
+    }
+    let health = async |query: &str| {
+        let request = format!("GET /health{query} HTTP/1.1\r\nHost: member\r\nConnection: close\r\n\r\n");
+        group.send(0, &request).await.json["health"].clone()
+    };
+    eventually("it misses its leader", async || health("").await == "false").await;
+    assert_eq!(health("?exclude=NOSPACE&serializable=true").await, "true");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,7 @@ use super::messages::{declined, signed};
 use crate::access::{self, Grant, Level};
 use crate::server::Context;
 use crate::server::access::ETCD_TOKEN;
-use crate::server::deadline::Deadline;
+use crate::server::deadline::{Deadline, now, reached};
 use crate::server::past::NoPast;
 use crate::server::perform::Client;
 use crate::server::writes::Settled;
@@ -26,6 +26,8 @@ use crate::state::{Change, KvState, Outcome};
 const TIMEOUT: Duration = Duration::from_secs(7);
 /// Time that is left for the way back: a client that has given up hears nothing.
 const WAY_BACK: Duration = Duration::from_millis(20);
+/// How long the answer to a write waits for this member to apply it. One that is far behind answers all the same.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The calls of one client at one member.
 #[derive(Clone)]
@@ -185,9 +187,29 @@ impl Calls {
             Settled::Outcome(Outcome::Forgotten | Outcome::NoSession) | Settled::Unknown => {
                 Err(Error::TimeoutDueToLeaderFail.into())
             }
-            Settled::Outcome(outcome) => Ok(outcome),
+            Settled::Outcome(outcome) => {
+                if let Outcome::Done { revision } | Outcome::Txn { revision, .. } = outcome {
+                    self.catch_up(revision, caller.deadline).await;
+                }
+                Ok(outcome)
+            }
             Settled::Timeout => Err(Error::NoLeader.into()),
             Settled::Refused(_) => Err(Error::NoSpace.into()),
+        }
+    }
+
+    /// Waits until this member has applied a revision. The leader's answer can reach a follower before its log does. etcd's
+    /// clients expect the member that answered a write to show it to a serializable read, and not to tell it to a new watch.
+    async fn catch_up(&self, revision: u64, deadline: Deadline) {
+        let replica = &self.context.replica;
+        let mut applied = replica.applied();
+        let caught_up =
+            async { while replica.local(KvState::revision) < revision && applied.changed().await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = caught_up => {}
+            () = reached(deadline.at) => {}
+            () = reached(Some(now() + CATCH_UP_MAX)) => {}
         }
     }
 }

@@ -232,22 +232,40 @@ impl Calls {
         };
         let earlier = Range {
             created: (0, created - 1),
+            order: Some(Order {
+                by: Field::Created,
+                falls: true,
+            }),
             limit: 1,
             keys_only: true,
             ..Range::now(Span::of_prefix(&prefix))
         };
         let mut applied = self.context.replica.applied();
         applied.mark_changed();
+        // The place right before this one. Only when it is gone is the line searched again: every client that waits looks
+        // after every change of the store.
+        let mut before: Option<Pair> = None;
         loop {
             tokio::select! {
-                changed = applied.changed() => changed.map_err(|_| Status::from(Error::NoLeader))?,
-                () = self.until.requested() => return Err(Error::NoLeader.into()),
+                changed = applied.changed() => changed.map_err(|_| Status::from(Error::Stopped))?,
+                () = self.until.requested() => return Err(Error::Stopped.into()),
             }
             let read = |state: &KvState| {
-                let is_first = state.find(&earlier).is_ok_and(|found| found.pairs.is_empty());
-                let own = state.record(&key);
-                let is_own = own.is_some_and(|record| record.created == created);
-                (state.revision() >= created, is_own, is_first, state.revision())
+                let is_there =
+                    |key: &Key, created| state.record(key).is_some_and(|record| record.created == created);
+                if !before
+                    .as_ref()
+                    .is_some_and(|pair| is_there(&pair.key, pair.record.created))
+                {
+                    // The present revision can always be read.
+                    before = state.find(&earlier).unwrap_or_default().pairs.pop();
+                }
+                (
+                    state.revision() >= created,
+                    is_there(&key, created),
+                    before.is_none(),
+                    state.revision(),
+                )
             };
             match self.context.replica.local(read) {
                 // This member has not heard of the place yet.
@@ -267,7 +285,7 @@ impl Calls {
         }
     }
 
-    /// Makes the key `NAME/LEASE`, or finds it where the same client has made it before.
+    /// Makes the key `NAME/LEASE`, or finds it where the same client has made it before. Either way it has the value then.
     async fn take_place(
         &self,
         caller: &Caller,
@@ -282,15 +300,25 @@ impl Calls {
             relation: Relation::Equal,
             target: Target::Created(0),
         };
+        let differs = Compare {
+            span: Span::one(key.clone()),
+            relation: Relation::NotEqual,
+            target: Target::Value(value.clone()),
+        };
         let put = Step::Put(Put {
             key: key.clone(),
             value: Some(value),
             lease: Some(lease),
             previous: false,
         });
+        let proclaim = Step::Txn(Box::new(Txn {
+            compare: vec![differs],
+            then: vec![put.clone()],
+            otherwise: Vec::new(),
+        }));
         let get = Step::Range(Range::now(Span::one(key.clone())));
         let (done, revision) = self
-            .transact(caller, vec![is_absent], vec![put], vec![get])
+            .transact(caller, vec![is_absent], vec![put], vec![get, proclaim])
             .await?;
         let created = match done.steps.into_iter().next() {
             Some(StepDone::Range(found)) => found.pairs.first().map_or(revision, |pair| pair.record.created),

@@ -21,6 +21,9 @@ use crate::state::{Change, KvState, Outcome};
 const TTL_MAX: i64 = 9_000_000_000;
 /// The shortest lease, in seconds, as etcd has it with its defaults.
 const TTL_MIN: i64 = 2;
+/// Renewals of one stream that are under way at a time; further ones wait on its connection. A client has one stream for all
+/// its leases. If each renewal waited for a sync of its own, the last leases would end meanwhile.
+const RENEWALS_MAX: usize = 256;
 
 #[tonic::async_trait]
 impl Lease for Calls {
@@ -76,25 +79,23 @@ impl Lease for Calls {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let metadata = request.metadata().clone();
         self.begin(&metadata).await?;
-        let calls = self.clone();
-        // One renewal after the other: what the client sends meanwhile waits on its connection.
-        let kept = stream::unfold(Some((calls, request.into_inner())), move |open| {
-            let metadata = metadata.clone();
-            async move {
-                let (calls, mut requests) = open?;
-                let asked = tokio::select! {
-                    asked = requests.message() => asked.ok()??,
-                    () = calls.until.requested() => return Some((Err(Error::NoLeader.into()), None)),
-                };
-                // Each renewal has a deadline of its own: the stream stays open for as long as the client wants.
-                let kept = match calls.caller(&metadata) {
-                    Ok(caller) => calls.keep_alive(&caller, asked.id).await,
-                    Err(refused) => Err(refused),
-                };
-                let open = kept.is_ok().then_some((calls, requests));
-                Some((kept, open))
+        let open = (self.until.clone(), request.into_inner());
+        let asked = stream::unfold(Some(open), |open| async move {
+            let (until, mut requests) = open?;
+            tokio::select! {
+                asked = requests.message() => Some((Ok(asked.ok()??.id), Some((until, requests)))),
+                // After this error etcd's client goes on at another member; after `NoLeader` it may give its leases up.
+                () = until.requested() => Some((Err(Status::from(Error::Stopped)), None)),
             }
         });
+        let calls = self.clone();
+        let renewals = asked.map(move |id| {
+            // Each renewal has a deadline of its own: the stream stays open for as long as the client wants.
+            let (calls, caller) = (calls.clone(), calls.caller(&metadata));
+            async move { calls.keep_alive(&caller?, id?).await }
+        });
+        // The first error ends the stream.
+        let kept = renewals.buffered(RENEWALS_MAX);
         Ok(Response::new(kept.boxed()))
     }
 

@@ -148,17 +148,23 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
         CompareResult::Less => Relation::Less,
         CompareResult::NotEqual => Relation::NotEqual,
     };
-    let target = match (&message.target_union, CompareTarget::try_from(message.target)) {
-        (Some(TargetUnion::Version(version)), _) => Target::Version(natural(*version)),
-        (Some(TargetUnion::CreateRevision(revision)), _) => Target::Created(natural(*revision)),
-        (Some(TargetUnion::ModRevision(revision)), _) => Target::Modified(natural(*revision)),
-        (Some(TargetUnion::Value(value)), _) => Target::Value(Value::from(&value[..])),
-        (Some(TargetUnion::Lease(lease)), _) => Target::Lease(lease.cast_unsigned()),
-        (None, Ok(CompareTarget::Create)) => Target::Created(0),
-        (None, Ok(CompareTarget::Mod)) => Target::Modified(0),
-        (None, Ok(CompareTarget::Value)) => Target::Value(Value::empty()),
-        (None, Ok(CompareTarget::Lease)) => Target::Lease(0),
-        (None, _) => Target::Version(0),
+    let number = |target: fn(u64) -> Target, number: i64| match (u64::try_from(number), relation) {
+        (Ok(number), _) => (relation, target(number)),
+        // The store has no negative numbers, so the comparison holds always, or never.
+        (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, target(u64::MAX)),
+        (Err(_), Relation::Equal | Relation::Less) => (Relation::Less, target(0)),
+    };
+    let (relation, target) = match (&message.target_union, CompareTarget::try_from(message.target)) {
+        (Some(TargetUnion::Version(version)), _) => number(Target::Version, *version),
+        (Some(TargetUnion::CreateRevision(revision)), _) => number(Target::Created, *revision),
+        (Some(TargetUnion::ModRevision(revision)), _) => number(Target::Modified, *revision),
+        (Some(TargetUnion::Value(value)), _) => (relation, Target::Value(Value::from(&value[..]))),
+        (Some(TargetUnion::Lease(lease)), _) => (relation, Target::Lease(lease.cast_unsigned())),
+        (None, Ok(CompareTarget::Create)) => number(Target::Created, 0),
+        (None, Ok(CompareTarget::Mod)) => number(Target::Modified, 0),
+        (None, Ok(CompareTarget::Value)) => (relation, Target::Value(Value::empty())),
+        (None, Ok(CompareTarget::Lease)) => number(Target::Lease, 0),
+        (None, _) => number(Target::Version, 0),
     };
     Ok(Compare {
         span: span(&message.key, &message.range_end)?,

@@ -43,6 +43,9 @@ const NO_WATCH: i64 = -1;
 const NEEDS_LEADER: &str = "hasleader";
 /// How often the member looks for its leader then.
 const LEADER_LOOK: Duration = Duration::from_secs(1);
+/// The watches end after so many looks in a row without a leader. A single one may fall into an election, and an API server
+/// reads all its objects anew when its watches end.
+const VAIN_LOOKS_MAX: u32 = 2;
 
 /// Why a watch is not created, in etcd's words.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -126,7 +129,7 @@ struct Found {
     revision: u64,
     /// The events of each watch.
     events: BTreeMap<i64, Vec<Event>>,
-    /// Watches whose next events are not kept any more.
+    /// Watches that were removed, because their next events are not kept any more.
     late: Vec<i64>,
     /// The oldest revision that can be watched.
     oldest: u64,
@@ -140,7 +143,7 @@ struct Gone;
 impl Watcher {
     async fn run(mut self, mut requests: Streaming<WatchRequest>) {
         let until = self.calls.until.clone();
-        let mut is_listened_to = true;
+        let (mut is_listened_to, mut vain_looks) = (true, 0);
         loop {
             let progress_at = self
                 .watches
@@ -149,7 +152,8 @@ impl Watcher {
                 .min();
             let went_on = tokio::select! {
                 biased;
-                () = until.requested() => return self.end().await,
+                // After this error etcd's client goes on at another member; after `NoLeader` it ends its watches.
+                () = until.requested() => return self.end(Error::Stopped).await,
                 request = requests.message(), if is_listened_to => match request {
                     Ok(Some(request)) => self.take(request).await,
                     // The client has no further requests, and still wants answers.
@@ -165,8 +169,10 @@ impl Watcher {
                 },
                 () = reached(progress_at) => self.tell_progress().await,
                 () = reached(self.look_for_leader_at) => {
-                    if !self.calls.context.replica.is_current() {
-                        return self.end().await;
+                    let has_leader = self.calls.context.replica.is_current();
+                    vain_looks = if has_leader { 0 } else { vain_looks + 1 };
+                    if vain_looks == VAIN_LOOKS_MAX {
+                        return self.end(Error::NoLeader).await;
                     }
                     self.look_for_leader_at = Some(now() + LEADER_LOOK);
                     Ok(())
@@ -178,10 +184,9 @@ impl Watcher {
         }
     }
 
-    /// Ends the stream, so that the client goes on at another member.
-    async fn end(self) {
+    async fn end(self, why: Error) {
         // Fails when the client has gone.
-        self.answers.send(Err(Error::NoLeader.into())).await.ok();
+        self.answers.send(Err(why.into())).await.ok();
     }
 
     async fn send(&self, answer: WatchResponse) -> Result<(), Gone> {
@@ -243,14 +248,11 @@ impl Watcher {
                 while self.watches.contains_key(&self.next_id) {
                     self.next_id += 1;
                 }
-                self.next_id
+                self.next_id += 1;
+                self.next_id - 1
             }
             chosen => chosen,
         };
-        self.next_id = self
-            .next_id
-            .max(id)
-            .saturating_add(i64::from(request.watch_id == 0));
         let begins_in_the_past = created.next <= revision;
         self.watches.insert(id, created);
         let answer = self.answer(revision, id);
@@ -336,7 +338,6 @@ impl Watcher {
             self.applied.mark_unchanged();
             let found = self.look();
             for id in found.late {
-                self.watches.remove(&id);
                 let answer = self.answer(found.revision, id);
                 self.send(WatchResponse {
                     canceled: true,
@@ -349,7 +350,8 @@ impl Watcher {
                 self.tell_events(id, found.revision, events).await?;
             }
             if !found.is_cut {
-                if self.asked_for_progress && !self.watches.is_empty() {
+                let is_told = |watched: &Watched| watched.is_at(found.revision);
+                if self.asked_for_progress && !self.watches.is_empty() && self.watches.values().all(is_told) {
                     self.asked_for_progress = false;
                     self.send(self.answer(found.revision, NO_WATCH)).await?;
                 }
@@ -387,7 +389,7 @@ impl Watcher {
         let is_due = |(id, watched): (&i64, &mut Watched)| {
             let due = watched.progress_at.filter(|at| *at <= now)?;
             watched.progress_at = Some(due.max(now) + PROGRESS_EVERY);
-            (watched.next > revision).then_some(*id)
+            watched.is_at(revision).then_some(*id)
         };
         let due: Vec<i64> = self.watches.iter_mut().filter_map(is_due).collect();
         for id in due {
@@ -407,10 +409,9 @@ impl Watcher {
                 oldest: state.watchable_from(),
                 is_cut: false,
             };
-            let late = watches.iter().filter(|(_, watched)| watched.next < found.oldest);
-            found.late = late.map(|(id, _)| *id).collect();
-            let current = watches.iter().filter(|(_, watched)| watched.next >= found.oldest);
-            let Some(first) = current.map(|(_, watched)| watched.next).min() else {
+            let late = watches.extract_if(.., |_, watched| watched.next < found.oldest);
+            found.late = late.map(|(id, _)| id).collect();
+            let Some(first) = watches.values().map(|watched| watched.next).min() else {
                 return found;
             };
             let mut told_to = found.revision;
@@ -439,6 +440,12 @@ impl Watcher {
 }
 
 impl Watched {
+    /// Whether the client may be told this revision as its progress: it resumes with the next one. A member that is behind
+    /// the client's former one must say nothing, or the client would get events twice.
+    const fn is_at(&self, revision: u64) -> bool {
+        self.next == revision + 1
+    }
+
     fn wants(&self, event: &state::Event) -> bool {
         let is_left_out = match event.value {
             Some(_) => self.leaves_out.0,
