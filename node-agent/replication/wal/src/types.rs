@@ -81,7 +81,8 @@ impl Default for Options {
         Self {
             durability: Durability::Strict,
             segment_bytes: 8 << 20,
-            cache_bytes_max: 16 << 20,
+            // Enough for followers that keep up. The others are served from the kernel's cache of the files.
+            cache_bytes_max: 4 << 20,
             commit_idle: Duration::from_millis(200),
             retry_after: Duration::from_secs(1),
         }
