@@ -52,6 +52,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 const LISTED_MAX: usize = 10_000;
 /// The most that the kernel is asked to send at once: it may have to read that much from the disk meanwhile.
 const SEND_BYTES_MAX: u64 = 1 << 20;
+/// The kernel takes no more for a connection while so much waits there unsent (`tcp_notsent_lowat` in ip-sysctl.rst). Without a
+/// limit it queues megabytes for each slow client, and does the sending while it handles acknowledgements.
+const UNSENT_BYTES_MAX: u32 = 16 << 10;
 
 /// Configuration of the HTTP port.
 #[derive(Debug)]
@@ -309,6 +312,9 @@ impl Serve for Visit {
         // The kernel counts unacknowledged bytes and closed windows alike (tcp(7), TCP_USER_TIMEOUT).
         socket2::SockRef::from(&stream)
             .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
+            .ok();
+        socket2::SockRef::from(&stream)
+            .set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
             .ok();
         let ended = match &self.certificate {
             None => self.converse(stream, client, is_full).await,
