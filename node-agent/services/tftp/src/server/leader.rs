@@ -29,20 +29,19 @@ use crate::server::metrics::end_name;
 use crate::server::nat::relay::Relayed;
 use crate::server::open::{self, Opened, Refusal};
 use crate::server::session::Session;
-use crate::server::socket::{Batch, DATAGRAM_BYTES_MAX, Datagram, ServerSocket, unspecified};
+use crate::server::socket::{Batch, Datagram, ServerSocket, unspecified};
 use crate::state::{Outcome, SessionId, SessionKey};
 use crate::transfer::{End, Input, Output};
+use blocks::Packets;
 use egress::Egress;
 use requests::Opening;
 use uploads::{Incoming, Progress};
 
 /// For how long datagrams are taken in before timers and finished work get their turn.
 const TURN_MAX: Duration = Duration::from_micros(500);
-/// When two datagrams come within this time, the loop polls for the next one instead of sleeping.
-const QUICK: Duration = Duration::from_micros(100);
-/// For how long the loop polls for the next datagram. The processor does nothing else for us meanwhile. This
-/// does not pay if clients share the member's only processor.
-const LOOK_MAX: Duration = Duration::from_micros(50);
+/// When a client has answered within this time, the loop polls as long for its next answer instead of sleeping. The
+/// processor does nothing else for us meanwhile.
+const POLL_MAX: Duration = Duration::from_micros(150);
 /// How often the other members are told how far the clients are. A new leader is behind by this much, and by
 /// what the network takes.
 const TELL_INTERVAL: Duration = Duration::from_millis(2);
@@ -107,9 +106,11 @@ pub(crate) struct Leader {
     checkpoint_runs: bool,
     moved: Vec<SessionKey>,
     told_at: Duration,
-    /// When datagrams came last.
-    heard_at: Duration,
-    scratch: Vec<u8>,
+    /// When the last datagrams had been answered.
+    answered_at: Duration,
+    /// See [`POLL_MAX`].
+    polls_until: Duration,
+    packets: Packets,
     incoming: Incoming,
 }
 
@@ -132,8 +133,9 @@ impl Leader {
             checkpoint_runs: false,
             moved: Vec::new(),
             told_at: Duration::ZERO,
-            heard_at: Duration::ZERO,
-            scratch: Vec::with_capacity(DATAGRAM_BYTES_MAX),
+            answered_at: Duration::ZERO,
+            polls_until: Duration::ZERO,
+            packets: Packets::default(),
             incoming: Incoming::default(),
         }
     }
@@ -166,6 +168,7 @@ impl Leader {
             if timer.deadline() != wake {
                 timer.as_mut().reset(wake);
             }
+            let polls = self.now() < self.polls_until;
             let event = tokio::select! {
                 biased;
                 () = &mut stop => Event::Stop,
@@ -181,6 +184,8 @@ impl Leader {
                         Event::Stop
                     }
                 },
+                // Other tasks and the timers have had their turn then.
+                () = tokio::task::yield_now(), if polls => Event::Readable,
             };
             // Before anything is read or sent: a process that was paused finds out here that it was deposed.
             let leads = *leadership.borrow() == Leadership::Leader { term: self.term };
@@ -228,7 +233,6 @@ impl Leader {
     fn receive(&mut self, batch: &mut Batch) {
         let began = self.now();
         let mut now = began;
-        let mut looks_until = now;
         // The lease is checked each time because polling takes a while; `run` says what it is for.
         while now < began + TURN_MAX && self.egress.is_lease_valid() {
             if let Err(error) = self.egress.socket.try_receive(batch) {
@@ -243,10 +247,11 @@ impl Leader {
             }
             if packets > 0 {
                 self.context.options.metrics.received(packets);
-                if now.saturating_sub(self.heard_at) < QUICK {
-                    looks_until = now + LOOK_MAX;
+                let is_quick = now.saturating_sub(self.answered_at) < POLL_MAX;
+                self.answered_at = self.now();
+                if is_quick {
+                    self.polls_until = self.answered_at + POLL_MAX;
                 }
-                self.heard_at = now;
             } else if self.egress.socket.is_drained() {
                 std::thread::yield_now();
             }
@@ -254,7 +259,7 @@ impl Leader {
             // Checkpoints are proposed before polling goes on: the client waits for them, and
             // a new leader needs them.
             let waits = !self.checkpoints.is_empty() && !self.checkpoint_runs;
-            if waits || (self.egress.socket.is_drained() && now >= looks_until) {
+            if waits || (self.egress.socket.is_drained() && now >= self.polls_until) {
                 return;
             }
         }

@@ -1,12 +1,50 @@
 //! Blocks on their way out: from content in memory to the socket, and from the disk to memory.
 
+use std::ops::Range;
+
 use futures::FutureExt as _;
 use tracing::warn;
 
 use super::{Done, Leader};
-use crate::content::{CHUNK_BYTES, ContentError};
+use crate::content::{CHUNK_BYTES, ContentError, ContentStore};
 use crate::packet::{self, DATA_HEADER_BYTES};
-use crate::state::SessionKey;
+use crate::server::session::Session;
+use crate::state::{SessionId, SessionKey};
+
+/// DATA packets of one download, end to end, for one send.
+#[derive(Default)]
+pub(super) struct Packets {
+    bytes: Vec<u8>,
+    session: Option<SessionId>,
+    blocks: Range<u64>,
+}
+
+impl Packets {
+    /// Makes the packets of these blocks, unless it holds them. Stops at a chunk of content that is not in memory, and returns
+    /// its number.
+    fn fill(&mut self, store: &ContentStore, session: &Session, blocks: Range<u64>) -> Option<u64> {
+        if self.session == Some(session.id) && self.blocks == blocks {
+            return None;
+        }
+        self.bytes.clear();
+        (self.session, self.blocks) = (Some(session.id), blocks.start..blocks.start);
+        for block in blocks {
+            let (offset, length) = session.extent(block);
+            let header_at = self.bytes.len();
+            #[expect(
+                clippy::cast_possible_truncation,
+                reason = "the wire carries the low 16 bits; they roll over to 0"
+            )]
+            self.bytes.extend_from_slice(&packet::data_header(block as u16));
+            if let Err(chunk) = store.append_to(&session.blob, offset, length, &mut self.bytes) {
+                self.bytes.truncate(header_at);
+                return Some(chunk);
+            }
+            self.blocks.end += 1;
+        }
+        None
+    }
+}
 
 impl Leader {
     /// Sends blocks, several in one call where the kernel can; stops where content is not
@@ -20,37 +58,21 @@ impl Leader {
         let end = first + u64::from(count);
         let mut next = first;
         session.waiting = None;
+        let store = &self.context.options.store;
+        let is_alone = self.packets.session == Some(session.id);
         while next < end {
-            self.scratch.clear();
             let start = next;
-            let mut missing = None;
-            while next < end && next - start < segments_max {
-                let (offset, length) = session.extent(next);
-                let header_at = self.scratch.len();
-                #[expect(
-                    clippy::cast_possible_truncation,
-                    reason = "the wire carries the low 16 bits; they roll over to 0"
-                )]
-                self.scratch.extend_from_slice(&packet::data_header(next as u16));
-                if let Err(chunk) =
-                    self.context
-                        .options
-                        .store
-                        .append_to(&session.blob, offset, length, &mut self.scratch)
-                {
-                    self.scratch.truncate(header_at);
-                    missing = Some(chunk);
-                    break;
-                }
-                next += 1;
-            }
+            let missing = self
+                .packets
+                .fill(store, session, start..end.min(start + segments_max));
+            next = self.packets.blocks.end;
             if next > start {
-                self.egress.send(key, &self.scratch, segment);
+                self.egress.send(key, &self.packets.bytes, segment);
                 let headers = (next - start) * DATA_HEADER_BYTES as u64;
                 self.context
                     .options
                     .metrics
-                    .sent(next - start, self.scratch.len() as u64 - headers);
+                    .sent(next - start, self.packets.bytes.len() as u64 - headers);
                 session.sent += next - start;
             }
             if let Some(chunk) = missing {
@@ -59,6 +81,11 @@ impl Leader {
                 session.waiting = Some((next, rest));
                 return self.load(key, chunk);
             }
+        }
+        if is_alone {
+            // The next packets are made while the client reads these. With other downloads in between, that would be in vain.
+            self.packets
+                .fill(store, session, end..end + segments_max.min(count.into()));
         }
         self.load_ahead(key, end - 1);
     }
