@@ -4,19 +4,20 @@
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate/target}
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-auto}
 
-# build_programs PROFILE: the agent and the operator, linked so that they need no file beside them: these very files also
-# go into images. Both are built at once, and so with one set of features of what they use.
+# build_programs PROFILE PACKAGE...: of node-agent and operator, linked so that they need no file beside them: these very
+# files also go into images. Those of one call are built with one set of features of what they use.
 build_programs() {
-    local profile=$1 host program flags="-C target-feature=+crt-static"
+    local profile=$1 packages=("${@:2}") host package program flags="-C target-feature=+crt-static"
     built_profile=$profile
     # Half a megabyte less, where size counts.
     [[ $profile == dist ]] && flags+=" -C link-arg=-Wl,-z,pack-relative-relocs"
     host=$(rustc -vV | sed -n 's/^host: //p')
     # Only with `--target` are the compiler's own plugins built without these flags, which they cannot have.
     RUSTFLAGS=$flags cargo build --locked --profile "$profile" --target "$host" \
-        -p node-agent -p operator
+        "${packages[@]/#/--package=}"
     mkdir -p "$CARGO_TARGET_DIR/$profile"
-    for program in quorate-agent quorate-operator; do
+    for package in "${packages[@]}"; do
+        program=quorate-${package#node-}
         ln -f "$CARGO_TARGET_DIR/$host/$profile/$program" "$CARGO_TARGET_DIR/$profile/$program"
     done
 }
