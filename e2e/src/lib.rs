@@ -45,3 +45,19 @@ pub use client::Client;
 pub use clock::eventually;
 pub use group::{Group, GroupOptions};
 pub use proxy::{Link, Proxy};
+
+/// The number in an environment variable that makes a test longer, or `default` if it is not set.
+///
+/// # Errors
+/// When the variable holds something else.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a test driver: the environment enters here"
+)]
+pub fn setting<T: std::str::FromStr>(variable: &str, default: T) -> anyhow::Result<T> {
+    let Ok(text) = std::env::var(variable) else {
+        return Ok(default);
+    };
+    text.parse()
+        .map_err(|_| anyhow::anyhow!("{variable}={text} is no number, or too large"))
+}

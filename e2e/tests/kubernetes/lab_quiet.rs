@@ -30,15 +30,6 @@ const ROUNDS: u64 = 2;
 /// A round, and what a busy machine may add to it.
 const ROUND_WITHIN: Duration = Duration::from_secs(30);
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test driver: the environment enters here"
-)]
-fn rounds() -> u64 {
-    let named = std::env::var("QUORATE_QUIET_ROUNDS").ok();
-    named.and_then(|rounds| rounds.parse().ok()).unwrap_or(ROUNDS)
-}
-
 /// Every write in the namespace so far, but those of the lease by which operators agree who works.
 fn writes(cluster: &Cluster, space: &Space<'_>) -> anyhow::Result<Vec<String>> {
     let path = cluster.lab_file("log/audit.log")?;
@@ -110,7 +101,7 @@ fn quiet_groups_are_not_written_about() {
         Ok(())
     })
     .unwrap();
-    await_rounds(rounds());
+    await_rounds(e2e::setting("QUORATE_QUIET_ROUNDS", ROUNDS).unwrap());
     let after = writes(&cluster, &space).unwrap();
     assert_eq!(after.len(), before.len(), "{:?}", &after[before.len()..]);
 }

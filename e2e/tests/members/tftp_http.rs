@@ -16,9 +16,9 @@ use e2e::{Group, GroupOptions};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// Versions of a file that clients read while it is replaced.
+/// Versions of a file that clients read while it is replaced, unless `QUORATE_VERSIONS` is set.
 const VERSIONS: u16 = 50;
-/// Clients of each protocol that read it meanwhile.
+/// Clients of each protocol that read it meanwhile, unless `QUORATE_READERS` is set.
 const READERS: usize = 4;
 
 fn curl(group: &Group, arguments: &[&str], name: &str) -> anyhow::Result<Output> {
@@ -154,6 +154,8 @@ fn read_again_and_again(url: &str, ends: &AtomicBool, enough: &AtomicUsize) {
 
 #[test]
 fn each_reader_of_a_file_that_is_replaced_gets_one_version_whole() {
+    let versions = e2e::setting("QUORATE_VERSIONS", VERSIONS).unwrap();
+    let each = e2e::setting("QUORATE_READERS", READERS).unwrap();
     let group = Group::start().unwrap();
     group.put("menu", &version(0)).unwrap();
     group.all_ready().unwrap();
@@ -161,7 +163,7 @@ fn each_reader_of_a_file_that_is_replaced_gets_one_version_whole() {
     let urls = ["http", "tftp"].map(|scheme| format!("{scheme}://127.0.0.1:{port}/menu"));
     let (ends, enough) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
-        let readers = urls.iter().flat_map(|url| std::iter::repeat_n(url, READERS));
+        let readers = urls.iter().flat_map(|url| std::iter::repeat_n(url, each));
         let readers: Vec<_> = readers
             .map(|url| scope.spawn(|| read_again_and_again(url, &ends, &enough)))
             .collect();
@@ -170,13 +172,13 @@ fn each_reader_of_a_file_that_is_replaced_gets_one_version_whole() {
         let goes_on =
             || enough.load(Ordering::Relaxed) < all && !readers.iter().any(|reader| reader.is_finished());
         let replaced = (1..u16::MAX)
-            .take_while(|number| *number <= VERSIONS || goes_on())
+            .take_while(|number| *number <= versions || goes_on())
             .try_for_each(|number| group.put("menu", &version(number)));
         ends.store(true, Ordering::Relaxed);
         replaced.unwrap();
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     });
-    assert_eq!(enough.into_inner(), 2 * READERS);
+    assert_eq!(enough.into_inner(), 2 * each);
 }
 
 fn with_rules(map_file: &Path) -> GroupOptions {
