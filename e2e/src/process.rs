@@ -146,18 +146,27 @@ pub fn all_running_on(path: &Path) -> Vec<u32> {
 
 /// Resident memory of a process, in bytes.
 pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
+    memory(pid, "VmRSS:")
+}
+
+/// The most resident memory that a process has had, in bytes.
+pub fn peak_resident_bytes(pid: u32) -> anyhow::Result<u64> {
+    memory(pid, "VmHWM:")
+}
+
+fn memory(pid: u32, label: &str) -> anyhow::Result<u64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
     let line = text
         .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .find_map(|line| line.strip_prefix(label))
         .context("the process has no memory left")?;
     let kib: u64 = line
         .trim()
         .trim_end_matches(" kB")
         .trim()
         .parse()
-        .context("reading VmRSS")?;
+        .with_context(|| format!("reading `{label}{line}`"))?;
     Ok(kib * 1024)
 }
 

@@ -242,15 +242,46 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
     .unwrap();
 }
 
-#[test]
-fn one_template_and_one_table_configure_all_phones() {
-    let group = Group::start_with(GroupOptions {
+fn for_phones() -> GroupOptions {
+    GroupOptions {
         tftp_options: Some(json!({"names": [{
             "pattern": "^(?<mac>[0-9a-f]{12}).cfg$", "to": ["phone.cfg"], "template": {"tables": ["phones.json"]},
         }]})),
         ..GroupOptions::default()
-    })
-    .unwrap();
+    }
+}
+
+#[test]
+fn phones_that_start_at_once_share_their_table_and_get_its_changes() {
+    let group = Group::start_with(for_phones()).unwrap();
+    group.put("phone.cfg", b"{{ phones[mac].line }}").unwrap();
+    for first in [1000, 5000] {
+        let rows = (0..30_000).map(|phone| (format!("{phone:012x}"), json!({"line": first + phone})));
+        let table = serde_json::Value::Object(rows.collect()).to_string();
+        group.put("phones.json", table.as_bytes()).unwrap();
+        let port = group.tftp_port();
+        std::thread::scope(|scope| {
+            for phone in 0..50 {
+                scope.spawn(move || {
+                    let got = RawClient::connect(port)
+                        .unwrap()
+                        .download(&format!("{phone:012x}.cfg"), &[]);
+                    assert_eq!(
+                        got.unwrap().file().unwrap().bytes,
+                        (first + phone).to_string().as_bytes()
+                    );
+                });
+            }
+        });
+    }
+    let leader = e2e::group::pid(&group.leader().unwrap()).unwrap();
+    let peak = e2e::process::peak_resident_bytes(leader).unwrap();
+    assert!(peak < 200 << 20, "the leader needed {peak} bytes");
+}
+
+#[test]
+fn one_template_and_one_table_configure_all_phones() {
+    let group = Group::start_with(for_phones()).unwrap();
     group
         .put(
             "phone.cfg",

@@ -26,7 +26,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
-use super::made::make;
 use super::{Absent, Metrics, Naming, Options, Uploads};
 use crate::content::CHUNK_BYTES;
 use crate::files::{Files, GetError, OpenFile};
@@ -164,7 +163,7 @@ impl Web {
         let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
         let path = match self.replica.local(resolve) {
             Named::File(path, terms) if terms.tables.is_some() => {
-                return match make(&self.files, &path, &terms, client).await {
+                return match self.naming.maker.make(&self.files, &path, &terms, client).await {
                     Ok(bytes) => (request.answer(&version_of(&bytes)), Some(Source::Made(bytes))),
                     Err(reason) => {
                         warn!(%client, %path, reason, "a file cannot be made from its template");

@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use replication::Followed;
 use tracing::{info, warn};
 
+use super::made::Maker;
 use crate::names::map_file::{Asked, MapFile};
 use crate::names::{Named, Names};
 use crate::packet::REQUEST_BYTES_MAX;
@@ -25,6 +26,8 @@ pub struct Naming {
     /// in alphabetical order counts.
     pub ignores_case: bool,
     folded: Mutex<Folded>,
+    /// Fills in the templates that the rules lead to.
+    pub(crate) maker: Maker,
 }
 
 /// The files' names by their lower-case forms, as of [`TftpState::files_changed`].
@@ -43,6 +46,7 @@ impl Naming {
             names,
             ignores_case,
             folded: Mutex::default(),
+            maker: Maker::default(),
         }
     }
 

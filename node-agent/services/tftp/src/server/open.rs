@@ -11,7 +11,6 @@ use crate::names::map_file::Asked;
 use crate::names::{Named, Terms};
 use crate::packet::{self, ErrorCode, Mode, Request};
 use crate::path::FilePath;
-use crate::server::made::make;
 use crate::server::mtu::whole_block_max;
 use crate::server::socket::is_to_many;
 use crate::server::{Context, Options};
@@ -283,7 +282,9 @@ async fn make_file(
         warn!(peer = %key.peer(), %path, reason, "a file cannot be made from its template");
         Refusal::new(ErrorCode::NotDefined, reason, "not_made")
     };
-    let bytes = make(files, path, terms, key.client().to_canonical())
+    let maker = &context.options.naming.maker;
+    let bytes = maker
+        .make(files, path, terms, key.client().to_canonical())
         .await
         .map_err(not_made)?;
     let kept = files.keep(bytes).await;
