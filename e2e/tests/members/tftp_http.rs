@@ -223,8 +223,13 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
         assert_eq!(answer(&group, &[], name).unwrap(), format!("200 {file}"));
         assert_eq!(tftp(name), file);
     }
-    assert!(answer(&group, &[], "keys/private").unwrap().starts_with("403 "));
-    assert_eq!(tftp("keys/private"), "");
+    for name in ["keys/private", "KEYS/private"] {
+        assert!(answer(&group, &[], name).unwrap().starts_with("403 "), "{name}");
+        assert_eq!(tftp(name), "");
+    }
+    let listed = answer(&group, &[], "").unwrap();
+    assert!(listed.contains("hosts/") && !listed.contains("keys/"), "{listed}");
+    assert!(answer(&group, &[], "keys/").unwrap().starts_with("404 "));
     let explained = group
         .succeed(&["files", "explain", "hosts/aa-bb", "--from", "192.0.2.7"])
         .unwrap();

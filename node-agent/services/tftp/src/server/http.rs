@@ -47,7 +47,7 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long running answers may take when the service ends: the longest `drainSeconds`, after which the member ends them in
 /// any case. Boot firmware does not ask again for the rest of a file.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Files and directories that a listing shows.
+/// Files and directories that a listing shows. It also ends after so many files that rules refuse to its client.
 const LISTED_MAX: usize = 10_000;
 /// The most that the kernel is asked to send at once: it may have to read that much from the disk meanwhile.
 const SEND_BYTES_MAX: u64 = 1 << 20;
@@ -178,11 +178,11 @@ impl Web {
                     None,
                 );
             }
-            Named::Missing(path) => return (self.missing(request, path.as_ref()), None),
+            Named::Missing(path) => return (self.missing(request, client, path.as_ref()), None),
         };
         match self.files.open(&path).await {
             Ok(file) => (request.answer(&file.version), Some(Source::File(file))),
-            Err(GetError::NotFound(path)) => (self.missing(request, Some(&path)), None),
+            Err(GetError::NotFound(path)) => (self.missing(request, client, Some(&path)), None),
             Err(error @ GetError::Fetch(_)) => {
                 warn!(%path, error = crate::files::with_causes(&error), "content cannot be read");
                 let text = "the file cannot be read now: try again later";
@@ -192,13 +192,22 @@ impl Web {
     }
 
     /// The answer where no file has this name: perhaps a directory has it.
-    fn missing(&self, request: &Request, path: Option<&FilePath>) -> Answer {
+    fn missing(&self, request: &Request, client: IpAddr, path: Option<&FilePath>) -> Answer {
         let is_root = request.name.trim_matches('/').is_empty();
         if self.options.lists_directories && (is_root || path.is_some()) {
             let name = path
                 .filter(|_| !is_root)
                 .map_or_else(String::new, |path| format!("{path}/"));
-            let entries = self.replica.local(|state| entries(state, &name));
+            let entries = self.replica.local(|state| {
+                entries(state, &name, |rest| {
+                    let asked = Asked {
+                        name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
+                        client,
+                        writes: false,
+                    };
+                    self.naming.resolve(state, asked, &mut |_| {}) != Named::Refused
+                })
+            });
             if is_root || !entries.is_empty() {
                 return if request.name.ends_with('/') {
                     Answer::page(listing(&name, entries))
@@ -255,9 +264,10 @@ fn log_change(alarm: Option<&str>) {
     }
 }
 
-/// What is directly in the directory `name`, which ends with a slash unless it is the first one.
-fn entries(state: &TftpState, name: &str) -> Vec<Entry> {
-    let mut entries = Vec::new();
+/// What is directly in the directory `name`, which ends with a slash unless it is the first one. `may_have` says
+/// whether the client gets a file, by its name from there on.
+fn entries(state: &TftpState, name: &str, may_have: impl Fn(&str) -> bool) -> Vec<Entry> {
+    let (mut entries, mut refused) = (Vec::new(), 0);
     for (path, version) in state.files_with(name) {
         let rest = &path.as_str()[name.len()..];
         let entry = match rest.split_once('/') {
@@ -265,10 +275,15 @@ fn entries(state: &TftpState, name: &str) -> Vec<Entry> {
             None => Entry::File(rest.to_owned(), version.size),
         };
         // The files of a directory stand together.
-        if entries.last() != Some(&entry) {
-            entries.push(entry);
+        if entries.last() == Some(&entry) {
+            continue;
         }
-        if entries.len() == LISTED_MAX {
+        if may_have(rest) {
+            entries.push(entry);
+        } else {
+            refused += 1;
+        }
+        if entries.len() == LISTED_MAX || refused == LISTED_MAX {
             break;
         }
     }

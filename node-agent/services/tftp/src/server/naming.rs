@@ -1,5 +1,6 @@
 //! Which file a request gets: the rules for names, applied to the group's files.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -66,16 +67,45 @@ impl Naming {
             note(format_args!("a name has at most {REQUEST_BYTES_MAX} bytes"));
             return Named::Missing(None);
         }
-        let find = |path: &FilePath| self.find(state, path);
+        let is_folded = Cell::new(false);
+        let find = |path: &FilePath| {
+            self.find(state, path)
+                .inspect(|found| is_folded.set(found != path))
+        };
+        let (file, terms) = match self.apply_rules(asked, &find, note) {
+            Named::File(file, terms) if is_folded.get() => (file, terms),
+            named => return named,
+        };
+        // Patterns mind letter case. Another spelling must not get a file that is refused, or the source of a template.
+        let name = &spelled_like(asked.name, &file);
+        if name != asked.name {
+            note(format_args!("the rules for `{}` count, too", name.escape_debug()));
+            match self.apply_rules(Asked { name, ..asked }, &find, note) {
+                Named::Refused => return Named::Refused,
+                Named::File(same, own) if same == file && own.tables.is_some() && terms.tables.is_none() => {
+                    return Named::File(file, own);
+                }
+                Named::File(..) | Named::Missing(_) => {}
+            }
+        }
+        Named::File(file, terms)
+    }
+
+    fn apply_rules(
+        &self,
+        asked: Asked<'_>,
+        find: &dyn Fn(&FilePath) -> Option<FilePath>,
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Named {
         let Some(map_file) = &self.map_file else {
-            return self.names.resolve(asked.name, asked.client, &find, note);
+            return self.names.resolve(asked.name, asked.client, find, note);
         };
         let is_file = |name: &str| FilePath::try_new(name).is_ok_and(|path| find(&path).is_some());
         match map_file.read(|map_file| map_file.apply(asked, &is_file)) {
             Ok(name) => {
                 let (old, new) = (asked.name.escape_debug(), name.escape_debug());
                 note(format_args!("the map file makes `{new}` of `{old}`"));
-                self.names.resolve(&name, asked.client, &find, note)
+                self.names.resolve(&name, asked.client, find, note)
             }
             Err(refused) => {
                 note(format_args!("`{}`: {refused}", asked.name.escape_debug()));
@@ -127,6 +157,22 @@ impl Naming {
         // After a snapshot the number may be that of an earlier state.
         found.filter(|path| state.lookup(path).is_some()).cloned()
     }
+}
+
+/// `name` with each word in the letter case that it has in `file`. Rules may have added or removed other words, mostly at the
+/// beginning, so words are paired from the end.
+fn spelled_like(name: &str, file: &FilePath) -> String {
+    let is_gap = |character: char| character.is_ascii() && !character.is_ascii_alphanumeric();
+    let mut unpaired: Vec<&str> = file.as_str().split(is_gap).collect();
+    let mut spelled = String::new();
+    for piece in name.split_inclusive(is_gap).rev() {
+        let word = piece.trim_end_matches(is_gap);
+        let lower = word.to_lowercase();
+        let pair = unpaired.iter().rposition(|own| own.to_lowercase() == lower);
+        spelled.insert_str(0, &piece[word.len()..]);
+        spelled.insert_str(0, pair.map_or(word, |place| unpaired.remove(place)));
+    }
+    spelled
 }
 
 pub(super) fn log_change(alarm: Option<&str>) {
@@ -198,6 +244,44 @@ mod tests {
     }
 
     #[test]
+    fn another_letter_case_gets_no_file_that_is_refused() {
+        let rules = vec![
+            rule("^(keys|Ärger)/", Action::Refuse),
+            rule("^mine$", Action::Try(vec!["KEYS/a".to_owned()])),
+            rule("^", Action::Try(vec!["site/".to_owned()])),
+        ];
+        let naming = Naming::new(None, Names::new(rules), true);
+        let state = state(&["site/keys/a", "site/keys/KEYS", "site/Ärger/a", "site/open"]);
+        // U+212A is the Kelvin sign, whose lower case is `k`.
+        for name in [
+            "keys/a",
+            "KEYS/a",
+            "\\./Keys\\A",
+            "\u{212a}eys/a",
+            "KEYS/keys",
+            "ärger/a",
+        ] {
+            assert_eq!(resolved(&naming, &state, name), None, "{name}");
+        }
+        assert_eq!(resolved(&naming, &state, "OPEN").as_deref(), Some("site/open"));
+        assert_eq!(resolved(&naming, &state, "mine").as_deref(), Some("site/keys/a"));
+    }
+
+    #[test]
+    fn a_template_is_filled_in_whatever_the_letter_case() {
+        let mut template = rule("^menu$", Action::Keep);
+        template.terms.tables = Some(Vec::new());
+        let naming = Naming::new(None, Names::new(vec![template]), true);
+        let asked = Asked {
+            name: "MENU",
+            client: [192, 0, 2, 7].into(),
+            writes: false,
+        };
+        let named = naming.resolve(&state(&["menu"]), asked, &mut |_| {});
+        assert!(matches!(named, Named::File(_, terms) if terms.tables.is_some()));
+    }
+
+    #[test]
     fn clients_of_a_socket_for_both_families_are_known_by_their_own_address() {
         let rule = NameRule {
             pattern: "$".parse().unwrap(),
@@ -217,7 +301,8 @@ mod tests {
 
     #[test]
     fn names_that_no_tftp_request_can_hold_go_through_no_rule() {
-        let naming = Naming::new(None, Names::new(vec![to_a()]), false);
+        let to_a = rule("^.*$", Action::Try(vec!["a".to_owned()]));
+        let naming = Naming::new(None, Names::new(vec![to_a]), false);
         assert_eq!(resolved(&naming, &state(&["a"]), "x/y").as_deref(), Some("a"));
         assert_eq!(
             resolved(&naming, &state(&["a"]), &format!("{}x", "./".repeat(600))),
@@ -225,11 +310,11 @@ mod tests {
         );
     }
 
-    fn to_a() -> NameRule {
+    fn rule(pattern: &str, action: Action) -> NameRule {
         NameRule {
-            pattern: "^.*$".parse().unwrap(),
+            pattern: pattern.parse().unwrap(),
             from: Vec::new(),
-            action: Action::Try(vec!["a".to_owned()]),
+            action,
             terms: Terms::default(),
         }
     }
