@@ -247,6 +247,29 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
     .unwrap();
 }
 
+#[test]
+fn rules_limit_the_options_of_downloads_and_uploads() {
+    let group = Group::start_with(GroupOptions {
+        tftp_options: Some(json!({
+            "names": [{"blockSizeMax": 600, "windowSizeMax": 2, "ignoredOptions": ["timeout"]}],
+            "uploads": [{"overwrite": true}],
+        })),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    group.put("file", b"text").unwrap();
+    for opcode in ['\x01', '\x02'] {
+        let request = format!(" {opcode}file octet blksize 1400 timeout 3 windowsize 8 ").replace(' ', "\0");
+        let mut client = RawClient::connect(group.tftp_port()).unwrap();
+        let agreed = String::from_utf8_lossy(client.ask(request.as_bytes()).unwrap());
+        assert_eq!(
+            agreed.replace('\0', " "),
+            " \x06blksize 600 windowsize 2 ",
+            "{opcode:?}"
+        );
+    }
+}
+
 fn for_phones() -> GroupOptions {
     GroupOptions {
         tftp_options: Some(json!({"names": [{

@@ -156,6 +156,7 @@ impl Search<'_> {
         let path = match FilePath::try_new(name) {
             Ok(path) => path,
             Err(error) => {
+                self.lookups += 1;
                 (self.note)(format_args!(
                     "no file can be called `{}`: {error}",
                     name.escape_debug()
@@ -355,6 +356,14 @@ mod tests {
                 => File(FilePath("a"), Terms { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [] })
             "#]],
         );
+    }
+
+    #[test]
+    fn names_that_no_file_can_have_count_towards_the_bound() {
+        let doubling = (0..12).map(|_| try_names("$", &["a", "b"])).collect();
+        let (mut steps, name) = (0, "x".repeat(490));
+        Names::new(doubling).resolve(&name, [192, 0, 2, 7].into(), &|_| None, &mut |_| steps += 1);
+        assert!(steps < 10 * LOOKUPS_MAX, "{steps} steps");
     }
 
     #[test]

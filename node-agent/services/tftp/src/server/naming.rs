@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use super::made::Maker;
 use crate::names::map_file::{Asked, MapFile};
-use crate::names::{Named, Names};
+use crate::names::{Named, Names, Terms};
 use crate::packet::REQUEST_BYTES_MAX;
 use crate::path::FilePath;
 use crate::state::TftpState;
@@ -114,8 +114,9 @@ impl Naming {
         }
     }
 
-    /// The name under which an upload is stored: the first that the rules lead to. `None` if they refuse it.
-    pub(crate) fn of_upload(&self, name: &str, client: IpAddr) -> Option<String> {
+    /// The name under which an upload is stored, which is the first that the rules lead to, and their limits. `None` if they
+    /// refuse it.
+    pub(crate) fn of_upload(&self, name: &str, client: IpAddr) -> Option<(String, Terms)> {
         let client = client.to_canonical();
         let asked = Asked {
             name,
@@ -130,10 +131,10 @@ impl Naming {
             .names
             .resolve(&name, client, &|path| Some(path.clone()), &mut |_| {})
         {
-            Named::File(path, _) => Some(path.as_str().to_owned()),
+            Named::File(path, terms) => Some((path.as_str().to_owned(), terms)),
             // What is wrong with the name is told by who checks it next.
-            Named::Missing(_) => Some(name),
-            Named::Refused => None,
+            Named::Missing(_) if FilePath::try_new(&name).is_err() => Some((name, Terms::default())),
+            Named::Missing(_) | Named::Refused => None,
         }
     }
 
@@ -190,7 +191,7 @@ mod tests {
     use replication::{LogTime, State as _};
 
     use super::*;
-    use crate::names::{Action, NameRule, Terms};
+    use crate::names::{Action, NameRule};
     use crate::state::{Command, ContentHash, NewFile};
 
     fn state(names: &[&str]) -> TftpState {
@@ -320,6 +321,13 @@ mod tests {
     }
 
     #[test]
+    fn an_upload_whose_name_a_rule_makes_too_long_does_not_keep_its_own() {
+        let own_directory = rule("^", Action::Try(vec!["${address}/".to_owned()]));
+        let naming = Naming::new(None, Names::new(vec![own_directory]), false);
+        assert_eq!(naming.of_upload(&"x".repeat(495), [192, 0, 2, 7].into()), None);
+    }
+
+    #[test]
     fn map_file_comes_first_and_sees_names_as_sent() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "r ^/tftpboot/ /\na ^private\n").unwrap();
@@ -333,7 +341,7 @@ mod tests {
         assert_eq!(resolved(&naming, &state, "private"), None);
         assert_eq!(resolved(&naming, &state, "/private").as_deref(), Some("private"));
         let client = [192, 0, 2, 7].into();
-        assert_eq!(naming.of_upload("/tftpboot/b", client).as_deref(), Some("b"));
+        assert_eq!(naming.of_upload("/tftpboot/b", client).unwrap().0, "b");
         assert_eq!(naming.of_upload("private", client), None);
     }
 }

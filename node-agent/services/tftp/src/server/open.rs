@@ -190,19 +190,31 @@ fn negotiate(
     terms: &Terms,
     file_len: u64,
 ) -> packet::Negotiated {
-    let block_size_max = terms.block_size_max.unwrap_or(options.block_size_max);
+    let (block_size_max, window_size_max) = sizes_max(options, key, terms);
     let limits = packet::Limits {
-        block_size_max: whole_block_max(options, key.peer()).min(block_size_max),
-        window_size_max: terms.window_size_max.unwrap_or(options.window_size_max),
+        block_size_max,
+        window_size_max,
         file_len,
     };
-    if terms.ignored_options.is_empty() {
-        return packet::negotiate(&request.options, &limits);
-    }
-    let ignored = &terms.ignored_options;
-    let mut heard = request.options.clone();
-    heard.retain(|option| !ignored.contains(&option.name.to_ascii_lowercase()));
-    packet::negotiate(&heard, &limits)
+    packet::negotiate(&heard(request, terms).options, &limits)
+}
+
+/// The largest block, in bytes, and the largest window, in blocks, for a transfer in either direction.
+pub(crate) fn sizes_max(options: &Options, key: SessionKey, terms: &Terms) -> (u16, u16) {
+    let block_size_max = terms.block_size_max.unwrap_or(options.block_size_max);
+    (
+        whole_block_max(options, key.peer()).min(block_size_max),
+        terms.window_size_max.unwrap_or(options.window_size_max),
+    )
+}
+
+/// The request without the options that rules ignore.
+pub(crate) fn heard(request: &Request, terms: &Terms) -> Request {
+    let (mut heard, ignored) = (request.clone(), &terms.ignored_options);
+    heard
+        .options
+        .retain(|option| !ignored.contains(&option.name.to_ascii_lowercase()));
+    heard
 }
 
 /// Whether `request` would get the same OACK as the session, so that it is a repetition of the session's

@@ -135,7 +135,7 @@ impl Web {
             return Err(Answer::not_allowed(false));
         }
         let name = self.naming.of_upload(&request.name, client);
-        let permitted = name.as_deref().map(|name| self.uploads.permit(name, client));
+        let permitted = name.map(|(name, _)| self.uploads.permit(&name, client));
         let (path, rule) = match permitted {
             Some(Ok(permitted)) => permitted,
             Some(Err(why)) => return Err(forbidden(&why)),

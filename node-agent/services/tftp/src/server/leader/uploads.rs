@@ -11,7 +11,6 @@ use super::{Done, Leader};
 use crate::content::ContentError;
 use crate::files::{Draft, DraftId, Opening, PutError};
 use crate::packet::{self, ErrorCode, Request};
-use crate::server::mtu::whole_block_max;
 use crate::server::open::{self, Refusal};
 use crate::server::uploads::Wanted;
 use crate::state::{FileVersion, SessionKey};
@@ -60,16 +59,16 @@ impl Leader {
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         }
-        let Some(name) = options.naming.of_upload(&request.path, key.client()) else {
+        let Some((name, terms)) = options.naming.of_upload(&request.path, key.client()) else {
             let message = "you may not upload a file of this name here";
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         };
-        let limits = (
-            whole_block_max(options, key.peer()).min(options.block_size_max),
-            options.window_size_max,
+        let (heard, limits) = (
+            open::heard(request, &terms),
+            open::sizes_max(options, key, &terms),
         );
-        let wanted = match options.uploads.check(request, &name, key.client(), limits) {
+        let wanted = match options.uploads.check(&heard, &name, key.client(), limits) {
             Ok(wanted) => wanted,
             Err(refusal) => return self.refuse(key, &request.path, &refusal),
         };
