@@ -158,6 +158,14 @@ impl<'a> PausedPod<'a> {
         signal(paused.cluster, &paused.processes, "STOP")?;
         Ok(paused)
     }
+
+    /// Pauses a member, and gives its pod an image that cannot exist. Otherwise the member would fail its liveness probe, and
+    /// the kubelet would start it again.
+    pub fn for_good(space: &Space<'a>, pod: &str) -> anyhow::Result<Self> {
+        let paused = Self::pause(space, pod)?;
+        space.kubectl(&["set", "image", "pod", pod, "agent=INVALID"])?;
+        Ok(paused)
+    }
 }
 
 impl Drop for PausedPod<'_> {

@@ -45,7 +45,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
         .into_iter()
         .filter(|pod| *pod != leader);
     let (first, second) = (others.next().unwrap(), others.next().unwrap());
-    let _first = PausedPod::pause(&space, first).unwrap();
+    let _first = PausedPod::for_good(&space, first).unwrap();
     prometheus.await_alert("QuorateQuorumAtRisk").unwrap();
     prometheus.await_alert("QuorateMemberMissing").unwrap();
     let paused = PausedPod::pause(&space, second).unwrap();
@@ -65,7 +65,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     prometheus.await_alert("QuorateMemberLagging").unwrap();
 
     // The last one starts again and again, and finds nobody to catch up with.
-    let _second = PausedPod::pause(&space, second).unwrap();
+    let _second = PausedPod::for_good(&space, second).unwrap();
     for restarts in 1..5 {
         kill_processes(&space, &leader).unwrap();
         let seen = format!("changes(process_start_time_seconds{{member=\"{leader}\"}}[30m]) >= {restarts}");
