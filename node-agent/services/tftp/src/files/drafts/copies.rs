@@ -152,21 +152,31 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Returns once a majority has as much of the draft as is here now.
-    pub(super) async fn is_copied(&self, draft: &Draft) {
+    /// Returns once a majority has as much of the draft as is here now. Members that refuse copies count only where the
+    /// others are no majority: then no upload could end otherwise.
+    pub(in crate::files) async fn is_copied(&self, draft: &Draft) {
         if draft.opening.leader_only {
             return;
         }
         let here = draft.extent();
-        let has = |copied: &Copied| match copied {
-            Copied::Has(extent) => *extent >= here,
-            Copied::Refuses => true,
-        };
+        let group = &self.inner.group;
         let is_enough = |copies: &BTreeMap<NodeId, Copied>| {
-            let others = copies.iter().filter(|(_, copied)| has(copied));
-            let mut holders: BTreeSet<_> = others.map(|(id, _)| *id).collect();
-            holders.insert(self.inner.group.id());
-            self.inner.group.is_quorum(&holders)
+            let mut holders = BTreeSet::from([group.id()]);
+            let mut refusers = BTreeSet::new();
+            for (id, copied) in copies {
+                match copied {
+                    Copied::Has(extent) => holders.extend((*extent >= here).then_some(id)),
+                    Copied::Refuses => refusers.extend([*id]),
+                }
+            }
+            if !refusers.is_empty() {
+                let others = group.peers().into_iter().map(|peer| peer.id);
+                let willing = others.filter(|id| !refusers.contains(id));
+                if !group.is_quorum(&willing.chain([group.id()]).collect()) {
+                    holders.extend(refusers);
+                }
+            }
+            group.is_quorum(&holders)
         };
         let mut copies = draft.copies.subscribe();
         drop(copies.wait_for(is_enough).await);
@@ -353,6 +363,11 @@ impl Draft {
     fn copied(&self, peer: NodeId, copied: Copied) {
         self.copies
             .send_if_modified(|copies| copies.insert(peer, copied) != Some(copied));
+    }
+
+    #[cfg(test)]
+    pub(in crate::files) fn is_refused_by(&self, peer: NodeId) -> bool {
+        self.copies.borrow().get(&peer) == Some(&Copied::Refuses)
     }
 }
 

@@ -118,6 +118,28 @@ async fn members_that_know_no_copies_hold_up_no_upload() {
 }
 
 #[tokio::test]
+async fn member_that_refuses_is_no_copy_while_another_could_be_one() {
+    let fixture = fixture(3).await;
+    let refuses: Answerer = Arc::new(|_| peer::refused("the disk is full"));
+    *lock(&fixture.net.members[&2].answerer) = Some(refuses);
+    fixture.net.fail(3, Fault::Down);
+    keeping(&fixture, async {
+        let files = &fixture.files[&1];
+        let draft = files.draft(ID, &opening(false)).unwrap();
+        let bytes = pattern(3000);
+        tokio::select! {
+            biased;
+            () = receive(files, &draft, &bytes) => panic!("no other member has the bytes"),
+            () = until_true(|| draft.is_refused_by(2)) => {}
+        }
+        assert!(futures::poll!(std::pin::pin!(files.is_copied(&draft))).is_pending());
+        fixture.net.fail(3, Fault::None);
+        receive(files, &draft, &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn upload_that_is_given_up_leaves_nothing() {
     let fixture = fixture(3).await;
     keeping(&fixture, async {
