@@ -270,6 +270,38 @@ fn rules_limit_the_options_of_downloads_and_uploads() {
     }
 }
 
+#[test]
+fn another_letter_case_replaces_no_file() {
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_options: Some(json!({"ignoreCase": true, "uploads": [{"prefix": ""}]})),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    group.put("Boot/BCD", b"own").unwrap();
+    let mut client = RawClient::connect(group.tftp_port()).unwrap();
+    let refused = client.ask(b"\0\x02BOOT/BCD\0octet\0").unwrap();
+    assert!(refused.starts_with(b"\0\x05\0\x06"), "{refused:?}");
+    let refused = answer(&group, &["-X", "PUT", "-d", "other"], "BOOT/BCD").unwrap();
+    assert!(refused.starts_with("409 "), "{refused}");
+}
+
+#[test]
+fn listing_names_no_directory_of_another_client() {
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_options: Some(json!({"names": [{"pattern": "^", "to": ["${address}/"]}]})),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    group.put("192.0.2.9/a", b"text").unwrap();
+    let listed = answer(&group, &[], "").unwrap();
+    assert!(
+        listed.starts_with("200 ") && !listed.contains("192.0.2.9"),
+        "{listed}"
+    );
+}
+
 fn for_phones() -> GroupOptions {
     GroupOptions {
         tftp_options: Some(json!({"names": [{

@@ -187,7 +187,13 @@ impl Search<'_> {
                     let whole = groups.get(0)?;
                     for to in names {
                         let mut changed = name[..whole.start()].to_owned();
-                        groups.expand(&to.replace(ADDRESS, &self.client.to_string()), &mut changed);
+                        // Part by part: pasted behind `$1`, the address would become a part of the group's number.
+                        for (place, part) in to.split(ADDRESS).enumerate() {
+                            if place > 0 {
+                                changed.push_str(&self.client.to_string());
+                            }
+                            groups.expand(part, &mut changed);
+                        }
                         changed.push_str(&name[whole.end()..]);
                         let shown = changed.escape_debug();
                         (self.note)(format_args!(

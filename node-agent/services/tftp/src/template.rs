@@ -98,6 +98,12 @@ mod tests {
     }
 
     #[test]
+    fn line_break_behind_a_tag_stays_only_if_asked_for() {
+        assert_eq!(filled("a{% if mac %}b{% endif %}\nc").unwrap(), "abc");
+        assert_eq!(filled("a{% if mac %}b{% endif +%}\nc").unwrap(), "ab\nc");
+    }
+
+    #[test]
     fn what_is_missing_is_named() {
         for (template, part) in [
             ("a\n{{ serial }}", "line 2: undefined value"),

@@ -69,7 +69,8 @@ impl Conditions {
         }
         let is_known = match (&self.if_none_match, self.if_modified_since) {
             (Some(tags), _) => lists(tags, tag, true),
-            (None, Some(since)) => modified <= since,
+            // Not "or later", as RFC 9110 §13.1.3 recommends: rules can lead a name to an older file than the client has.
+            (None, Some(since)) => modified == since,
             (None, None) => false,
         };
         if is_known {

@@ -118,6 +118,10 @@ fn conditions_are_checked_in_their_order() {
         (format!("If-None-Match: \"x\"\nIf-Modified-Since: {same}\n"), 200),
         (format!("If-Modified-Since: {same}\n"), 304),
         (format!("If-Modified-Since: {later}\n"), 200),
+        (
+            "If-Modified-Since: Mon, 22 Dec 2025 12:00:00 GMT\n".to_owned(),
+            200,
+        ),
         ("If-Modified-Since: soon\n".to_owned(), 200),
         (format!("If-Match: {tag}\n"), 200),
         (format!("If-Match: W/{tag}\n"), 412),

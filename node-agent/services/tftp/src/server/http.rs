@@ -47,7 +47,7 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long running answers may take when the service ends: the longest `drainSeconds`, after which the member ends them in
 /// any case. Boot firmware does not ask again for the rest of a file.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Files and directories that a listing shows. It also ends after so many files that rules refuse to its client.
+/// Files and directories that a listing shows. It also ends after so many files that rules keep from its client.
 const LISTED_MAX: usize = 10_000;
 /// The most that the kernel is asked to send at once: it may have to read that much from the disk meanwhile.
 const SEND_BYTES_MAX: u64 = 1 << 20;
@@ -198,15 +198,19 @@ impl Web {
             let name = path
                 .filter(|_| !is_root)
                 .map_or_else(String::new, |path| format!("{path}/"));
-            let entries = self.replica.local(|state| {
-                entries(state, &name, |rest| {
-                    let asked = Asked {
-                        name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
-                        client,
-                        writes: false,
-                    };
-                    self.naming.resolve(state, asked, &mut |_| {}) != Named::Refused
-                })
+            // The state is locked for one name at a time: the rules for thousands would hold up the log.
+            let files = self.replica.local(|state| {
+                let files = state.files_with(&name);
+                files.map(|(path, file)| (path.clone(), file.size)).collect()
+            });
+            let entries = entries(files, &name, |rest| {
+                let asked = Asked {
+                    name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
+                    client,
+                    writes: false,
+                };
+                let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
+                matches!(self.replica.local(resolve), Named::File(..))
             });
             if is_root || !entries.is_empty() {
                 return if request.name.ends_with('/') {
@@ -264,15 +268,15 @@ fn log_change(alarm: Option<&str>) {
     }
 }
 
-/// What is directly in the directory `name`, which ends with a slash unless it is the first one. `may_have` says
-/// whether the client gets a file, by its name from there on.
-fn entries(state: &TftpState, name: &str, may_have: impl Fn(&str) -> bool) -> Vec<Entry> {
+/// What is directly in the directory `name`, which ends with a slash unless it is the first one. `files` are all below it, in
+/// order, with their sizes. `may_have` says whether the client gets a file, by its name from there on.
+fn entries(files: Vec<(FilePath, u64)>, name: &str, may_have: impl Fn(&str) -> bool) -> Vec<Entry> {
     let (mut entries, mut refused) = (Vec::new(), 0);
-    for (path, version) in state.files_with(name) {
+    for (path, size) in files {
         let rest = &path.as_str()[name.len()..];
         let entry = match rest.split_once('/') {
             Some((directory, _)) => Entry::Directory(directory.to_owned()),
-            None => Entry::File(rest.to_owned(), version.size),
+            None => Entry::File(rest.to_owned(), size),
         };
         // The files of a directory stand together.
         if entries.last() == Some(&entry) {

@@ -115,7 +115,7 @@ impl Naming {
     }
 
     /// The name under which an upload is stored, which is the first that the rules lead to, and their limits. `None` if they
-    /// refuse it.
+    /// refuse it, or lead it to a template: one client's file must not replace what all are made from.
     pub(crate) fn of_upload(&self, name: &str, client: IpAddr) -> Option<(String, Terms)> {
         let client = client.to_canonical();
         let asked = Asked {
@@ -131,6 +131,11 @@ impl Naming {
             .names
             .resolve(&name, client, &|path| Some(path.clone()), &mut |_| {})
         {
+            Named::File(path, terms)
+                if terms.tables.is_some() && !FilePath::try_new(&name).is_ok_and(|own| own == path) =>
+            {
+                None
+            }
             Named::File(path, terms) => Some((path.as_str().to_owned(), terms)),
             // What is wrong with the name is told by who checks it next.
             Named::Missing(_) if FilePath::try_new(&name).is_err() => Some((name, Terms::default())),
@@ -138,7 +143,8 @@ impl Naming {
         }
     }
 
-    fn find(&self, state: &TftpState, path: &FilePath) -> Option<FilePath> {
+    /// The file that has this name, in another letter case if that is ignored.
+    pub(crate) fn find(&self, state: &TftpState, path: &FilePath) -> Option<FilePath> {
         if state.lookup(path).is_some() {
             return Some(path.clone());
         }
@@ -325,6 +331,25 @@ mod tests {
         let own_directory = rule("^", Action::Try(vec!["${address}/".to_owned()]));
         let naming = Naming::new(None, Names::new(vec![own_directory]), false);
         assert_eq!(naming.of_upload(&"x".repeat(495), [192, 0, 2, 7].into()), None);
+    }
+
+    #[test]
+    fn upload_does_not_replace_the_template_that_its_name_leads_to() {
+        let mut phones = rule("^[0-9a-f]{12}.cfg$", Action::Try(vec!["phone.cfg".to_owned()]));
+        phones.terms.tables = Some(Vec::new());
+        let naming = Naming::new(None, Names::new(vec![phones]), false);
+        assert_eq!(naming.of_upload("0004f2aabbcc.cfg", [192, 0, 2, 7].into()), None);
+    }
+
+    #[test]
+    fn address_may_follow_a_group() {
+        let hosts = rule("^hosts/", Action::Try(vec!["$0${address}/".to_owned()]));
+        let naming = Naming::new(None, Names::new(vec![hosts]), false);
+        let file = "hosts/192.0.2.7/a";
+        assert_eq!(
+            resolved(&naming, &state(&[file]), "hosts/a").as_deref(),
+            Some(file)
+        );
     }
 
     #[test]

@@ -180,7 +180,8 @@ pub(crate) async fn open(
             }
         }
     }
-    Opened::Refused(not_found())
+    // The file was replaced each time. "Not found" would send a boot loader on to its next name; after silence it asks again.
+    Opened::Nothing
 }
 
 fn negotiate(

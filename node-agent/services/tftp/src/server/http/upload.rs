@@ -92,7 +92,12 @@ impl Web {
         };
         // A member that was just started would take a file for a new one.
         self.replica.caught_up().await;
-        let is_new = self.replica.local(|state| state.lookup(&path).is_none());
+        let found = self.replica.local(|state| self.naming.find(state, &path));
+        let is_new = found.as_ref() != Some(&path);
+        if is_new && found.is_some() && !overwrite {
+            let text = "there is a file of this name in another letter case";
+            return Ok((Answer::text(Status::Conflict, text), false));
+        }
         let mut incoming = Incoming {
             line,
             bytes,

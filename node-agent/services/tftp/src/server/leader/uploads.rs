@@ -101,11 +101,8 @@ impl Leader {
         if active.count() >= UPLOADS_MAX || running.len() >= LINGERING_MAX {
             return busy("too many uploads on this server: try again later");
         }
-        let exists = || {
-            self.context
-                .replica
-                .local(|state| state.lookup(&wanted.path).is_some())
-        };
+        let (replica, naming) = (&self.context.replica, &self.context.options.naming);
+        let exists = || replica.local(|state| naming.find(state, &wanted.path).is_some());
         (!wanted.overwrite && exists()).then(exists_already)
     }
 
