@@ -225,6 +225,15 @@ fn validate(args: &Args) -> anyhow::Result<()> {
                 "--{service}-root {}: there is no such directory",
                 root.display()
             );
+            let data = std::path::absolute(args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
+            // The directory may not be there yet.
+            let nearest = data.ancestors().find_map(|dir| dir.canonicalize().ok());
+            ensure!(
+                !nearest.unwrap_or_default().starts_with(root.canonicalize()?),
+                "--{service}-root {}: clients would get the group's token and data, which are in {}: give a --dir outside of it",
+                root.display(),
+                data.display()
+            );
         }
     }
     if let Some(filter) = &args.log_level {
@@ -292,6 +301,16 @@ mod tests {
         Cli::try_parse_from(all)
             .map(|cli| cli.args)
             .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn data_is_not_among_the_served_files() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path().to_str().unwrap();
+        let check = |dir: &str| validate(&parse(&["--tftp-root", root, "--dir", dir]).unwrap());
+        let refused = check(&format!("{root}/state")).unwrap_err();
+        assert!(refused.to_string().contains("give a --dir outside"), "{refused}");
+        check(&format!("{root}-state")).unwrap();
     }
 
     #[test]
