@@ -114,7 +114,10 @@ impl Directory {
     /// Sees to it that changes from now on are told, also when another directory has taken the place of the former.
     async fn begin_to_watch(&mut self) {
         let place = Place::of(&self.directory).ok();
-        if self.watch.as_ref().is_some_and(|(_, watched)| *watched == place) {
+        if let Some((watch, watched)) = &self.watch
+            && *watched == place
+            && !watch.as_ref().is_some_and(Watch::is_over)
+        {
             return;
         }
         let directory = self.directory.clone();

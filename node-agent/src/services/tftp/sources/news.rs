@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, ensure};
 use notify::{Config, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
@@ -22,6 +23,7 @@ const LOCAL: [i64; 7] = [
 /// Watches a directory and everything below it.
 pub(super) struct Watch {
     changed: Arc<Notify>,
+    is_over: Arc<AtomicBool>,
     _watcher: RecommendedWatcher,
 }
 
@@ -35,10 +37,15 @@ impl Watch {
             .context("asking for the type of the file system")?
             .f_type;
         ensure!(LOCAL.contains(&kind), "other machines may change files there");
-        let changed = Arc::new(Notify::new());
-        let tell = changed.clone();
-        // Whatever it was, an error included: a look finds out.
-        let handler = move |_| tell.notify_one();
+        let (changed, is_over) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
+        let (tell, end, root) = (changed.clone(), is_over.clone(), directory.to_owned());
+        let handler = move |event: notify::Result<notify::Event>| {
+            if event.is_ok_and(|event| event.kind.is_remove() && event.paths.contains(&root)) {
+                end.store(true, Ordering::Release);
+            }
+            // Whatever it was, an error included: a look finds out.
+            tell.notify_one();
+        };
         // Without events for reading, which the looks themselves would cause.
         let kinds = EventKindMask::CORE | EventKindMask::ACCESS_CLOSE;
         let config = Config::default()
@@ -48,8 +55,14 @@ impl Watch {
         watcher.watch(directory, RecursiveMode::Recursive)?;
         Ok(Self {
             changed,
+            is_over,
             _watcher: watcher,
         })
+    }
+
+    /// Whether the directory was removed, which ends its watch. A new one in its place may have the same inode.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Acquire)
     }
 
     /// Resolves when something has changed since the last call.
@@ -77,6 +90,15 @@ mod tests {
             std::fs::write(root.path().join("below/a"), text).unwrap();
             watch.changed().await;
         }
+    }
+
+    #[tokio::test]
+    async fn watch_ends_with_its_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let watch = Watch::start(root.path()).unwrap();
+        std::fs::remove_dir(root.path()).unwrap();
+        watch.changed().await;
+        assert!(watch.is_over());
     }
 
     #[test]
