@@ -251,6 +251,30 @@ fn directory_is_followed_while_the_group_runs() {
 }
 
 #[test]
+fn imported_file_belongs_to_no_source_any_more() {
+    let root = tempfile::tempdir().unwrap();
+    for name in ["goes", "stays"] {
+        std::fs::write(root.path().join(name), "January").unwrap();
+    }
+    let source = serde_json::json!({"type": "directory", "name": "boot", "directory": root.path()});
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_options: Some(serde_json::json!({ "sources": [source] })),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    has(&group, &[("goes", "January"), ("stays", "January")]).unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    std::fs::write(copy.path().join("stays"), "January").unwrap();
+    let copy = copy.path().to_str().unwrap();
+    group.succeed(&["files", "import", copy]).unwrap();
+    for name in ["stays", "goes"] {
+        std::fs::remove_file(root.path().join(name)).unwrap();
+    }
+    has(&group, &[("stays", "January")]).unwrap();
+}
+
+#[test]
 fn restart_changes_only_what_the_directory_brought() {
     let root = tempfile::tempdir().unwrap();
     std::fs::create_dir(root.path().join("backup")).unwrap();

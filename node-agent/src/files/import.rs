@@ -12,6 +12,7 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use operator_api::admin::FileInfo;
+use operator_api::config::LOCAL_ROOT;
 use sha2::{Digest, Sha256};
 use tftp::files::{Import, ImportedFile};
 
@@ -102,7 +103,9 @@ async fn bring(
     let name = file.path.as_str();
     let failed = |error: &anyhow::Error| Brought::Failed(left_out_as(&file.source, &format!("{error:#}")));
     if let Some(known) = known {
-        if known.size == file.size {
+        // A file that remained a source's would be removed with that source. Those of `local` stay without their directory.
+        let takes_over = source.is_none() && known.source.as_deref().is_some_and(|of| of != LOCAL_ROOT);
+        if known.size == file.size && !takes_over {
             match digest_of(file.source.clone()).await {
                 Ok(digest) if digest == known.sha256 => return Ok(Brought::Same(file.size)),
                 Ok(_) => {}
@@ -198,10 +201,9 @@ impl Imported {
         }
         if !self.kept.is_empty() {
             text.push_str(&format!(
-                "; {} left as somebody else put them: {}; `quorate-agent files import {}` replaces them",
+                "; {} left as somebody else put them: {}; after `quorate-agent files rm`, those of the directory take their place",
                 self.kept.len(),
-                first_of(&self.kept),
-                root.display()
+                first_of(&self.kept)
             ));
         }
         if !self.left_out.is_empty() {
@@ -278,7 +280,8 @@ mod tests {
         };
         let text = imported.sentence(Path::new("root"));
         let expected = "1 file imported from root, 2 unchanged, 3 removed that it has no more; 1 left as somebody else put \
-                        them: switch.cfg; `quorate-agent files import root` replaces them; 22 left out: \"0\\t\" (why), ";
+                        them: switch.cfg; after `quorate-agent files rm`, those of the directory take their place; \
+                        22 left out: \"0\\t\" (why), ";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.ends_with("\"19\\t\" (why) and 2 more"), "{text}");
     }
