@@ -1,6 +1,7 @@
 //! `quorate-agent kv`: the key-value store from the command line, for people and scripts.
 
 mod command;
+mod descendants;
 mod locks;
 mod streams;
 

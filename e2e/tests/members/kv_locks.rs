@@ -137,6 +137,42 @@ fn command_ends_with_the_lock_and_is_told_to_stop() {
 }
 
 #[test]
+fn children_of_the_command_end_with_the_lock_also_when_the_log_is_full() {
+    let group = group();
+    let work = r#"sh -c 'trap "kill \$!; echo told; exit" TERM; sleep 100 & echo begun; wait'; true"#;
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", r#"exec "$@" 2>/dev/full"#, "sh"])
+        .arg(agent().unwrap());
+    command.args([
+        "kv",
+        "--endpoint",
+        &format!("http://127.0.0.1:{}", group.kv_port()),
+    ]);
+    command.args(["lock", "work", "--", "sh", "-c", work]);
+    let mut robbed = Process::start("robbed", command, group.scratch().join("robbed")).unwrap();
+    prints(&robbed, "begun");
+    group
+        .succeed(&["kv", "delete", "--recurse", "work/", "--blocking"])
+        .unwrap();
+    assert_eq!(robbed.wait(PATIENCE).unwrap().code(), Some(124));
+    assert_eq!(robbed.output(), "begun\ntold\n");
+}
+
+#[test]
+fn who_is_removed_together_with_the_holder_never_leads() {
+    let group = group();
+    let holder = start(&group, "holder", &["elect", "chair", "first"]);
+    prints(&holder, "\tfirst");
+    let mut next = start(&group, "next", &["elect", "chair", "second"]);
+    are_there(&group, "chair", 2);
+    let mut removal = start_etcdctl(&group, "removal", &["del", "--prefix", "chair/"]);
+    removal.succeed(PATIENCE).unwrap();
+    next.wait(PATIENCE).unwrap();
+    assert!(!next.output().contains("\tsecond"), "{}", next.output());
+}
+
+#[test]
 fn etcdctl_and_ours_have_the_same_locks_and_elections() {
     let group = group();
     let mut theirs = start_etcdctl(&group, "theirs", &["lock", "work"]);

@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
+use super::descendants::Descendants;
 use super::{EXIT_TIMEOUT, given};
 
 /// The lock was lost, and the command was ended. `timeout` ends so, too, when it has ended a command.
@@ -24,7 +25,7 @@ const EXIT_NOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
 /// What shells add to the number of the signal that ended a command.
 const EXIT_SIGNAL: i32 = 128;
-/// How long a command may take to end when the lock is lost, until it is killed.
+/// How long a command and its children may take to end when the lock is lost, until they are killed.
 const KILL_AFTER: Duration = Duration::from_secs(5);
 /// The command finds its key and the key's revision in these variables.
 const KEY_VARIABLE: &str = "QUORATE_LOCK_KEY";
@@ -163,25 +164,35 @@ async fn run_holding(
             }));
         }
     };
-    loop {
+    let mut descendants = Descendants::default();
+    let exit = loop {
         tokio::select! {
-            status = child.wait() => return Ok(code(number(status.context("waiting for the command")?))),
+            status = child.wait() => break code(number(status.context("waiting for the command")?)),
             signal = stops.next() => {
                 if !is_from_terminal(signal) {
-                    send(&child, signal);
+                    send(&child, signal, &mut descendants);
                 }
             }
             why = lock.lost() => {
-                say(&format!("the lock is lost, so the command is ended: {why}"))?;
-                break;
+                send(&child, Signal::TERM, &mut descendants);
+                // A log that cannot be written must not keep the command alive.
+                say(&format!("the lock is lost, so the command is ended: {why}")).ok();
+                break ExitCode::from(EXIT_LOST);
             }
         }
+    };
+    // The command goes first, since it may want to end its children by itself.
+    let ended = async {
+        child.wait().await.ok();
+        descendants.send(Signal::TERM);
+        descendants.ended().await;
+    };
+    if timeout(KILL_AFTER, ended).await.is_err() {
+        send(&child, Signal::KILL, &mut descendants);
+        descendants.send(Signal::KILL);
+        child.wait().await.context("killing the command")?;
     }
-    send(&child, Signal::TERM);
-    if timeout(KILL_AFTER, child.wait()).await.is_err() {
-        child.kill().await.context("killing the command")?;
-    }
-    Ok(ExitCode::from(EXIT_LOST))
+    Ok(exit)
 }
 
 /// Gives everything up that the lease holds.
@@ -202,9 +213,11 @@ fn is_from_terminal(signal: Signal) -> bool {
     signal == Signal::INT && foreground() == Some(getpgrp())
 }
 
-fn send(child: &Child, signal: Signal) {
+/// Sends the command a signal, and notes what it may leave behind when it ends.
+fn send(child: &Child, signal: Signal, descendants: &mut Descendants) {
     let id = child.id().and_then(|id| id.try_into().ok());
     if let Some(process) = id.and_then(Pid::from_raw) {
+        descendants.add(process);
         // It fails only if the command has ended.
         kill_process(process, signal).ok();
     }

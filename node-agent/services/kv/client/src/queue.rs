@@ -222,6 +222,10 @@ impl KeptLease {
                 Turn::Waits => {}
                 Turn::Lost => return Err(key_removed()),
                 Turn::Come => {
+                    // The revision that removed the keys before this one may remove it too, in an event that is still to come.
+                    if !self.client.get(&key, TERMS).await?.settled()?.valid {
+                        return Err(key_removed());
+                    }
                     return Ok(Place {
                         lease: self,
                         queue,
