@@ -99,7 +99,7 @@ async fn values_are_read_as_they_were_stored() {
     let value = ask(&group, "GET", "/v1/kv/k?raw=true").await;
     assert_eq!((value.status, &value.body[..]), (200, &[0xff, 0][..]));
     assert_eq!(value.fields["content-type"], "application/octet-stream");
-    let absent = ask(&group, "GET", "/v1/kv/absent?raw=true").await;
+    let absent = ask(&group, "GET", "/v1/kv/absent?raw").await;
     assert_eq!(absent.status, 404);
 }
 

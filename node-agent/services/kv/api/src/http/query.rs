@@ -103,7 +103,7 @@ impl Query {
             "seq" => self.seq = Some(number(name, value, 1..=u64::MAX)?),
             "first" => self.first = boolean(name, value)?,
             "floor" => self.floor = number(name, value, 0..=u64::MAX)?,
-            "raw" => self.raw = boolean(name, value)?,
+            "raw" => self.raw = value.is_empty() || boolean(name, value)?,
             "wholeLines" => self.whole_lines = boolean(name, value)?,
             "prefix" => self.prefix = Some(text(name, value)?),
             "after" => self.after = Some(text(name, value)?),
