@@ -12,6 +12,7 @@ use e2e::clock::{PATIENCE, eventually};
 use e2e::etcd::{Store, programs};
 use e2e::process::{Process, signal};
 use e2e::{Group, GroupOptions};
+use expect_test::expect;
 use operator_api::config::ServiceKind;
 use regex_lite::Regex;
 use rustix::process::Signal;
@@ -420,6 +421,51 @@ etcdctl check datascale 2>/dev/null
 "#;
 
 #[test]
+fn etcdctl_is_told_why_where_it_cannot_do_what_it_does_on_etcd() {
+    let commands = [
+        "member add other --peer-urls=http://127.0.0.1:1",
+        "member remove 1",
+        "member update 1 --peer-urls=http://127.0.0.1:1",
+        "member promote 1",
+        "user add other:secret",
+        "user delete other",
+        "user passwd other --interactive=false <<< secret",
+        "user grant-role other role",
+        "user revoke-role other role",
+        "role add role",
+        "role delete role",
+        "role grant-permission role read key",
+        "role revoke-permission role key",
+        "auth enable",
+        "auth disable",
+        "downgrade validate 3.5",
+        "downgrade enable 3.5",
+        "downgrade cancel",
+    ];
+    let script = commands.map(|command| format!("etcdctl {command} 2>&1 | tail -n 1"));
+    let told = transcript(Store::Quorate, &script.join("\n"));
+    let reasons: BTreeSet<_> = told.lines().filter(|line| line.starts_with("Error")).collect();
+    assert_eq!(told.matches("exit status 1").count(), commands.len(), "{told}");
+    expect![[r#"
+        {
+            "Error: rpc error: code = Unimplemented desc = members are managed by the operator (`spec.replicas`), or by `quorate-agent members`",
+            "Error: rpc error: code = Unimplemented desc = the version is that of the program: see `kubectl quorate upgrade --check`",
+            "Error: rpc error: code = Unimplemented desc = users and roles are the entries of the tokens file: change it there",
+        }
+    "#]].assert_debug_eq(&reasons);
+}
+
+#[test]
+fn etcdctl_mirrors_keys_as_on_etcd() {
+    same_as_etcd(MIRROR);
+}
+
+const MIRROR: &str = r#"
+etcdctl put from/a old
+etcdctl make-mirror --prefix from/ --dest-prefix to/ $ENDPOINT >/dev/null & until_text old etcdctl watch to/a --rev 1; etcdctl put from/a new; until_text new etcdctl watch to/a --rev 1; kill $(jobs -p)
+"#;
+
+#[test]
 fn json_gateway_answers_as_etcds() {
     same_as_etcd(GATEWAY);
 }
@@ -434,12 +480,21 @@ ask /v3/kv/txn --data '{"compare":[{"target":"VALUE","key":"YQ==","value":"Mg=="
 ask /v3/kv/txn --data '{"compare":[{"target":"LEASE","key":"YQ==","lease":"1","result":"LESS"}],"success":[{"request_range":{"key":"Yg=="}}]}'
 ask /v3/kv/txn --data '{"compare":[{"target":"CREATE","key":"YQ==","create_revision":"9","result":"GREATER"}],"failure":[{"request_delete_range":{"key":"YQ=="}}]}'
 until_text ZW5k curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/watch --data '{"create_request":{"key":"Yg==","start_revision":"2"}}'
+until_text DELETE curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/watch --data '{"create_request":{"key":"YQ==","start_revision":"2","filters":["NOPUT"]}}'
+until_text ZW5k curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/watch --data '{"create_request":{"key":"AA==","range_end":"AA==","start_revision":"2","filters":["NODELETE"]}}'
 ask /v3/kv/deleterange --data '{"key":"Yg==","prev_kv":true}'
 ask /v3/kv/compaction --data '{"revision":"3"}'
 ask /v3/kv/range --data '{"key":"YQ==","revision":"2"}'
 ask /v3/lease/grant --data '{"TTL":"1000"}'
 ask /v3/lease/grant --data '{"TTL":"1000","ID":"77"}'
 ask /v3/lease/grant --data '{"TTL":"1000","ID":"77"}'
+ask /v3/election/leader --data '{"name":"ZQ=="}'
+ask /v3/election/campaign --data '{"name":"ZQ==","lease":"77","value":"MQ=="}' | head -n 1 >won; cat won
+ask /v3/election/proclaim --data "{$(grep -o '"leader":{[^}]*}' won),\"value\":\"ZW5k\"}"
+ask /v3/election/leader --data '{"name":"ZQ=="}'
+until_text ZW5k curl --silent --no-buffer --noproxy '*' $ENDPOINT/v3/election/observe --data '{"name":"ZQ=="}'
+ask /v3/election/resign --data "{$(grep -o '"leader":{[^}]*}' won)}"
+ask /v3/election/proclaim --data "{$(grep -o '"leader":{[^}]*}' won),\"value\":\"Mg==\"}"
 ask /v3/lease/revoke --data '{"ID":"77"}'
 ask /v3/lease/revoke --data '{"ID":"77"}'
 ask /v3/kv/put --data '{"key":"YQ==","lease":"78"}'
@@ -451,4 +506,6 @@ ask /v3/maintenance/status --data '{}'
 ask /v3/cluster/member/list --data '{}'
 ask /version
 ask /health
+ask /readyz
+ask /livez
 "#;

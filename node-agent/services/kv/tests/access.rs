@@ -38,6 +38,36 @@ fn request(method: &str, path: &str, token: &str, body: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_behind_revokes_no_lease_with_keys_of_another_token() {
+    let mut group = Group::with(|directory| {
+        fs::write(directory.join("tokens.json"), tokens(OPS)).unwrap();
+        AccessFiles {
+            tokens: Some(directory.join("tokens.json")),
+            ..AccessFiles::default()
+        }
+    })
+    .await;
+    group.stop(2).await;
+    let grant = request("POST", "/v1/leases?ttlSeconds=600&blocking=true", OPS, "");
+    let lease = group.send(0, &grant).await.json["lease"].clone();
+    let put = request(
+        "PUT",
+        &format!("/v1/kv/other?lease={lease}&blocking=true"),
+        OPS,
+        "v",
+    );
+    assert!(group.send(0, &put).await.valid());
+    for number in [0, 1] {
+        group.stop(number).await;
+    }
+    group.start(2).await;
+    let stream = connect(group.address(2)).await;
+    let revoke = request("DELETE", &format!("/v1/leases/{lease}?blocking=true"), APP, "");
+    let (refused, ()) = tokio::join!(exchange(stream, &revoke), group.start(0));
+    assert_eq!(refused.status, 403, "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tokens_are_asked_for_at_every_member_and_changed_ones_count() {
     let file = |directory: &Path| directory.join("tokens.json");
     let group = Group::with(|directory| {

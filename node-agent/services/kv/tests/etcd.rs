@@ -25,6 +25,7 @@ use etcd_api::v3lockpb::{LockRequest, UnlockRequest};
 use futures::{StreamExt as _, stream};
 use kv::AccessFiles;
 use support::{Events, Group, eventually, within};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
@@ -159,12 +160,6 @@ async fn what_was_read_first_can_be_watched_from_its_own_revision() {
     let group = Group::of_three().await;
     let channel = channel(&group, 0).await;
     let mut keys = KvClient::new(channel.clone());
-    let here = RangeRequest {
-        serializable: true,
-        ..range("a")
-    };
-    let empty = keys.range(here).await.unwrap().into_inner();
-    assert_eq!(empty.header.unwrap().revision, 1);
     for value in ["1", "2"] {
         assert!(group.ask(0, "PUT", "/v1/kv/a", value).await.valid());
     }
@@ -175,6 +170,75 @@ async fn what_was_read_first_can_be_watched_from_its_own_revision() {
     let event = |now: &str, before: &str| (0, "a".into(), now.into(), before.into());
     assert_eq!(told(&mut answers, 1).await, [event("2", "")]);
     assert_eq!(told(&mut answers, 1).await, [event("3", "2")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_serializable_read_showed_first_can_be_watched_after_further_writes() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, group.leader().await).await;
+    let here = RangeRequest {
+        serializable: true,
+        ..range("a")
+    };
+    let empty = KvClient::new(channel.clone()).range(here).await.unwrap();
+    assert_eq!(empty.into_inner().header.unwrap().revision, 1);
+    for value in ["1", "2"] {
+        assert!(group.ask(0, "PUT", "/v1/kv/a", value).await.valid());
+    }
+    let mut answers = watch(&channel, [all_from(1)]).await;
+    let values = told(&mut answers, 2).await.into_iter().map(|event| event.2);
+    assert_eq!(values.collect::<Vec<_>>(), ["1", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_and_elections_store_nothing_larger_than_a_put() {
+    let group = Group::of_three().await;
+    let large = "dnZ2".repeat(support::VALUE_BYTES_MAX / 3 + 1);
+    let long = "a2tr".repeat(342);
+    for (path, body) in [
+        (
+            "kv/txn",
+            format!(r#"{{"success":[{{"request_put":{{"key":"YQ==","value":"{large}"}}}}]}}"#),
+        ),
+        (
+            "election/proclaim",
+            format!(r#"{{"leader":{{"key":"{long}"}},"value":"YQ=="}}"#),
+        ),
+    ] {
+        let refused = group.ask(0, "POST", &format!("/v3/{path}"), &body).await;
+        assert_eq!(refused.json["message"], Error::RequestTooLarge.text(), "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn previous_values_count_for_the_size_of_a_watchs_answer() {
+    const KEYS: u8 = 40;
+    let mut group = Group::of_three().await;
+    group.stop(0).await;
+    group.quota_bytes = 64 << 20;
+    group.start(0).await;
+    let channel = channel(&group, 0).await;
+    let mut keys = KvClient::new(channel.clone());
+    let mut deletions = Vec::new();
+    for key in 0..KEYS {
+        let large = PutRequest {
+            key: vec![key].into(),
+            value: vec![0; 60_000].into(),
+            ..PutRequest::default()
+        };
+        keys.put(large).await.unwrap();
+    }
+    for key in 0..KEYS {
+        let one = DeleteRangeRequest {
+            key: vec![key].into(),
+            ..DeleteRangeRequest::default()
+        };
+        deletions.push(keys.delete_range(one).await.unwrap().into_inner().header.unwrap());
+    }
+    let mut answers = watch(&channel, [all_from(deletions[0].revision)]).await;
+    assert!(answers.message().await.unwrap().unwrap().created);
+    let events = answers.message().await.unwrap().unwrap().events.len();
+    assert!((1..KEYS.into()).contains(&events), "{events} events");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -461,7 +525,16 @@ async fn a_member_that_is_alone_remembers_values_and_shows_them() {
     };
     let put_here = keys.put(locally(put("a", "2"))).await.unwrap();
     assert_eq!(put_here.metadata().get("quorate-remembered").unwrap(), "true");
-    keys.put(locally(put("b", "3"))).await.unwrap();
+    let body = r#"{"key":"Yg==","value":"Mw=="}"#;
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nConnection: close\r\nquorate-consistent: false";
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let (mut stream, mut answer) = (support::connect(group.address(0)).await, String::new());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.contains("quorate-remembered: true"), "{answer}");
+    let reads = r#"{"success":[{"request_range":{"key":"YQ==","serializable":true}}]}"#;
+    let read = group.ask(0, "POST", "/v3/kv/txn", reads).await;
+    assert_eq!(read.status, 200, "{read:?}");
     let leased = PutRequest {
         lease: 5,
         ..put("c", "4")
@@ -551,4 +624,6 @@ async fn names_of_the_tokens_file_are_users() {
         store("b", Some(&token)).await.unwrap_err().code(),
         Code::PermissionDenied
     );
+    let listed = group.ask(0, "POST", "/v3/cluster/member/list", "{}").await;
+    assert_eq!(listed.status, 200, "{listed:?}");
 }

@@ -16,6 +16,7 @@ use super::batcher::Proposal;
 use super::deadline::{Deadline, reached};
 use super::leader::NoOutcome;
 use super::perform::Client;
+use crate::access::Level;
 use crate::state::{Change, Command, Key, KvState, Owner, Request};
 
 /// Bytes of keys and values in an answer, beyond which no further key of a lease is listed.
@@ -66,10 +67,31 @@ impl Context {
         }
     }
 
-    /// The keys of a lease, as far as this member knows.
-    pub(super) fn keys_of(&self, id: u64) -> Vec<Key> {
-        let lease = self.replica.local(|state| state.lease(id));
-        lease.map(|(_, _, keys)| keys).unwrap_or_default()
+    /// Ends a lease with its keys, if the caller may remove all of them.
+    pub(super) async fn revoke(&self, lease: u64, client: Client<'_>) -> Result<Answer, Refusal> {
+        let keys = match self.keys_to_check(lease, client).await {
+            Some(keys) => keys,
+            // An earlier copy of the request may have taken place.
+            None if client.may_repeat() => {
+                let sentence = "no quorum says which keys the lease has: try again";
+                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, sentence));
+            }
+            None => return Ok(timeout()),
+        };
+        for key in keys {
+            client.grant.check(Level::Write, key.text().unwrap_or_default())?;
+        }
+        self.change(Change::Revoke { lease }, client).await
+    }
+
+    /// The keys of a lease that the caller must be allowed to remove before it may revoke it; `None` if no quorum tells them
+    /// in time. This member alone may be behind, and know neither the lease nor its keys.
+    pub(super) async fn keys_to_check(&self, id: u64, client: Client<'_>) -> Option<Vec<Key>> {
+        if client.grant.allows(Level::Write, "") {
+            return Some(Vec::new());
+        }
+        let lease = self.consistent(client.deadline, |state| state.lease(id)).await?;
+        Some(lease.map(|(_, _, keys)| keys).unwrap_or_default())
     }
 
     /// Refuses a change that renews another token's lease or lets keys end with it: both would give the

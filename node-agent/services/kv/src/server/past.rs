@@ -63,9 +63,14 @@ fn is_kept(state: &KvState) -> bool {
 }
 
 impl Context {
+    /// Whether old revisions are kept, as far as this member knows.
+    pub(super) fn is_past_kept(&self) -> bool {
+        self.replica.local(is_kept)
+    }
+
     /// Makes sure that old revisions are kept from now on.
     pub(super) async fn keep_past(&self, deadline: Deadline) -> Result<(), NoPast> {
-        if self.replica.local(is_kept) {
+        if self.is_past_kept() {
             return Ok(());
         }
         // Boxed, or every request would carry room for what only the first one does.
@@ -73,7 +78,7 @@ impl Context {
     }
 
     async fn begin_past(&self, deadline: Deadline) -> Result<(), NoPast> {
-        while !self.replica.local(is_kept) {
+        while !self.is_past_kept() {
             // Another member may have seen to it already.
             match self.consistent(deadline, is_kept).await {
                 None => return Err(NoPast::Late),

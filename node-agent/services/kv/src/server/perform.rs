@@ -72,7 +72,6 @@ impl Context {
     }
 
     /// Carries an operation out. Rights that depend on more than [`Context::admit`] has seen are checked here.
-    #[expect(clippy::too_many_lines, reason = "one arm for each operation")]
     pub(super) async fn perform(
         self: &Arc<Self>,
         operation: Operation,
@@ -118,12 +117,7 @@ impl Context {
             Operation::GrantLease { ttl_ms } => self.change(Change::Grant { ttl_ms }, client).await?,
             Operation::Lease { lease } => listed_to(grant, self.lease(lease, client).await),
             Operation::KeepAlive { lease } => self.change(Change::KeepAlive { lease }, client).await?,
-            Operation::Revoke { lease } => {
-                for key in self.keys_of(lease) {
-                    grant.check(Level::Write, key.text().unwrap_or_default())?;
-                }
-                self.change(Change::Revoke { lease }, client).await?
-            }
+            Operation::Revoke { lease } => self.revoke(lease, client).await?,
             Operation::OpenSession => self.open_session(client).await?,
             Operation::Outcome { ticket } => shown_to(grant, self.outcome(ticket, client).await),
             Operation::Cancel { ticket } => shown_to(grant, self.cancel(ticket, client).await?),

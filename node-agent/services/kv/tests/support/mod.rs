@@ -51,6 +51,8 @@ pub(crate) struct Group {
     addresses: Vec<(SocketAddr, SocketAddr)>,
     members: BTreeMap<usize, Member>,
     access: AccessFiles,
+    /// That of members which start from now on.
+    pub(crate) quota_bytes: u64,
 }
 
 /// What a member answered.
@@ -122,6 +124,7 @@ impl Group {
             leaders: TcpListener::bind("127.0.0.1:0").unwrap(),
             addresses: (0..3).map(|_| (free_port(), free_port())).collect(),
             members: BTreeMap::new(),
+            quota_bytes: QUOTA_BYTES,
         };
         for number in 0..3 {
             group.start(number).await;
@@ -239,7 +242,7 @@ impl Group {
             },
             member_listen: own,
             value_bytes_max: VALUE_BYTES_MAX,
-            quota_bytes: QUOTA_BYTES,
+            quota_bytes: self.quota_bytes,
             connections_max: 64,
             doubt: Duration::from_secs(30),
             policies: vec![("kept/".to_owned(), Policy::KeepQuorum)],

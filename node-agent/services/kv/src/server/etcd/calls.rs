@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::ResponseHeader;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use kv_api::{Refusal, Terms};
+use kv_api::{KEY_BYTES_MAX, Refusal, Terms};
 use replication::Shutdown;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
@@ -19,15 +19,17 @@ use crate::server::deadline::{Deadline, now, reached};
 use crate::server::past::NoPast;
 use crate::server::perform::Client;
 use crate::server::writes::Settled;
-use crate::state::etcd::{Declined, Span};
+use crate::state::etcd::{Declined, Span, Txn};
 use crate::state::{Change, KvState, Outcome};
 
 /// How long a request may take whose client names no time, as long as etcd allows.
 const TIMEOUT: Duration = Duration::from_secs(7);
-/// Time that is left for the way back: a client that has given up hears nothing.
+/// Time that is left for the way back, but no more than a tenth of the client's: a client that has given up hears nothing.
 const WAY_BACK: Duration = Duration::from_millis(20);
 /// How long the answer to a write waits for this member to apply it. One that is far behind answers all the same.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+/// How long the first serializable read waits for the group to begin keeping its past: more than a sync of a slow disk.
+const KEEP_PAST_WAIT: Duration = Duration::from_millis(500);
 
 /// The calls of one client at one member.
 #[derive(Clone)]
@@ -84,6 +86,15 @@ impl Calls {
 
     /// The caller of a request that needs no keys.
     pub(super) fn caller(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
+        let anybody = self.anybody(metadata)?;
+        Ok(Caller {
+            grant: self.grant(metadata.as_ref())?,
+            ..anybody
+        })
+    }
+
+    /// The caller of a request that needs no token. It has all rights, so the request must not touch keys.
+    pub(super) fn anybody(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
         if self.context.cache.is_some() {
             return Err(Status::unimplemented(
                 "this is a cache, which does not speak etcd's API: ask a member of its group",
@@ -91,7 +102,7 @@ impl Calls {
         }
         Ok(Caller {
             terms: Terms::default(),
-            grant: self.grant(metadata.as_ref())?,
+            grant: Grant::EVERYTHING,
             deadline: self.deadline(metadata.as_ref()),
         })
     }
@@ -106,6 +117,21 @@ impl Calls {
                 "member {member} runs a version that does not know etcd's API: upgrade it"
             ))),
         }
+    }
+
+    /// The caller of a read that this member answers by itself, once it has read its own log.
+    pub(super) async fn begin_here(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
+        let (context, caller) = (&self.context, self.caller(metadata)?);
+        if !context.recovered(caller.deadline).await {
+            return Err(Error::Timeout.into());
+        }
+        // The client may watch from the answer's revision next. Where no quorum agrees to keep it, it gets the answer all
+        // the same.
+        if !context.is_past_kept() && context.replica.is_current() {
+            let soon = Deadline::new(KEEP_PAST_WAIT, context.doubt);
+            context.keep_past(soon).await.ok();
+        }
+        Ok(caller)
     }
 
     /// This member itself, which cleans up after clients that have left.
@@ -140,8 +166,7 @@ impl Calls {
     /// A deadline that leaves time for the answer.
     fn deadline(&self, headers: &HeaderMap) -> Deadline {
         let given = headers.get("grpc-timeout").and_then(timeout);
-        let timeout = given.map_or(TIMEOUT, |given| given.saturating_sub(WAY_BACK).min(TIMEOUT));
-        Deadline::new(timeout, self.context.doubt)
+        Deadline::new(given.map_or(TIMEOUT, usable), self.context.doubt)
     }
 
     /// The head of an answer that shows the store at a revision.
@@ -174,6 +199,9 @@ impl Calls {
     /// say yet.
     pub(super) async fn change(&self, caller: &Caller, change: Change) -> Result<Outcome, Status> {
         let (context, client) = (&self.context, caller.client());
+        if let Change::Txn(txn) = &change {
+            self.check_puts(txn)?;
+        }
         context.check_leases(&change, client).await.map_err(refused)?;
         if context.no_room(&change, caller.deadline).await.is_some() {
             return Err(Error::NoSpace.into());
@@ -196,6 +224,20 @@ impl Calls {
             Settled::Timeout => Err(Error::NoLeader.into()),
             Settled::Refused(_) => Err(Error::NoSpace.into()),
         }
+    }
+
+    /// Refuses a transaction that stores a key or a value that a single put may not store.
+    fn check_puts(&self, txn: &Txn) -> Result<(), Error> {
+        let mut checked = Ok(());
+        txn.puts(&mut |put| {
+            let value_bytes = put.value.as_ref().map_or(0, |value| value.len());
+            if put.key.is_empty() {
+                checked = Err(Error::EmptyKey);
+            } else if put.key.len() > KEY_BYTES_MAX || value_bytes > self.context.value_bytes_max {
+                checked = Err(Error::RequestTooLarge);
+            }
+        });
+        checked
     }
 
     /// Waits until this member has applied a revision. The leader's answer can reach a follower before its log does. etcd's
@@ -235,6 +277,11 @@ fn cluster_id(group: u128) -> u64 {
     u64::try_from(group >> 64).unwrap_or_default()
 }
 
+/// The part of a client's time that the store may use.
+fn usable(given: Duration) -> Duration {
+    (given - WAY_BACK.min(given / 10)).min(TIMEOUT)
+}
+
 /// A time as gRPC writes it: at most eight digits and a unit.
 fn timeout(header: &HeaderValue) -> Option<Duration> {
     let text = header.to_str().ok()?;
@@ -254,6 +301,12 @@ fn timeout(header: &HeaderValue) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_deadline_leaves_the_store_some_time() {
+        let usable = |ms| usable(Duration::from_millis(ms)).as_millis();
+        assert_eq!([20, 1000, 60_000].map(usable), [18, 980, 7000]);
+    }
 
     #[test]
     fn timeouts_are_read_as_grpc_writes_them() {

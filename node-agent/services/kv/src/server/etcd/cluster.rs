@@ -50,7 +50,8 @@ impl Cluster for Calls {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        let caller = self.caller(request.metadata())?;
+        // As in etcd, this needs no token: Patroni asks before it authenticates.
+        let caller = self.anybody(request.metadata())?;
         if request.into_inner().linearizable {
             self.read(&caller, |_| ()).await?;
         }

@@ -16,6 +16,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::calls::Calls;
+use super::keys::REMEMBERED;
 use super::{COMMON_VERSION, HEAD_BYTES, VERSION, route};
 use crate::access;
 use crate::server::bodies::Arriving;
@@ -88,6 +89,7 @@ async fn call(calls: Calls, method: Method, arriving: &mut Arriving<'_>) -> Resu
     {
         return Err(status);
     }
+    let remembered = answer.headers().get(REMEMBERED).cloned();
     let mut answers = Answers {
         body: answer.into_body(),
         arrived: BytesMut::new(),
@@ -96,10 +98,14 @@ async fn call(calls: Calls, method: Method, arriving: &mut Arriving<'_>) -> Resu
     if method.streams_responses() {
         return Ok(streamed(answers));
     }
-    match answers.next().await {
-        Some(answer) => Ok(whole(StatusCode::OK, answer?)),
-        None => Err(Status::internal("the store answered nothing")),
+    let Some(answer) = answers.next().await else {
+        return Err(Status::internal("the store answered nothing"));
+    };
+    let mut reply = whole(StatusCode::OK, answer?);
+    if let Some(remembered) = remembered {
+        reply.headers_mut().insert(REMEMBERED, remembered);
     }
+    Ok(reply)
 }
 
 fn put(messages: &mut BytesMut, message: &[u8]) {

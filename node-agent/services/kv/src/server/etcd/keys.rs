@@ -9,6 +9,7 @@ use etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
+use kv_api::Answer;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -21,16 +22,16 @@ use crate::state::{Change, Key, KvState, Lifetime, Outcome};
 
 /// Metadata of a put that need not wait for a quorum, and of the answer to one that a member remembers.
 const CONSISTENT: &str = "quorate-consistent";
-const REMEMBERED: &str = "quorate-remembered";
+pub(super) const REMEMBERED: &str = "quorate-remembered";
 
 #[tonic::async_trait]
 impl Kv for Calls {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let range = requests::range(request.get_ref())?;
         let (found, revision) = if request.get_ref().serializable {
-            let caller = self.caller(request.metadata())?;
+            let caller = self.begin_here(request.metadata()).await?;
             caller.check(Level::Read, &range.span)?;
-            self.find_here(&caller, &range).await?
+            self.find_here(&range).await
         } else {
             let caller = self.begin(request.metadata()).await?;
             caller.check(Level::Read, &range.span)?;
@@ -92,10 +93,18 @@ impl Kv for Calls {
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
         let txn = requests::txn(request.get_ref())?;
-        let caller = self.begin(request.metadata()).await?;
+        let is_serializable = requests::is_serializable(request.get_ref());
+        let caller = match is_serializable {
+            true => self.begin_here(request.metadata()).await?,
+            false => self.begin(request.metadata()).await?,
+        };
         check(&caller, &txn)?;
-        let (done, revision) = if txn.only_reads() {
-            let read = |state: &KvState| (state.answer_txn(&txn), state.revision());
+        let read = |state: &KvState| (state.answer_txn(&txn), state.revision());
+        let (done, revision) = if is_serializable {
+            let (done, revision) = self.context.replica.local(read);
+            self.context.reads.may_show(revision).await;
+            (done.map_err(messages::declined)?, calls::shown(revision))
+        } else if txn.only_reads() {
             let (done, revision) = self.read(&caller, read).await?;
             (done.map_err(messages::declined)?, revision)
         } else {
@@ -129,15 +138,8 @@ impl Kv for Calls {
 impl Calls {
     /// What this member knows by itself, with the writes that it remembers. Their revisions are those of the last write that
     /// a quorum has stored.
-    async fn find_here(
-        &self,
-        caller: &Caller,
-        range: &Range,
-    ) -> Result<(Result<Found, Declined>, u64), Status> {
+    async fn find_here(&self, range: &Range) -> (Result<Found, Declined>, u64) {
         let context = &self.context;
-        if !context.recovered(caller.deadline).await {
-            return Err(Error::Timeout.into());
-        }
         let remembered = match range.revision {
             0 => context.outbox.keys(|key| range.span.has(key.as_bytes())),
             _ => BTreeSet::new(),
@@ -160,7 +162,7 @@ impl Calls {
             }
         };
         context.reads.may_show(revision).await;
-        Ok((found, calls::shown(revision)))
+        (found, calls::shown(revision))
     }
 
     /// The keys of a span without what has ended by now, and with remembered writes in the place of what a quorum has
@@ -206,7 +208,7 @@ impl Calls {
             .context
             .write_here(key.into(), Some(value), caller.client())
             .await;
-        let answer = written.map_err(calls::refused)?;
+        let answer = taken(written.map_err(calls::refused)?)?;
         let revision = self.context.replica.local(KvState::revision);
         let mut response = Response::new(PutResponse {
             header: Some(self.header(answer.revision.unwrap_or(revision))),
@@ -241,6 +243,16 @@ fn stored(put: Put) -> Change {
     Change::set(key.into(), value.clone(), lifetime)
 }
 
+/// Refuses the answer to a write that neither a quorum nor this member is known to have. A member that cannot remember
+/// asks a quorum instead, which may be lost meanwhile.
+fn taken(answer: Answer) -> Result<Answer, Error> {
+    match (answer.valid, answer.timeout) {
+        (true, _) => Ok(answer),
+        (false, true) => Err(Error::NoLeader),
+        (false, false) => Err(Error::TimeoutDueToLeaderFail),
+    }
+}
+
 /// A transaction of one step.
 fn alone(step: Step) -> Change {
     Change::Txn(Box::new(Txn {
@@ -267,4 +279,18 @@ fn check(caller: &Caller, txn: &Txn) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_of_unknown_outcome_is_no_success() {
+        let unknown = Answer {
+            unknown: true,
+            ..Answer::default()
+        };
+        assert_eq!(taken(unknown).err(), Some(Error::TimeoutDueToLeaderFail));
+    }
 }

@@ -60,7 +60,8 @@ impl Lease for Calls {
         let caller = self.begin(request.metadata()).await?;
         check_somewhere(&caller)?;
         let lease = request.into_inner().id.cast_unsigned();
-        for key in self.context.keys_of(lease) {
+        let keys = self.context.keys_to_check(lease, caller.client()).await;
+        for key in keys.ok_or(Error::NoLeader)? {
             caller.check(Level::Write, &Span::one(key))?;
         }
         match self.change(&caller, Change::Revoke { lease }).await? {

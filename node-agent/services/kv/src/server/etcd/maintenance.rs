@@ -1,5 +1,6 @@
 //! What administrators ask of one member.
 
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use super::calls::{Caller, Calls};
 use super::{COMMON_VERSION, VERSION, messages, requests};
 use crate::access::Level;
 use crate::state::KvState;
-use crate::state::etcd::{Field, Order, Pair, Range, Span};
+use crate::state::etcd::{Pair, Range, Span};
 
 /// A store counts as full when less than this part of its quota is left: what has no room is refused before all is used.
 const FULL_PART: u64 = 1000;
@@ -95,7 +96,7 @@ impl Maintenance for Calls {
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
-        self.caller(request.metadata())?;
+        check_administrator(&self.caller(request.metadata())?)?;
         let hash = self.context.replica.local(|state| state.hash(0));
         Ok(Response::new(HashResponse {
             header: Some(self.header_now()),
@@ -104,7 +105,7 @@ impl Maintenance for Calls {
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        self.begin(request.metadata()).await?;
+        check_administrator(&self.begin(request.metadata()).await?)?;
         let asked = requests::natural(request.into_inner().revision);
         let read = |state: &KvState| (state.hash(asked), state.revision(), state.compacted());
         let (hash, revision, compacted) = self.context.replica.local(read);
@@ -132,8 +133,10 @@ impl Maintenance for Calls {
         let Held {
             revision,
             leases,
-            pairs,
+            mut pairs,
         } = self.read(&caller, |state| held(state, now_ms)).await?;
+        // Here, where the state is not locked.
+        pairs.sort_by_key(|pair| pair.record.modified);
         let pairs: Arc<[Pair]> = pairs.into();
         let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
         let file = SnapshotFile::try_new(revision, leases, keys);
@@ -188,7 +191,6 @@ impl Maintenance for Calls {
 struct Held {
     revision: u64,
     leases: Vec<Lease>,
-    /// In the order of the revisions that wrote them.
     pairs: Vec<Pair>,
 }
 
@@ -204,26 +206,21 @@ fn held(state: &KvState, now_ms: u64) -> Held {
         Some(lease(id, ttl_ms, ends_ms.saturating_sub(now_ms)))
     });
     let mut leases: Vec<Lease> = granted.collect();
-    let all = Range {
-        order: Some(Order {
-            by: Field::Modified,
-            falls: false,
-        }),
-        ..Range::now(Span::of_prefix(b""))
-    };
     // The present revision can always be read.
-    let mut pairs = state.find(&all).unwrap_or_default().pairs;
-    let mut free = i64::MAX.cast_unsigned();
+    let all = state.find(&Range::now(Span::of_prefix(b"")));
+    let mut pairs = all.unwrap_or_default().pairs;
+    let mut free = (1..=i64::MAX.cast_unsigned())
+        .rev()
+        .filter(|id| state.lease_owner(*id).is_none());
+    let mut shared = BTreeMap::new();
     for pair in &mut pairs {
         if let Some(ends_ms) = state.ends(&pair.key).filter(|_| pair.record.lease == 0) {
-            while state.lease(free).is_some() {
-                free -= 1;
-            }
-            // etcd counts in seconds.
-            let left_ms = ends_ms.saturating_sub(now_ms).max(1000);
-            leases.push(lease(free, left_ms, left_ms));
-            pair.record.lease = free;
-            free -= 1;
+            let left_ms = rounded_ms(ends_ms.saturating_sub(now_ms));
+            pair.record.lease = *shared.entry(left_ms).or_insert_with(|| {
+                let id = free.next().expect("a store has fewer leases than there are ids");
+                leases.push(lease(id, left_ms, left_ms));
+                id
+            });
         }
     }
     Held {
@@ -231,6 +228,13 @@ fn held(state: &KvState, now_ms: u64) -> Held {
         leases,
         pairs,
     }
+}
+
+/// A lifetime rounded up to whole seconds, as etcd counts, and by up to 0.2 % more. Keys share their leases then: a store
+/// takes far more keys than leases.
+fn rounded_ms(left_ms: u64) -> u64 {
+    let seconds = left_ms.div_ceil(1000).max(1);
+    seconds.next_multiple_of((seconds / 1000).next_power_of_two()) * 1000
 }
 
 fn key_value(Pair { key, record }: &Pair) -> KeyValue {
@@ -253,4 +257,32 @@ fn check_administrator(caller: &Caller) -> Result<(), Error> {
 
 fn unavailable(error: MembershipError) -> Status {
     Status::unavailable(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use replication::{LogTime, State as _};
+
+    use super::*;
+    use crate::state::{self, Change, Command, Lifetime};
+
+    #[test]
+    fn keys_that_end_by_themselves_share_leases() {
+        let set = |seconds: u64| state::Request {
+            session: 0,
+            seq: 0,
+            floor: 0,
+            change: Change::set(
+                seconds.to_string().into(),
+                "v".into(),
+                Lifetime::Millis(1000 * seconds),
+            ),
+        };
+        let mut state = KvState::default();
+        let now = LogTime { unix_ms: 0, index: 1 };
+        state.apply(now, Command::Batch((1..=70_000).map(set).collect()));
+        let held = held(&state, 0);
+        assert_eq!(held.pairs.len(), 70_000);
+        assert!(held.leases.len() < 10_000, "{}", held.leases.len());
+    }
 }

@@ -105,6 +105,13 @@ pub(super) fn txn(message: &messages::TxnRequest) -> Result<Txn, Error> {
     Ok(txn)
 }
 
+/// Whether a transaction has nothing but serializable reads, which a member answers by itself.
+pub(super) fn is_serializable(message: &messages::TxnRequest) -> bool {
+    let mut ops = message.success.iter().chain(&message.failure).peekable();
+    ops.peek().is_some()
+        && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+}
+
 fn ops(txn: &Txn) -> usize {
     let steps = txn.steps().map(|step| match step {
         Step::Txn(txn) => 1 + ops(txn),

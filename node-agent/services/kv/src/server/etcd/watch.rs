@@ -426,8 +426,8 @@ impl Watcher {
                 // What a change replaced is of an earlier revision, which may be compacted.
                 let has_previous = revision > state.compacted();
                 for (id, watched) in watches.iter().filter(|(_, watched)| watched.wants(event)) {
-                    bytes += event.bytes();
                     let message = messages::event(event, watched.previous && has_previous);
+                    bytes += message.as_ref().map_or(0, Event::encoded_len);
                     found.events.entry(*id).or_default().extend(message);
                 }
             }
