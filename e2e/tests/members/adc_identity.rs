@@ -143,6 +143,44 @@ fn what_is_written_to_a_user_of_a_dead_member_arrives_later() {
 }
 
 #[test]
+fn last_lines_of_a_user_never_follow_the_news_that_it_left() {
+    let group = group();
+    let leader = group.leader().unwrap();
+    let statuses = group.statuses().into_iter().flatten();
+    let (members, ports): (Vec<_>, _) = (statuses.collect(), group.adc_member_ports());
+    let near = members.iter().position(|member| member.name == leader.name);
+    let (near, far) = (near.unwrap(), (near.unwrap() + 1) % 3);
+    let mut reader = AdcUser::log_in(ports[far], &AdcIdentity::new("reader")).unwrap();
+    let mut witness = AdcUser::log_in(ports[near], &AdcIdentity::new("witness")).unwrap();
+    let mut anna = AdcUser::log_in(ports[near], &AdcIdentity::new("anna")).unwrap();
+    reader
+        .expect("anna joins", |line| line.contains(" NIanna "))
+        .unwrap();
+    let (from, to, far) = (anna.sid.clone(), reader.sid.clone(), pid(&members[far]).unwrap());
+    // The lines after the first wait until that one has arrived, and the log does not.
+    signal(far, Signal::STOP).unwrap();
+    for search in ["first", "second"] {
+        anna.send(&format!("BSCH {from} AN{search}")).unwrap();
+        witness.expect(search, |line| line.contains(search)).unwrap();
+    }
+    anna.send(&format!("EMSG {from} {to} bye PM{from}")).unwrap();
+    anna.expect("the echo", |line| line.contains("bye")).unwrap();
+    drop(anna);
+    let quit = format!("IQUI {from}");
+    witness
+        .expect("anna leaves", |line| line.starts_with(&quit))
+        .unwrap();
+    signal(far, Signal::CONT).unwrap();
+    reader.expect("the message", |line| line.contains("bye")).unwrap();
+    let after = reader.seen.iter().skip_while(|line| !line.starts_with(&quit));
+    let late: Vec<_> = after
+        .skip(1)
+        .filter(|line| line.get(5..9) == Some(&from))
+        .collect();
+    assert!(late.is_empty(), "{late:?}");
+}
+
+#[test]
 fn guesses_are_in_the_audit_and_their_victim_comes_in() {
     let group = group();
     let ports = group.adc_member_ports();

@@ -286,6 +286,9 @@ impl Hub {
     /// Delivers a line to its readers at this member. A line for one user of another member is handed to that
     /// member.
     pub(super) fn deliver(&mut self, relayed: Relayed) {
+        let Some(relayed) = self.with_known_sender(relayed) else {
+            return;
+        };
         match relayed.reach {
             Reach::All => self.all(relayed.line.as_bytes()),
             Reach::Selected(features) => {

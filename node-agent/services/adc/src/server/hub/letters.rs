@@ -1,8 +1,8 @@
 //! Private messages to users who are away for a moment: their member died or their network did, and their
 //! places are kept. They get what was written to them when they are back; if they stay away, the senders are
-//! told.
+//! told. Also private messages whose senders have left since.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::Hub;
 use crate::message::{Cid, Line, Message, Sid, fields, unescape};
@@ -13,6 +13,8 @@ use crate::session::Reach;
 /// told that it is lost. Each has at most `lineBytesMax`, so all of them take 16 MiB at most by default.
 const LETTERS_MAX: usize = 1000;
 const LETTERS_OF_ONE_MAX: usize = 100;
+/// How many of the users who left last are remembered by name. Their last lines follow within a round trip.
+const DEPARTED_MAX: usize = 256;
 
 /// A private message that waits for its reader.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ struct Letter {
 #[derive(Debug, Default)]
 pub(super) struct Letters {
     by_reader: BTreeMap<Cid, Vec<Letter>>,
+    /// SIDs and nicks of the users who left last, the latest at the end.
+    departed: VecDeque<(Sid, String)>,
 }
 
 /// Whether a message was kept.
@@ -58,6 +62,36 @@ enum Reader {
 }
 
 impl Hub {
+    /// Remembers the nick of a user who is about to leave the roster.
+    pub(super) fn note_departure(&mut self, sid: Sid) {
+        if self.letters.departed.len() == DEPARTED_MAX {
+            self.letters.departed.pop_front();
+        }
+        let nick = self.nick_of(sid);
+        self.letters.departed.push_back((sid, nick));
+    }
+
+    /// The line, unless users were told that its sender has left: that news goes through the log, and can overtake the sender's
+    /// last lines. Clients drop lines of unknown users, so the hub passes a private message on in its own name.
+    pub(super) fn with_known_sender(&self, relayed: Relayed) -> Option<Relayed> {
+        let line = &relayed.line;
+        let from = line.get(SENDER).filter(|_| !line.starts_with('I'));
+        let from = from.and_then(|from| from.parse::<Sid>().ok());
+        let Some(gone) = from.filter(|from| self.roster.get(*from).is_none()) else {
+            return Some(relayed);
+        };
+        if !matches!(relayed.reach, Reach::One(_) | Reach::Echo(_)) || sender(line).is_none() {
+            return None;
+        }
+        let departed = self.letters.departed.iter().rfind(|(sid, _)| *sid == gone);
+        let nick = departed.map_or("Somebody", |(_, nick)| nick);
+        let text = format!("{nick} wrote to you before leaving: {}", text_of(line));
+        Some(Relayed {
+            line: Line::new("IMSG").arg(&text).end(),
+            ..relayed
+        })
+    }
+
     /// Keeps a line for a user that is away, if it is a private message.
     pub(super) fn keep_letter(&mut self, to: Sid, line: String) {
         let Some(from) = sender(&line) else { return };
@@ -152,7 +186,8 @@ impl Hub {
     }
 }
 
-/// Where the reader's SID is in `DMSG AAAB AAAC ...`.
+/// Where the SIDs of sender and reader are in `DMSG AAAB AAAC ...`.
+const SENDER: std::ops::Range<usize> = 5..9;
 const READER: std::ops::Range<usize> = 10..14;
 
 /// The sender of a private message; none when the line is something else.

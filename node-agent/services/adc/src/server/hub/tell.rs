@@ -248,6 +248,7 @@ impl Hub {
             let lines = words::last_words(sid, &inf, departure, by, self.replica.unix_ms()).into();
             self.order(link, ToWorker::Close { link, lines });
         }
+        self.note_departure(sid);
         if self.roster.remove(sid).is_some() {
             self.all(words::gone(sid, departure, by).as_bytes());
         }
