@@ -107,6 +107,12 @@ pub trait State: Default + Send + Sync + 'static {
     /// no hash-ordered iteration.
     fn apply(&mut self, at: LogTime, command: Self::Command) -> Self::Outcome;
 
+    /// Whether [`State::apply`] may need more than some milliseconds for this command. It is then applied on a thread
+    /// of its own, and heartbeats go on meanwhile. A needless `true` costs two changes of thread.
+    fn may_take_long(&self, _at: LogTime, _command: &Self::Command) -> bool {
+        false
+    }
+
     /// The whole state as bytes, version first. Equal states give equal bytes.
     fn snapshot(&self) -> Vec<u8>;
 

@@ -4,8 +4,15 @@ mod group;
 mod storage;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 
 use crate::{LogTime, RestoreError, State, Words};
+
+/// A command that takes until [`LONG_ENDS`] is closed.
+const LONG: &str = "long";
+/// Gets a permit whenever a member begins to apply [`LONG`].
+static LONG_BEGUN: Semaphore = Semaphore::const_new(0);
+static LONG_ENDS: Semaphore = Semaphore::const_new(0);
 
 /// A state that keeps every command in order, so that tests see what is lost, repeated or out of order.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +28,16 @@ impl State for Ledger {
     fn apply(&mut self, at: LogTime, command: String) -> usize {
         assert!(at.unix_ms >= self.clock_ms, "time went back");
         self.clock_ms = at.unix_ms;
+        if command == LONG {
+            LONG_BEGUN.add_permits(1);
+            futures::executor::block_on(LONG_ENDS.acquire()).unwrap_err();
+        }
         self.lines.push(command);
         self.lines.len()
+    }
+
+    fn may_take_long(&self, _: LogTime, command: &String) -> bool {
+        command == LONG
     }
 
     fn describe(command: &String) -> Words {

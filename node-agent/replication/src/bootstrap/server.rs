@@ -129,7 +129,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
             self.bootstrap()?;
         }
         let proto::Question { bytes, guest } = request.into_inner();
-        let parts = answer(&self.member, bytes)?;
+        let parts = answer(&self.member, bytes).await?;
         let visit = guest.and_then(|guest| self.member.guests.receive(guest.into()));
         let parts = parts.map(move |part| {
             // Kept until the answer ends.

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::ready;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -13,6 +14,7 @@ use openraft::raft::{
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::member::{Member, Running};
@@ -109,15 +111,23 @@ async fn append(
     }
 }
 
-/// Has the service answer a question.
-pub(crate) fn answer(
+/// Has the service answer a question. That happens on Raft's thread, so it pauses while another thread holds the state.
+pub(crate) async fn answer(
     member: &Member,
     question: Bytes,
 ) -> Result<impl Stream<Item = Result<proto::Message, Status>> + Send + use<>, Status> {
     let answerer = member
         .answerer()
         .ok_or_else(|| Status::unavailable("the service of this member is not up yet"))?;
-    Ok(answerer(question).map(|part| match part {
+    let mut is_busy = member.applied.is_busy().subscribe();
+    // It cannot fail: the member has the sender.
+    is_busy.wait_for(|is_busy| !is_busy).await.ok();
+    let (mut parts, mut changes) = (answerer(question), WatchStream::from_changes(is_busy.clone()));
+    let parts = futures::stream::poll_fn(move |context| {
+        while *is_busy.borrow() && ready!(changes.poll_next_unpin(context)).is_some() {}
+        parts.poll_next_unpin(context)
+    });
+    Ok(parts.map(|part| match part {
         Ok(bytes) => Ok(proto::Message { term: 0, bytes }),
         Err(error) => Err(Status::aborted(error.to_string())),
     }))
@@ -289,7 +299,7 @@ impl peer_server::Peer for PeerServer {
 
     async fn ask(&self, request: Request<proto::Message>) -> Reply<Self::AskStream> {
         self.accept(&request)?;
-        let parts = answer(&self.member, request.into_inner().bytes)?;
+        let parts = answer(&self.member, request.into_inner().bytes).await?;
         Ok(Response::new(Box::pin(parts)))
     }
 

@@ -29,15 +29,26 @@ const LONG_READ_PAUSE: Duration = Duration::from_millis(1);
 /// short readers could hold the state without a gap.
 const LONG_READS: u32 = 1000;
 
+/// Why an entry cannot be applied on Raft's thread now.
+pub(crate) enum Deferred {
+    /// A reader holds the state.
+    Read,
+    /// See [`State::may_take_long`].
+    Long,
+}
+
 /// What Raft does with the state of any service. openraft sees only this trait, so its code exists once for
 /// all services.
 pub(crate) trait Machine: Send + Sync {
     /// The last applied log id, and the membership as of then.
     fn position(&self) -> (Option<LogId>, StoredMembership);
-    /// Applies the next entry. None when a reader holds the state; the payload is then left in place.
-    fn try_apply(&self, id: LogId, payload: &mut Option<EntryPayload>) -> Option<io::Result<Reply>>;
+    /// Applies the next entry, if that is done at once.
+    fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred>;
     /// Applies the next entry. Waits for the present readers, and makes new ones wait.
-    fn apply(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply>;
+    fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply>;
+    /// True while another thread applies an entry. Tasks on Raft's thread must not read the state then: they would
+    /// block that thread. It is only changed there, so it stays false until the task awaits.
+    fn is_busy(&self) -> &watch::Sender<bool>;
     /// The last applied index; changes after each batch.
     fn index(&self) -> watch::Receiver<u64>;
     /// Tells the readers how far the log is applied.
@@ -57,6 +68,7 @@ pub(crate) struct Applied<S> {
     held: RwLock<Held<S>>,
     clock: Clock,
     index: watch::Sender<u64>,
+    is_busy: watch::Sender<bool>,
 }
 
 struct Held<S> {
@@ -78,6 +90,7 @@ impl<S: State> Applied<S> {
             held: RwLock::new(held),
             clock: Clock::default(),
             index: watch::channel(0).0,
+            is_busy: watch::channel(false).0,
         })
     }
 
@@ -113,17 +126,26 @@ impl<S: State> Machine for Applied<S> {
         (held.last, held.membership.clone())
     }
 
-    fn try_apply(&self, id: LogId, payload: &mut Option<EntryPayload>) -> Option<io::Result<Reply>> {
+    fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred> {
         let mut held = match self.held.try_write() {
             Ok(held) => held,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return None,
+            Err(TryLockError::WouldBlock) => return Err(Deferred::Read),
         };
-        payload.take().map(|payload| held.apply(id, payload))
+        match held.decode(id, payload) {
+            Ok(Some((at, command))) if held.state.may_take_long(at, &command) => Err(Deferred::Long),
+            decoded => Ok(decoded.map(|command| held.apply(id, payload, command))),
+        }
     }
 
-    fn apply(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
-        self.write_held().apply(id, payload)
+    fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply> {
+        let mut held = self.write_held();
+        let command = held.decode(id, payload)?;
+        Ok(held.apply(id, payload, command))
+    }
+
+    fn is_busy(&self) -> &watch::Sender<bool> {
+        &self.is_busy
     }
 
     fn index(&self) -> watch::Receiver<u64> {
@@ -180,35 +202,39 @@ impl<S: State> Machine for Applied<S> {
 }
 
 impl<S: State> Held<S> {
-    fn apply(&mut self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
-        self.last = Some(id);
-        let reply = match payload {
-            EntryPayload::Blank => Reply(None),
-            EntryPayload::Membership(membership) => {
-                self.membership = StoredMembership::new(Some(id), membership);
-                Reply(None)
-            }
-            EntryPayload::Normal(proposal) => {
-                let unreadable = |error: String| {
-                    io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        format!("log entry {}: {error}", id.index),
-                    )
-                };
-                let (stamp, command) = codec::decode_command(proposal.payload())
-                    .map_err(|error| unreadable(error.to_string()))?;
-                // Two leaders' times may differ a little; the log's never goes back.
-                self.clock_ms = self.clock_ms.max(stamp);
-                let command =
-                    postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
-                let at = LogTime {
-                    unix_ms: self.clock_ms,
-                    index: id.index,
-                };
-                Reply(Some(Box::new(self.state.apply(at, command))))
-            }
+    /// The command of the next entry, with its time; none for Raft's own entries.
+    fn decode(&self, id: LogId, payload: &EntryPayload) -> io::Result<Option<(LogTime, S::Command)>> {
+        let EntryPayload::Normal(proposal) = payload else {
+            return Ok(None);
         };
-        Ok(reply)
+        let unreadable = |error: String| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("log entry {}: {error}", id.index),
+            )
+        };
+        let (stamp, command) =
+            codec::decode_command(proposal.payload()).map_err(|error| unreadable(error.to_string()))?;
+        let command = postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
+        let at = LogTime {
+            // Two leaders' times may differ a little; the log's never goes back.
+            unix_ms: self.clock_ms.max(stamp),
+            index: id.index,
+        };
+        Ok(Some((at, command)))
+    }
+
+    /// `command` is what [`Held::decode`] made of the payload.
+    fn apply(&mut self, id: LogId, payload: &EntryPayload, command: Option<(LogTime, S::Command)>) -> Reply {
+        self.last = Some(id);
+        if let EntryPayload::Membership(membership) = payload {
+            self.membership = StoredMembership::new(Some(id), membership.clone());
+        }
+        let Some((at, command)) = command else {
+            return Reply(None);
+        };
+        self.clock_ms = at.unix_ms;
+        Reply(Some(Box::new(self.state.apply(at, command))))
     }
 }
 
@@ -224,22 +250,21 @@ impl StateMachine {
     }
 
     /// Applies one entry. Raft has one thread, and heartbeats need it: this never blocks it while a reader
-    /// holds the state for long (a backup).
+    /// holds the state for long (a backup), or for an entry that takes long (a million keys are deleted).
     async fn apply_one(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
-        let mut payload = Some(payload);
         for tries in 0..SHORT_READS + LONG_READS {
-            if let Some(reply) = self.applied.try_apply(id, &mut payload) {
-                return reply;
-            }
-            if tries < SHORT_READS {
-                tokio::task::yield_now().await;
-            } else {
-                tokio::time::sleep(LONG_READ_PAUSE).await;
+            match self.applied.try_apply(id, &payload) {
+                Ok(reply) => return reply,
+                Err(Deferred::Long) => break,
+                Err(Deferred::Read) if tries < SHORT_READS => tokio::task::yield_now().await,
+                Err(Deferred::Read) => tokio::time::sleep(LONG_READ_PAUSE).await,
             }
         }
-        let (applied, payload) = (self.applied.clone(), payload.take());
-        let payload = payload.expect("a try that fails leaves it");
-        blocking(move || applied.apply(id, payload)).await?
+        let applied = self.applied.clone();
+        self.applied.is_busy().send_replace(true);
+        let reply = blocking(move || applied.apply(id, &payload)).await;
+        self.applied.is_busy().send_replace(false);
+        reply?
     }
 }
 

@@ -4,6 +4,7 @@
 //! nowhere else.
 
 mod command;
+mod effort;
 pub mod etcd;
 mod history;
 mod journal;
@@ -525,6 +526,10 @@ impl State for KvState {
             .into_iter()
             .map(|request| self.request(at, request))
             .collect()
+    }
+
+    fn may_take_long(&self, at: LogTime, command: &Command) -> bool {
+        self.is_much_work(at, command)
     }
 
     fn snapshot(&self) -> Vec<u8> {

@@ -4,8 +4,10 @@ use std::sync::mpsc;
 
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::tests::{LONG, LONG_BEGUN, LONG_ENDS};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_reads_the_leaders_state_for_long_holds_up_neither_it_nor_its_followers() {
@@ -41,6 +43,39 @@ async fn who_reads_the_leaders_state_for_long_holds_up_neither_it_nor_its_follow
     let mut lines: Vec<_> = outcomes.into_iter().map(Result::unwrap).collect();
     lines.sort_unstable();
     assert_eq!(lines, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_go_on_while_a_long_entry_is_applied_and_an_answer_waits_for_the_state() {
+    let group = Group::new().of_three().await;
+    let leader = group.leader().await.replica.clone();
+    let (reader, may_read) = (leader.clone(), CancellationToken::new());
+    let allowed = may_read.clone();
+    leader.answer_with(Arc::new(move |_| {
+        let (reader, allowed) = (reader.clone(), allowed.clone());
+        let answer = async move {
+            allowed.cancelled().await;
+            Ok(reader.local(|ledger| ledger.lines.concat()).into())
+        };
+        futures::stream::once(answer).boxed()
+    }));
+    let mut members = group.members.values().map(|member| &member.replica);
+    let follower = members.find(|replica| replica.id() != leader.id()).unwrap();
+    let mut answer = follower.ask(leader.id(), Bytes::new()).await.unwrap();
+    let meanwhile = async {
+        let all_apply = async {
+            LONG_BEGUN.acquire_many(3).await.unwrap().forget();
+            may_read.cancel();
+            // It takes a round of heartbeats.
+            leader.read_index(Duration::ZERO, None).await
+        };
+        let confirmed = tokio::time::timeout(PATIENCE, all_apply).await;
+        LONG_ENDS.close();
+        confirmed
+    };
+    let (_, confirmed) = tokio::join!(leader.propose(LONG.to_owned()), meanwhile);
+    confirmed.expect("Raft's thread stood still").unwrap();
+    assert_eq!(answer.next().await.unwrap().unwrap(), LONG);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -518,3 +518,43 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_commands_that_may_go_through_a_large_store_take_long() {
+    let takes_long = |state: &KvState, unix_ms, change| {
+        let request = Request {
+            session: 0,
+            seq: 0,
+            floor: 0,
+            change,
+        };
+        state.may_take_long(LogTime { unix_ms, index: 1 }, &Command::Batch(vec![request]))
+    };
+    let txn = |step| {
+        Change::Txn(Box::new(Txn {
+            otherwise: vec![step],
+            ..Txn::default()
+        }))
+    };
+    let mut state = store();
+    assert!(!takes_long(&state, 0, txn(delete("", End::Nowhere))));
+    for key in 0..10_000 {
+        let set = Change::set(key.to_string().into(), "v".into(), Lifetime::Millis(1000));
+        apply(&mut state, set);
+    }
+    for (unix_ms, change, expected) in [
+        (0, txn(put("k", "v")), false),
+        (0, txn(delete("k", End::Here)), false),
+        (0, txn(delete("", End::Nowhere)), true),
+        (0, txn(Step::Range(everything(0))), true),
+        (0, Change::Compact { revision: 9 }, true),
+        (0, Change::Revoke { lease: 1 }, true),
+        (1000, txn(put("k", "v")), true),
+    ] {
+        assert_eq!(
+            takes_long(&state, unix_ms, change.clone()),
+            expected,
+            "{change:?}"
+        );
+    }
+}

@@ -1,0 +1,38 @@
+//! Tells the commands whose work grows with the store from those that touch only the keys that they name. Pure.
+
+use replication::LogTime;
+
+use super::etcd::{End, Step, Txn};
+use super::{Change, Command, KvState};
+
+/// A store with fewer keys and events than this can drop all of them in some milliseconds.
+const SMALL_STORE: usize = 10_000;
+
+impl KvState {
+    /// Whether applying the command may go through a good part of a large store.
+    pub(super) fn is_much_work(&self, at: LogTime, Command::Batch(requests): &Command) -> bool {
+        let is_large = self.items.len() + self.history.events().len() >= SMALL_STORE;
+        // Any command ends what is due, and a lease may have any number of keys.
+        let ends_keys = self.first_due().is_some_and(|due| due <= at.unix_ms);
+        is_large && (ends_keys || requests.iter().any(|request| is_wide(&request.change)))
+    }
+}
+
+fn is_wide(change: &Change) -> bool {
+    match change {
+        Change::Revoke { .. } | Change::Compact { .. } | Change::KeepPast { .. } | Change::Mirror(_) => true,
+        Change::Txn(txn) => is_wide_txn(txn),
+        Change::By { change, .. } => is_wide(change),
+        _ => false,
+    }
+}
+
+fn is_wide_txn(txn: &Txn) -> bool {
+    let is_wide = |step: &Step| match step {
+        Step::Put(_) => false,
+        Step::Range(range) => range.span.end != End::Here || range.revision > 0,
+        Step::Delete(delete) => delete.span.end != End::Here,
+        Step::Txn(txn) => is_wide_txn(txn),
+    };
+    txn.compare.iter().any(|one| one.span.end != End::Here) || txn.steps().any(is_wide)
+}
