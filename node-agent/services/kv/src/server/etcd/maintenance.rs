@@ -18,14 +18,14 @@ use etcd_api::etcdserverpb::{
 use etcd_snapshot::{KeyValue, Lease, SnapshotFile};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use replication::{Leadership, MembershipError};
+use replication::{Leadership, MembershipError, blocking};
 use tonic::{Request, Response, Status};
 
 use super::calls::{Caller, Calls};
 use super::{COMMON_VERSION, VERSION, messages, requests};
 use crate::access::Level;
 use crate::state::KvState;
-use crate::state::etcd::{Pair, Range, Span};
+use crate::state::etcd::{Declined, Found, Pair};
 
 /// A store counts as full when less than this part of its quota is left: what has no room is refused before all is used.
 const FULL_PART: u64 = 1000;
@@ -97,21 +97,21 @@ impl Maintenance for Calls {
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         check_administrator(&self.caller(request.metadata())?)?;
-        let hash = self.context.replica.local(|state| state.hash(0));
+        let all = self.context.replica.local(|state| state.everything(0));
         Ok(Response::new(HashResponse {
             header: Some(self.header_now()),
-            hash: hash.map_err(messages::declined)?,
+            hash: hash(all).await?,
         }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         check_administrator(&self.begin(request.metadata()).await?)?;
         let asked = requests::natural(request.into_inner().revision);
-        let read = |state: &KvState| (state.hash(asked), state.revision(), state.compacted());
-        let (hash, revision, compacted) = self.context.replica.local(read);
+        let read = |state: &KvState| (state.everything(asked), state.revision(), state.compacted());
+        let (all, revision, compacted) = self.context.replica.local(read);
         Ok(Response::new(HashKvResponse {
             header: Some(self.header(revision)),
-            hash: hash.map_err(messages::declined)?,
+            hash: hash(all).await?,
             compact_revision: match compacted {
                 0 => -1,
                 compacted => messages::signed(compacted),
@@ -187,6 +187,13 @@ impl Maintenance for Calls {
     }
 }
 
+/// Gigabytes take seconds, so neither the state nor the service's thread is held for it.
+async fn hash(all: Result<Found, Declined>) -> Result<u32, Status> {
+    let all = all.map_err(messages::declined)?;
+    let hash = blocking(move || all.hash()).await;
+    hash.map_err(|error| Status::internal(error.to_string()))
+}
+
 /// What a snapshot file is made of.
 struct Held {
     revision: u64,
@@ -207,8 +214,7 @@ fn held(state: &KvState, now_ms: u64) -> Held {
     });
     let mut leases: Vec<Lease> = granted.collect();
     // The present revision can always be read.
-    let all = state.find(&Range::now(Span::of_prefix(b"")));
-    let mut pairs = all.unwrap_or_default().pairs;
+    let mut pairs = state.everything(0).unwrap_or_default().pairs;
     let mut free = (1..=i64::MAX.cast_unsigned())
         .rev()
         .filter(|id| state.lease_owner(*id).is_none());

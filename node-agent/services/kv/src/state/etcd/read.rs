@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use super::{Compare, Declined, End, Field, Found, Order, Pair, Range, Record, Relation, Span, Target};
+use super::{Compare, Declined, Field, Found, Order, Pair, Range, Record, Relation, Span, Target};
 use crate::state::history::Trace;
 use crate::state::{Event, Item, Key, KvState, Value};
 
@@ -96,25 +96,11 @@ impl KvState {
     ///
     /// # Errors
     /// When the revision is not kept any more, or lies in the future.
-    pub fn hash(&self, revision: u64) -> Result<u32, Declined> {
-        self.check_revision(revision)?;
-        let all = Span {
-            key: Key::default(),
-            end: End::Nowhere,
-        };
-        let mut hash = 0;
-        self.visit(&all, revision, |key, seen| {
-            let record = match seen {
-                Seen::Now(item) => self.record_of(key, item),
-                Seen::Then(record) => record.clone(),
-            };
-            hash = crc32c::crc32c_append(hash, key);
-            hash = crc32c::crc32c_append(hash, record.value.as_ref());
-            for number in [record.created, record.modified, record.version, record.lease] {
-                hash = crc32c::crc32c_append(hash, &number.to_le_bytes());
-            }
-        });
-        Ok(hash)
+    pub fn everything(&self, revision: u64) -> Result<Found, Declined> {
+        self.find(&Range {
+            revision,
+            ..Range::now(Span::of_prefix(b""))
+        })
     }
 
     /// Whether the keys of a revision can be read; 0 stands for the present one.
@@ -172,6 +158,22 @@ impl KvState {
             return holds;
         }
         !matches!(compare.target, Target::Value(_)) && compare.holds(&Record::default())
+    }
+}
+
+impl Found {
+    /// A sum of the keys with their records, equal on all members.
+    #[must_use]
+    pub fn hash(&self) -> u32 {
+        let mut hash = 0;
+        for Pair { key, record } in &self.pairs {
+            hash = crc32c::crc32c_append(hash, key);
+            hash = crc32c::crc32c_append(hash, record.value.as_ref());
+            for number in [record.created, record.modified, record.version, record.lease] {
+                hash = crc32c::crc32c_append(hash, &number.to_le_bytes());
+            }
+        }
+        hash
     }
 }
 
