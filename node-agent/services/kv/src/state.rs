@@ -21,6 +21,7 @@ mod session;
 mod transaction;
 mod words;
 
+use std::collections::btree_map::Entry as Place;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
@@ -98,6 +99,17 @@ impl Item {
         match self.lineage.version {
             0 => 1,
             version => version,
+        }
+    }
+
+    /// What etcd's API tells of the item, whose key ends with this lease.
+    fn into_record(self, lease: u64) -> Record {
+        Record {
+            created: self.created(),
+            modified: self.revision,
+            version: self.version(),
+            lease,
+            value: self.value,
         }
     }
 
@@ -415,37 +427,32 @@ impl KvState {
         origin: Origin,
         at: LogTime,
     ) -> Outcome {
-        let before = self.replaced(&key);
+        let former_lease = self.leases.lease_of(&key);
         if !self.leases.bind(&key, lifetime, at.unix_ms) {
             return Outcome::NoLease;
         }
-        self.put(key, value, origin, before)
+        self.put(key, value, origin, former_lease)
     }
 
     fn set(&mut self, key: Key, value: Value, origin: Origin) -> Outcome {
-        let before = self.replaced(&key);
+        let former_lease = self.leases.lease_of(&key);
         self.leases.unbind(&key);
-        self.put(key, value, origin, before)
+        self.put(key, value, origin, former_lease)
     }
 
     /// Stores a value that ends when the present one would have.
     fn rewrite(&mut self, key: Key, value: Value, origin: Origin) -> Outcome {
-        let before = self.replaced(&key);
-        self.put(key, value, origin, before)
-    }
-
-    /// What a change of this key replaces, if events have to tell that.
-    fn replaced(&self, key: &[u8]) -> Option<Record> {
-        self.history.is_traced().then(|| self.record(key)).flatten()
+        let former_lease = self.leases.lease_of(&key);
+        self.put(key, value, origin, former_lease)
     }
 
     fn delete(&mut self, key: &[u8]) -> Outcome {
-        let before = self.replaced(key);
         let Some((key, item)) = self.items.remove_entry(key) else {
             return differs(None);
         };
-        self.leases.unbind(&key);
         self.bytes -= size(&key, &item);
+        let before = Some(item.into_record(self.leases.lease_of(&key)));
+        self.leases.unbind(&key);
         let revision = self.next_revision();
         let trace = Trace {
             created: 0,
@@ -462,40 +469,47 @@ impl KvState {
         Outcome::Done { revision }
     }
 
-    fn put(&mut self, key: Key, value: Value, origin: Origin, before: Option<Record>) -> Outcome {
+    /// Stores a value under a key that has its new lifetime already.
+    fn put(&mut self, key: Key, value: Value, origin: Origin, former_lease: u64) -> Outcome {
         let revision = self.next_revision();
-        let (mut lineage, mut trace) = (Lineage::default(), None);
-        if self.history.is_traced() {
-            lineage = Lineage {
-                created: before.as_ref().map_or(revision, |record| record.created),
-                version: before.as_ref().map_or(1, |record| record.version + 1),
-            };
-            let new = Trace {
-                created: lineage.created,
-                version: lineage.version,
-                lease: self.leases.lease_of(&key),
-                before,
-            };
-            trace = Some(new.into());
-        }
-        self.history.push(Event {
-            revision,
-            key: key.clone(),
-            value: Some(value.clone()),
-            trace,
-        });
         let item = Item {
-            value,
+            value: value.clone(),
             revision,
             unix_ms: origin.unix_ms,
             member: origin.member,
             number: origin.number,
-            lineage,
+            lineage: Lineage::default(),
         };
         self.bytes += size(&key, &item);
-        if let Some(before) = self.items.insert(key.clone(), item) {
-            self.bytes -= size(&key, &before);
-        }
+        let place = self.items.entry(key);
+        // That of the store, if it has one: all events of a key share its bytes.
+        let key = place.key().clone();
+        let (item, before) = match place {
+            Place::Vacant(place) => (place.insert(item), None),
+            Place::Occupied(mut place) => {
+                let before = place.insert(item);
+                self.bytes -= size(&key, &before);
+                (place.into_mut(), Some(before))
+            }
+        };
+        let trace = self.history.is_traced().then(|| {
+            item.lineage = Lineage {
+                created: before.as_ref().map_or(revision, Item::created),
+                version: before.as_ref().map_or(1, |before| before.version() + 1),
+            };
+            Trace {
+                created: item.lineage.created,
+                version: item.lineage.version,
+                lease: self.leases.lease_of(&key),
+                before: before.map(|before| before.into_record(former_lease)),
+            }
+        });
+        self.history.push(Event {
+            revision,
+            key,
+            value: Some(value),
+            trace: trace.map(Into::into),
+        });
         Outcome::Done { revision }
     }
 }

@@ -23,13 +23,7 @@ impl KvState {
     }
 
     fn record_of(&self, key: &[u8], item: &Item) -> Record {
-        Record {
-            value: item.value.clone(),
-            created: item.created(),
-            modified: item.revision,
-            version: item.version(),
-            lease: self.leases.lease_of(key),
-        }
+        item.clone().into_record(self.leases.lease_of(key))
     }
 
     /// The keys that a range asks for.
@@ -92,7 +86,7 @@ impl KvState {
         Some(stored.chain(removed).collect())
     }
 
-    /// A sum of all keys with their records at a revision, equal on all members; 0 stands for the present revision.
+    /// All keys at a revision; 0 stands for the present one. They share their bytes with the store.
     ///
     /// # Errors
     /// When the revision is not kept any more, or lies in the future.

@@ -102,7 +102,8 @@ impl KvState {
     }
 
     fn store(&mut self, at: LogTime, put: Put) -> StepDone {
-        let before = self.record(&put.key);
+        let is_needed = put.previous || put.value.is_none();
+        let before = is_needed.then(|| self.record(&put.key)).flatten();
         let value = put
             .value
             .or_else(|| before.as_ref().map(|record| record.value.clone()));
