@@ -7,6 +7,7 @@ mod support;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv::AccessFiles;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -37,16 +38,55 @@ fn request(method: &str, path: &str, token: &str, body: &str) -> String {
     )
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn member_that_is_behind_revokes_no_lease_with_keys_of_another_token() {
-    let mut group = Group::with(|directory| {
+async fn group_with_tokens() -> Group {
+    Group::with(|directory| {
         fs::write(directory.join("tokens.json"), tokens(OPS)).unwrap();
         AccessFiles {
             tokens: Some(directory.join("tokens.json")),
             ..AccessFiles::default()
         }
     })
-    .await;
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_behind_binds_no_key_to_a_lease_of_another_token() {
+    let group = group_with_tokens().await;
+    let leader = group.leader().await;
+    let behind = (leader + 1) % 3;
+    let first = request("PUT", "/v1/kv/app/first?blocking=true", APP, "v");
+    assert!(group.send(behind, &first).await.valid());
+    let held = group.hold_back(behind).await;
+    let grant = request("POST", "/v1/leases?ttlSeconds=600&blocking=true", OPS, "");
+    let lease = group.send(leader, &grant).await.json["lease"].clone();
+    let path = format!("/v1/kv/app/k?lease={lease}&timeoutMs=50");
+    let put = request("PUT", &path, APP, "v");
+    let mut answer = std::pin::pin!(group.send(behind, &put));
+    // On a slow machine the member stops answering until it is let go. Then it knows the lease.
+    let answer = match tokio::time::timeout(Duration::from_secs(5), &mut answer).await {
+        Ok(answer) => answer,
+        Err(_) => {
+            drop(held);
+            answer.await
+        }
+    };
+    assert!(answer.timeout() || answer.status == 403, "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_administrators_get_hashes_of_all_keys() {
+    let group = group_with_tokens().await;
+    for path in ["/v3/maintenance/hash", "/v3/maintenance/hashkv"] {
+        for (token, status) in [(APP, 403), (OPS, 200)] {
+            let answer = group.send(0, &request("POST", path, token, "{}")).await;
+            assert_eq!(answer.status, status, "{answer:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_that_is_behind_revokes_no_lease_with_keys_of_another_token() {
+    let mut group = group_with_tokens().await;
     group.stop(2).await;
     let grant = request("POST", "/v1/leases?ttlSeconds=600&blocking=true", OPS, "");
     let lease = group.send(0, &grant).await.json["lease"].clone();

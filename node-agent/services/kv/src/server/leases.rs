@@ -69,14 +69,8 @@ impl Context {
 
     /// Ends a lease with its keys, if the caller may remove all of them.
     pub(super) async fn revoke(&self, lease: u64, client: Client<'_>) -> Result<Answer, Refusal> {
-        let keys = match self.keys_to_check(lease, client).await {
-            Some(keys) => keys,
-            // An earlier copy of the request may have taken place.
-            None if client.may_repeat() => {
-                let sentence = "no quorum says which keys the lease has: try again";
-                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, sentence));
-            }
-            None => return Ok(timeout()),
+        let Some(keys) = self.keys_to_check(lease, client).await else {
+            return unchecked("which keys the lease has", client);
         };
         for key in keys {
             client.grant.check(Level::Write, key.text().unwrap_or_default())?;
@@ -96,18 +90,21 @@ impl Context {
 
     /// Refuses a change that renews another token's lease or lets keys end with it: both would give the
     /// caller a share in it. The owner of a lease never changes, so this need not be decided in the order of
-    /// the log.
-    pub(super) async fn check_leases(&self, change: &Change, client: Client<'_>) -> Result<(), Refusal> {
+    /// the log. Returns whether that is known: `false` if no quorum names an owner in time.
+    pub(super) async fn check_leases(&self, change: &Change, client: Client<'_>) -> Result<bool, Refusal> {
         let asking = client.owner();
         if asking == Owner::NOBODY {
-            return Ok(());
+            return Ok(true);
         }
         for lease in change.leases() {
             let owner = |state: &KvState| state.lease_owner(lease);
             let owner = match self.replica.local(owner) {
                 Some(owner) => Some(owner),
                 // The lease may have been granted a moment ago.
-                None => self.consistent(client.deadline, owner).await.flatten(),
+                None => match self.consistent(client.deadline, owner).await {
+                    Some(owner) => owner,
+                    None => return Ok(false),
+                },
             };
             if owner.is_some_and(|owner| owner != Owner::NOBODY && owner != asking) {
                 return Err(Refusal::new(
@@ -118,7 +115,7 @@ impl Context {
                 ));
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Reads what a quorum has stored. If some of it should have ended by now, as far as this member knows
@@ -224,6 +221,16 @@ impl Context {
         }
         Ok(())
     }
+}
+
+/// The answer to a request that is not proposed, because no quorum said in time `what` its check needs.
+pub(super) fn unchecked(what: &str, client: Client<'_>) -> Result<Answer, Refusal> {
+    // `timeout` would promise that no earlier copy of the request took place either.
+    if client.may_repeat() {
+        let sentence = format!("no quorum says {what}: try again");
+        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, sentence));
+    }
+    Ok(timeout())
 }
 
 /// The keys with their values, and whether some are left out.

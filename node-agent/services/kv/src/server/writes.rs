@@ -14,6 +14,7 @@ use super::answers::answer;
 use super::batcher::{PendingRequest, Proposal};
 use super::deadline::{Deadline, is_past, reached};
 use super::leader::NoOutcome;
+use super::leases::unchecked;
 use super::numbers::Number;
 use super::perform::Client;
 use crate::peer::NotOrdered;
@@ -80,7 +81,9 @@ impl Context {
     /// Has a quorum carry out a change, if the caller may use the leases that it names and there is room.
     pub(super) async fn change(&self, change: Change, client: Client<'_>) -> Result<Answer, Refusal> {
         let deadline = client.deadline;
-        self.check_leases(&change, client).await?;
+        if !self.check_leases(&change, client).await? {
+            return unchecked("whose the lease is", client);
+        }
         if let Some(reason) = self.no_room(&change, deadline).await {
             return self.without_room(reason, &change, client).await;
         }

@@ -279,6 +279,15 @@ impl Group {
         kv::server::detail(&member.replica, self.address(number), QUOTA_BYTES, &member.shown)
     }
 
+    /// Keeps a member from applying entries until the answer is dropped. It still stores them.
+    pub(crate) async fn hold_back(&self, number: usize) -> std::sync::mpsc::Sender<()> {
+        let replica = self.members[&number].replica.clone();
+        let ((let_go, held), (began, begun)) = (std::sync::mpsc::channel(), tokio::sync::oneshot::channel());
+        std::thread::spawn(move || replica.local(|_| began.send(()).map(|()| held.recv())));
+        begun.await.unwrap();
+        let_go
+    }
+
     /// Asks a member to stop, and waits until it accepts no more connections.
     pub(crate) async fn begin_stop(&self, number: usize) {
         self.members[&number].until.request();

@@ -202,7 +202,9 @@ impl Calls {
         if let Change::Txn(txn) = &change {
             self.check_puts(txn)?;
         }
-        context.check_leases(&change, client).await.map_err(refused)?;
+        if !context.check_leases(&change, client).await.map_err(refused)? {
+            return Err(Error::NoLeader.into());
+        }
         if context.no_room(&change, caller.deadline).await.is_some() {
             return Err(Error::NoSpace.into());
         }
