@@ -37,6 +37,8 @@ pub(crate) struct State {
     pub(crate) committed: Option<Position>,
     /// The commit index that the writer has taken last.
     pub(crate) committed_taken: Option<Position>,
+    /// Whether the writer waits without a time limit, so that a new commit index has to wake it.
+    pub(crate) is_asleep: bool,
     pub(crate) purged: Option<Position>,
 
     pub(crate) queue: VecDeque<Request>,
@@ -95,6 +97,7 @@ impl Shared {
             vote: found.replay.vote,
             committed: found.replay.committed,
             committed_taken: found.replay.committed,
+            is_asleep: false,
             purged: found.replay.purged,
             queue: VecDeque::new(),
             queued_bytes: 0,

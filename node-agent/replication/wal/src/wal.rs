@@ -156,7 +156,7 @@ impl Wal {
     /// [`Options::commit_idle`].
     pub fn save_committed(&self, committed: Option<Position>) {
         let mut state = self.handle.shared.lock();
-        let asleep = state.committed == state.committed_taken;
+        let asleep = state.is_asleep;
         state.committed = committed;
         drop(state);
         if asleep {

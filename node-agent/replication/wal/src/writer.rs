@@ -127,25 +127,24 @@ impl Writer {
     /// Waits for requests. Ends without any once the commit index has moved and nothing else came
     /// for a while.
     fn await_work(&self) -> Work {
+        let (work, idle) = (&self.shared.work, self.shared.options.commit_idle);
+        let is_quiet = |state: &State| state.queue.is_empty() && !state.stopping;
+        let is_idle = |state: &State| {
+            is_quiet(state) && (state.committed == state.committed_taken || state.failed.is_some())
+        };
         let mut state = self.shared.lock();
-        while state.queue.is_empty() && !state.stopping {
-            if state.committed == state.committed_taken || state.failed.is_some() {
-                state = self
-                    .shared
-                    .work
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
-                continue;
+        loop {
+            // The commit index moves soon after each batch. That need not wake a writer who is going to look anyway.
+            let waited = work.wait_timeout_while(state, idle, |state| is_quiet(state));
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            if !is_idle(&state) {
+                return Work::take(&mut state);
             }
-            let idle = self.shared.options.commit_idle;
-            let waited = self
-                .shared
-                .work
-                .wait_timeout_while(state, idle, |state| state.queue.is_empty() && !state.stopping);
-            state = waited.map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state);
-            break;
+            state.is_asleep = true;
+            let woken = work.wait_while(state, |state| is_idle(state));
+            state = woken.unwrap_or_else(PoisonError::into_inner);
+            state.is_asleep = false;
         }
-        Work::take(&mut state)
     }
 
     /// Writes and syncs one batch or more, and answers the requests.
