@@ -210,24 +210,93 @@ async fn transactions_and_elections_store_nothing_larger_than_a_put() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn previous_values_count_for_the_size_of_a_watchs_answer() {
-    const KEYS: u8 = 40;
+const KEYS: u8 = 40;
+
+/// A group with [`KEYS`] values that are too large for one answer of a watch, and the way to a member.
+async fn with_large_values() -> (Group, Channel) {
     let mut group = Group::of_three().await;
-    group.stop(0).await;
     group.quota_bytes = 64 << 20;
-    group.start(0).await;
+    // The leader's quota says how much of the past is kept.
+    for number in 0..3 {
+        group.stop(number).await;
+        group.start(number).await;
+    }
     let channel = channel(&group, 0).await;
-    let mut keys = KvClient::new(channel.clone());
-    let mut deletions = Vec::new();
     for key in 0..KEYS {
         let large = PutRequest {
             key: vec![key].into(),
             value: vec![0; 60_000].into(),
             ..PutRequest::default()
         };
-        keys.put(large).await.unwrap();
+        KvClient::new(channel.clone()).put(large).await.unwrap();
     }
+    (group, channel)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_revision_comes_in_fragments_only_to_who_asks_for_them() {
+    let (_group, channel) = with_large_values().await;
+    let all = DeleteRangeRequest {
+        key: vec![0].into(),
+        range_end: vec![0].into(),
+        prev_kv: false,
+    };
+    let removed = KvClient::new(channel.clone()).delete_range(all).await;
+    let start_revision = removed.unwrap().into_inner().header.unwrap().revision;
+    for (fragment, expected) in [(false, &[40][..]), (true, &[17, 17, 6])] {
+        let request = RequestUnion::CreateRequest(WatchCreateRequest {
+            range_end: vec![0].into(),
+            start_revision,
+            prev_kv: true,
+            fragment,
+            ..WatchCreateRequest::default()
+        });
+        let mut answers = watch(&channel, [request]).await;
+        assert!(answers.message().await.unwrap().unwrap().created);
+        let (mut events, mut goes_on) = (Vec::new(), true);
+        while goes_on {
+            let answer = answers.message().await.unwrap().unwrap();
+            events.push(answer.events.len());
+            goes_on = answer.fragment;
+        }
+        assert_eq!(events, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_store_raises_its_alarm_until_something_is_deleted() {
+    let group = Group::of_three().await;
+    let channel = channel(&group, 0).await;
+    let alarms = async || group.ask(0, "POST", "/v3/maintenance/alarm", "{}").await.json["alarms"].clone();
+    let (mut keys, mut key) = (KvClient::new(channel), 0_u8);
+    for bytes in [60_000, 5_000, 500] {
+        let refused = loop {
+            key += 1;
+            let put = PutRequest {
+                key: vec![key].into(),
+                value: vec![0; bytes].into(),
+                ..PutRequest::default()
+            };
+            if let Err(refused) = keys.put(put).await {
+                break refused;
+            }
+        };
+        assert_eq!(refused.message(), Error::NoSpace.text());
+    }
+    assert_eq!(alarms().await[0]["alarm"], "NOSPACE");
+    let first = DeleteRangeRequest {
+        key: vec![1].into(),
+        ..DeleteRangeRequest::default()
+    };
+    keys.delete_range(first).await.unwrap();
+    assert!(alarms().await.is_null());
+    keys.put(put("a", "1")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn previous_values_count_for_the_size_of_a_watchs_answer() {
+    let (_group, channel) = with_large_values().await;
+    let (mut keys, mut deletions) = (KvClient::new(channel.clone()), Vec::new());
     for key in 0..KEYS {
         let one = DeleteRangeRequest {
             key: vec![key].into(),

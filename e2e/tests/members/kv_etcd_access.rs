@@ -1,0 +1,134 @@
+//! Promise: programs that were written for etcd get into a store that asks for certificates and tokens, with the options
+//! that they have for an etcd.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::ensure;
+use e2e::clock::{PATIENCE, eventually};
+use e2e::etcd::programs;
+use e2e::process::Process;
+use e2e::program::{agent, unpacked};
+use e2e::{Group, GroupOptions};
+use operator_api::config::ServiceKind;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use serde_json::{Value, json};
+
+const APP: &str = "app-0123456789abcdef";
+const PATRONI: &str = "patroni-0123456789abcdef";
+
+/// What Patroni does to become the primary and to stay it, by its own client. The argument is its configuration.
+const LEAD: &str = "
+import json, sys
+from patroni.dcs import get_dcs
+store = get_dcs(json.loads(sys.argv[1]))
+store.get_cluster()
+assert store.attempt_to_acquire_leader()
+while not store.get_cluster().leader:
+    store.watch(None, 0.1)
+assert store.update_leader(None)
+print('leader:', store.get_cluster().leader.name)
+";
+
+/// Writes `ca.crt`, and `NAME.crt` and `NAME.key` for each name.
+fn certify(place: &Path, names: &[&str]) {
+    let named = |name: &str| {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params
+    };
+    let mut authority = named("authority");
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    fs::write(place.join("ca.crt"), authority.pem()).unwrap();
+    for name in names {
+        let key = KeyPair::generate().unwrap();
+        let certificate = named(name).signed_by(&key, &authority).unwrap();
+        fs::write(place.join(format!("{name}.crt")), certificate.pem()).unwrap();
+        fs::write(place.join(format!("{name}.key")), key.serialize_pem()).unwrap();
+    }
+}
+
+/// Starts the only member of a group again, with certificates and tokens. `local` has no options for them.
+fn guard(group: &mut Group) -> Process {
+    group.stop().unwrap();
+    let place = group.scratch();
+    certify(place, &["store", "app", "stranger"]);
+    let tokens = json!({"tokens": [
+        {"name": "app", "token": APP, "access": "write", "prefix": "app/"},
+        {"name": "patroni", "token": PATRONI, "access": "write", "prefix": "/service/"},
+    ]});
+    fs::write(place.join("tokens.json"), tokens.to_string()).unwrap();
+    let file = group.member_dir("kv-0").join("config.json");
+    let mut config: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    config["exitWithStdin"] = json!(false);
+    let service = &mut config["service"];
+    service["tokensFile"] = json!(place.join("tokens.json"));
+    service["tls"] = json!({"certFile": place.join("store.crt"), "keyFile": place.join("store.key")});
+    service["clientCaFile"] = json!(place.join("ca.crt"));
+    fs::write(&file, config.to_string()).unwrap();
+    let mut command = Command::new(agent().unwrap());
+    command.args(["run", "--config"]).arg(&file);
+    Process::start("a member", command, place.join("member.output")).unwrap()
+}
+
+#[test]
+fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
+    let mut group = Group::start_with(GroupOptions {
+        service: ServiceKind::Kv,
+        replicas: 1,
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let host = format!("127.0.0.1:{}", group.kv_member_ports()[0]);
+    let _member = guard(&mut group);
+    let place = group.scratch();
+    let printed = |mut command: Command| {
+        command.current_dir(place);
+        let mut client = Process::start("a client", command, place.join("client.output")).unwrap();
+        client.wait(PATIENCE).unwrap();
+        let output = client.output();
+        fs::remove_file(place.join("client.output")).unwrap();
+        output
+    };
+    let etcdctl = |name: &str, words: &str| {
+        let mut command = Command::new(programs().unwrap().join("etcdctl"));
+        command.args(["--cacert=ca.crt", &format!("--endpoints=https://{host}")]);
+        command.args([format!("--cert={name}.crt"), format!("--key={name}.key")]);
+        command.args(words.split(' '));
+        printed(command)
+    };
+    eventually("the name in a certificate is a user", PATIENCE, || {
+        let told = etcdctl("app", "put app/k 1");
+        ensure!(told == "OK\n", "{told}");
+        Ok(())
+    })
+    .unwrap();
+    let password = format!("--user=app:{APP} get app/k");
+    for (name, words, expected) in [
+        ("app", "put other 1", "etcdserver: permission denied"),
+        ("stranger", "get app/k", "etcdserver: user name is empty"),
+        ("stranger", "--user=app:guess get app/k", "authentication failed"),
+        ("stranger", &password, "app/k\n1\n"),
+    ] {
+        let told = etcdctl(name, words);
+        assert!(told.contains(expected), "{name}, {words}: {told}");
+    }
+
+    let settings = json!({
+        "scope": "db", "name": "node", "ttl": 30, "loop_wait": 10, "retry_timeout": 10,
+        "etcd3": {
+            "hosts": [host], "protocol": "https", "username": "patroni", "password": PATRONI,
+            "cacert": "ca.crt", "cert": "stranger.crt", "key": "stranger.key",
+        },
+    });
+    let modules = unpacked("patroni").unwrap().join("usr/lib/python3/dist-packages");
+    // Debian's Python, for which the modules are made. The search path may have another one.
+    let mut patroni = Command::new("/usr/bin/python3");
+    patroni.args(["-c", LEAD, &settings.to_string()]);
+    patroni.env("PYTHONPATH", modules);
+    let told = printed(patroni);
+    assert!(told.contains("leader: node"), "{told}");
+}
