@@ -11,6 +11,9 @@ use crate::{StartError, Timing};
 /// The most entries in one message to a peer. Even with the largest commands the message stays
 /// below its limit.
 const APPEND_ENTRIES_MAX: u64 = 64;
+/// Commits that may wait while a member's state is held, by a backup or a long entry. With more, it answers no heartbeat
+/// either. A busy leader makes some thousands a second.
+const UNAPPLIED_COMMITS_MAX: u64 = 65_536;
 
 /// The timers of a [`Timing`] profile, in milliseconds.
 #[derive(Debug, Clone, Copy)]
@@ -139,6 +142,7 @@ pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError>
         // `compaction.rs` decides when a snapshot is taken and how much of the log is kept.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: APPEND_ENTRIES_MAX,
+        state_machine_channel_size: Some(UNAPPLIED_COMMITS_MAX),
         // The first pauses are short, so that a restarted member is found again soon.
         backoff: "20ms 40ms 80ms ...500ms".to_owned(),
         ..Config::default()

@@ -46,7 +46,7 @@ pub(crate) trait Machine: Send + Sync {
     fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred>;
     /// Applies the next entry. Waits for the present readers, and makes new ones wait.
     fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply>;
-    /// True while another thread applies an entry. Tasks on Raft's thread must not read the state then: they would
+    /// True while another thread changes the state. Tasks on Raft's thread must not read the state then: they would
     /// block that thread. It is only changed there, so it stays false until the task awaits.
     fn is_busy(&self) -> &watch::Sender<bool>;
     /// The last applied index; changes after each batch.
@@ -261,10 +261,18 @@ impl StateMachine {
             }
         }
         let applied = self.applied.clone();
+        self.change_apart(move || applied.apply(id, &payload)).await
+    }
+
+    /// Changes the state on another thread.
+    async fn change_apart<T: Send + 'static>(
+        &self,
+        change: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         self.applied.is_busy().send_replace(true);
-        let reply = blocking(move || applied.apply(id, &payload)).await;
+        let changed = blocking(change).await;
         self.applied.is_busy().send_replace(false);
-        reply?
+        changed?
     }
 }
 
@@ -336,7 +344,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let (applied, file) = (self.applied.clone(), self.file.clone());
-        blocking(move || {
+        self.change_apart(move || {
             let take_over = match snapshot.prepared() {
                 Some(take_over) => take_over,
                 None => applied
@@ -345,9 +353,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             };
             file.place(&snapshot)?;
             take_over();
-            Ok::<_, io::Error>(())
+            Ok(())
         })
-        .await??;
+        .await?;
         self.applied.publish();
         Ok(())
     }

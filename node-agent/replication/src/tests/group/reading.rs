@@ -3,11 +3,47 @@
 use std::sync::mpsc;
 
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::tests::{LONG, LONG_BEGUN, LONG_ENDS};
+
+/// Reads a member's state until the sender is dropped. The task tells how many lines it saw.
+async fn hold(member: &Member) -> (mpsc::Sender<()>, JoinHandle<usize>) {
+    let (let_go, held) = mpsc::channel();
+    let (began, begun) = oneshot::channel();
+    let replica = member.replica.clone();
+    let reading = tokio::task::spawn_blocking(move || {
+        replica.local(|ledger| {
+            began.send(()).unwrap();
+            held.recv().ok();
+            ledger.lines.len()
+        })
+    });
+    begun.await.unwrap();
+    (let_go, reading)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn followers_that_cannot_apply_go_on_storing_entries() {
+    let mut group = Group::new();
+    group.durability = Durability::Relaxed;
+    let group = group.of_three().await;
+    let leader = group.leader().await.replica.id();
+    let mut held = Vec::new();
+    for member in group
+        .members
+        .values()
+        .filter(|member| member.replica.id() != leader)
+    {
+        held.push(hold(member).await);
+    }
+    // More than openraft lets wait by default.
+    for _ in 0..1500 {
+        group.propose("line").await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_reads_the_leaders_state_for_long_holds_up_neither_it_nor_its_followers() {
@@ -15,18 +51,7 @@ async fn who_reads_the_leaders_state_for_long_holds_up_neither_it_nor_its_follow
     let leader = group.leader().await;
     let leadership = leader.replica.leadership();
     let before = *leadership.borrow();
-    let (let_go, held) = mpsc::channel::<()>();
-    let (began, begun) = oneshot::channel();
-    let replica = leader.replica.clone();
-    let reading = tokio::task::spawn_blocking(move || {
-        replica.local(|ledger| {
-            began.send(()).unwrap();
-            // Blocks until `let_go` is dropped.
-            held.recv().ok();
-            ledger.lines.len()
-        })
-    });
-    begun.await.unwrap();
+    let (let_go, reading) = hold(leader).await;
     // The leader can apply neither line while the state is held. The second one is ordered while the first
     // one waits.
     let mut proposals = JoinSet::new();
@@ -67,13 +92,14 @@ async fn heartbeats_go_on_while_a_long_entry_is_applied_and_an_answer_waits_for_
             LONG_BEGUN.acquire_many(3).await.unwrap().forget();
             may_read.cancel();
             // It takes a round of heartbeats.
-            leader.read_index(Duration::ZERO, None).await
+            leader.read_index(Duration::ZERO, Some(PATIENCE)).await
         };
         let confirmed = tokio::time::timeout(PATIENCE, all_apply).await;
         LONG_ENDS.close();
         confirmed
     };
-    let (_, confirmed) = tokio::join!(leader.propose(LONG.to_owned()), meanwhile);
+    let (proposed, confirmed) = tokio::join!(leader.propose(LONG.to_owned()), meanwhile);
+    proposed.unwrap();
     confirmed.expect("Raft's thread stood still").unwrap();
     assert_eq!(answer.next().await.unwrap().unwrap(), LONG);
 }
