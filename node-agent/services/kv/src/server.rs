@@ -132,6 +132,8 @@ struct Context {
     cache: Option<Cache>,
     /// One permit for each question of a cache that may be answered at a time.
     visits: Arc<Semaphore>,
+    /// One permit for the hash that is computed at a time: each has a list of all keys.
+    hashing: Arc<Semaphore>,
     tasks: TaskTracker,
     /// The runtime of the service.
     runtime: Handle,
@@ -175,6 +177,7 @@ impl Context {
             policies: options.policies.clone(),
             cache: options.cache.clone(),
             visits: Arc::new(Semaphore::new(followers::VISITS_MAX)),
+            hashing: Arc::new(Semaphore::new(1)),
             tasks: tasks.clone(),
             runtime: Handle::current(),
         })

@@ -21,11 +21,11 @@ use futures::stream::{self, BoxStream};
 use replication::{Leadership, MembershipError, blocking};
 use tonic::{Request, Response, Status};
 
-use super::calls::{Caller, Calls};
+use super::calls::{Caller, Calls, shown};
 use super::{COMMON_VERSION, VERSION, messages, requests};
 use crate::access::Level;
 use crate::state::KvState;
-use crate::state::etcd::{Declined, Found, Pair};
+use crate::state::etcd::Pair;
 
 /// A store counts as full when less than this part of its quota is left: what has no room is refused before all is used.
 const FULL_PART: u64 = 1000;
@@ -97,21 +97,20 @@ impl Maintenance for Calls {
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         check_administrator(&self.caller(request.metadata())?)?;
-        let all = self.context.replica.local(|state| state.everything(0));
+        let (hash, revision, _) = self.hash_at(0).await?;
         Ok(Response::new(HashResponse {
-            header: Some(self.header_now()),
-            hash: hash(all).await?,
+            header: Some(self.header(shown(revision))),
+            hash,
         }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         check_administrator(&self.begin(request.metadata()).await?)?;
         let asked = requests::natural(request.into_inner().revision);
-        let read = |state: &KvState| (state.everything(asked), state.revision(), state.compacted());
-        let (all, revision, compacted) = self.context.replica.local(read);
+        let (hash, revision, compacted) = self.hash_at(asked).await?;
         Ok(Response::new(HashKvResponse {
             header: Some(self.header(revision)),
-            hash: hash(all).await?,
+            hash,
             compact_revision: match compacted {
                 0 => -1,
                 compacted => messages::signed(compacted),
@@ -187,11 +186,21 @@ impl Maintenance for Calls {
     }
 }
 
-/// Gigabytes take seconds, so neither the state nor the service's thread is held for it.
-async fn hash(all: Result<Found, Declined>) -> Result<u32, Status> {
-    let all = all.map_err(messages::declined)?;
-    let hash = blocking(move || all.hash()).await;
-    hash.map_err(|error| Status::internal(error.to_string()))
+impl Calls {
+    /// The hash of all keys at a revision, the present revision, and the last compacted one. Gigabytes take seconds, so
+    /// neither the state nor the service's thread is held for it.
+    async fn hash_at(&self, revision: u64) -> Result<(u32, u64, u64), Status> {
+        let turn = self.context.hashing.clone().acquire_owned().await;
+        let read = |state: &KvState| (state.everything(revision), state.revision(), state.compacted());
+        let (all, present, compacted) = self.context.replica.local(read);
+        let all = all.map_err(messages::declined)?;
+        let hashed = blocking(move || {
+            // The work goes on when its caller has left.
+            let _turn = turn;
+            (all.hash(), present, compacted)
+        });
+        hashed.await.map_err(|error| Status::internal(error.to_string()))
+    }
 }
 
 /// What a snapshot file is made of.
