@@ -89,8 +89,9 @@ impl Context {
     }
 
     /// Refuses a change that renews another token's lease or lets keys end with it: both would give the
-    /// caller a share in it. The owner of a lease never changes, so this need not be decided in the order of
-    /// the log. Returns whether that is known: `false` if no quorum names an owner in time.
+    /// caller a share in it. Returns whether that is known: `false` if no quorum names an owner in time.
+    ///
+    /// This is not decided in the order of the log, so it misses a lease whose id is granted while the change is under way.
     pub(super) async fn check_leases(&self, change: &Change, client: Client<'_>) -> Result<bool, Refusal> {
         let asking = client.owner();
         if asking == Owner::NOBODY {
