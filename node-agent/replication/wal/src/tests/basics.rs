@@ -244,10 +244,16 @@ fn moved_commit_index_is_written_when_idle() {
     };
     let (wal, _) = Wal::open(dir.path(), options).unwrap();
     append(&wal, vec![entry(1, 0, 10)]).unwrap();
+    let until = |what: &str, is_so: &dyn Fn() -> bool| {
+        let look = |_| {
+            std::thread::sleep(Duration::from_millis(1));
+            is_so()
+        };
+        assert!((0..60_000).any(look), "{what}");
+    };
+    until("the writer sleeps", &|| wal.handle.shared.lock().is_asleep);
     wal.save_committed(Some(at(1, 0)));
-    while wal.stats().batches < 2 {
-        std::thread::yield_now();
-    }
+    until("the commit index is written", &|| wal.stats().batches >= 2);
     for file in std::fs::read_dir(dir.path()).unwrap() {
         let file = file.unwrap();
         // Segments that are being prepared get another name meanwhile.
