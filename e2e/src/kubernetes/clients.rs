@@ -78,8 +78,19 @@ impl<'a> ClientPod<'a> {
 
     /// Starts a download with curl into a file of the pod.
     pub fn download(&self, url: &str) -> anyhow::Result<PodDownload<'_>> {
+        self.start_download(DOWNLOAD, url)
+    }
+
+    /// Starts a download that takes at most 160 KiB a second, until somebody waits for its end. So a small file outlasts a
+    /// fault on an idle machine. One that is large enough for that would take minutes on a busy one.
+    pub fn download_slowly(&self, url: &str) -> anyhow::Result<PodDownload<'_>> {
+        let mut download = self.start_download(SLOW_DOWNLOAD, url)?;
+        download.is_slow = true;
+        Ok(download)
+    }
+
+    fn start_download(&self, script: &str, url: &str) -> anyhow::Result<PodDownload<'_>> {
         let local = format!("/tmp/{:08x}", rand::random::<u32>());
-        let script = "curl -sS --max-time 170 \"$1\" -o \"$2\" && sha256sum \"$2\"";
         let command = self.command(&["sh", "-c", script, "sh", url, &local]);
         let output = tempfile::NamedTempFile::new().context("making a file for the client's output")?;
         let process = Process::start("curl in a pod", command, output.path().to_owned())?;
@@ -87,6 +98,7 @@ impl<'a> ClientPod<'a> {
             pod: self,
             process,
             local,
+            is_slow: false,
             _output: output.into_temp_path(),
         })
     }
@@ -97,12 +109,28 @@ impl<'a> ClientPod<'a> {
     }
 }
 
+/// Shell script that fetches `$1` into the file `$2`, and prints its hash.
+const DOWNLOAD: &str = r#"curl -sS --max-time 170 "$1" -o "$2" && sha256sum "$2""#;
+
+/// The same through a pipe that is read slowly, until there is a file `$2.hurry`.
+const SLOW_DOWNLOAD: &str = r#"
+set -o pipefail
+curl -sS --max-time 170 "$1" | {
+    until [ -e "$2.hurry" ]; do
+        busybox dd bs=16k count=1 2>/dev/null
+        sleep 0.1
+    done
+    cat
+} >"$2" && sha256sum "$2"
+"#;
+
 /// A download that runs in a pod.
 #[derive(Debug)]
 pub struct PodDownload<'a> {
     pod: &'a ClientPod<'a>,
     process: Process,
     local: String,
+    is_slow: bool,
     _output: tempfile::TempPath,
 }
 
@@ -115,6 +143,10 @@ impl PodDownload<'_> {
 
     /// Waits for the client's successful end and compares the file.
     pub fn ends_identical(&mut self, expected: &[u8], within: Duration) -> anyhow::Result<()> {
+        if self.is_slow {
+            self.pod
+                .run(&["sh", "-c", r#"> "$1.hurry""#, "sh", &self.local])?;
+        }
         self.process.succeed(within)?;
         let printed = self.process.output();
         ensure!(

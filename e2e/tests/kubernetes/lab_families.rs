@@ -10,8 +10,8 @@ use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, 
 use e2e::{eventually, program::stock};
 use serde_json::Value;
 
-/// Long enough in 512-byte blocks that a leader can be killed in the middle.
-const LONG: usize = 32 << 20;
+/// A slow download of this takes 25 s at least, so that a leader can be killed in the middle.
+const LONG: usize = 4 << 20;
 
 const GROUPS: &str = r#"
 apiVersion: quorate.dev/v1alpha1
@@ -75,7 +75,11 @@ fn clients_of_both_families_keep_their_downloads_when_the_leader_is_killed() {
     let client = ClientPod::start(&space, "client", None).unwrap();
     let kill = |leader: &str| kill_pod(&space, leader);
     let downloads = || {
-        let one = |address| client.download(&format!("tftp://{address}/image")).unwrap();
+        let one = |address| {
+            client
+                .download_slowly(&format!("tftp://{address}/image"))
+                .unwrap()
+        };
         let both = addresses.iter().map(one);
         both.map(|download| Box::new(download) as Box<dyn UnderWay>)
             .collect()

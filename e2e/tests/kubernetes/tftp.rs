@@ -6,8 +6,8 @@ use e2e::data::random_bytes;
 use e2e::kubernetes::faults::kill_pod;
 use e2e::kubernetes::{ClientPod, Cluster, Operator, Space, TftpCluster, UnderWay};
 
-/// Long enough in 512-byte blocks that a leader can be killed in the middle.
-const LONG: usize = 32 << 20;
+/// A slow download of this takes 25 s at least, so that a leader can be killed in the middle.
+const LONG: usize = 4 << 20;
 
 /// A manifest of the samples that users are given.
 const SAMPLE: &str = include_str!("../../../crds/samples/tftpcluster.yaml");
@@ -68,7 +68,7 @@ fn download_goes_on_when_the_leader_pod_is_killed() {
 
     let kill = |leader: &str| kill_pod(&space, leader);
     let download =
-        || -> Vec<Box<dyn UnderWay>> { vec![Box::new(client.download("tftp://boot/image").unwrap())] };
+        || -> Vec<Box<dyn UnderWay>> { vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())] };
     boot.downloads_across(download(), &content, kill).unwrap();
     boot.await_settled().unwrap();
 
@@ -117,7 +117,8 @@ fn members_in_their_nodes_networks_serve_and_survive_their_leader() {
         .unwrap();
 
     let kill = |leader: &str| kill_pod(&space, leader);
-    let download: Vec<Box<dyn UnderWay>> = vec![Box::new(client.download("tftp://boot/image").unwrap())];
+    let download: Vec<Box<dyn UnderWay>> =
+        vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())];
     boot.downloads_across(download, &content, kill).unwrap();
     boot.await_settled().unwrap();
 }
