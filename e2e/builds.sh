@@ -33,6 +33,8 @@ leave_builds() {
     if [[ $(head -n 1 "$built_of") == "$(this_checkout)" ]] && flock --exclusive --nonblock "$builds_lock"; then
         { this_checkout; contents_and_times; } >"$built_of"
     fi
+    # A process that a killed test has left behind shares the lock, and would keep it from all later runs.
+    flock --unlock "$builds_lock"
 }
 
 # A clone may be deleted and made anew in the same place.
