@@ -505,8 +505,11 @@ fn parse(bytes: &[u8]) -> Option<Answer> {
 /// used again.
 fn copy_files(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
+    let mut entries: Vec<_> = std::fs::read_dir(from).unwrap().map(Result::unwrap).collect();
+    // The member runs on, and drops a write from its outbox once its log has it. A copy of the log from before that and of
+    // the outbox from after it would lack the write, which no disk ever does.
+    entries.sort_by_key(|entry| entry.file_name() != "outbox");
+    for entry in entries {
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
             copy_files(&entry.path(), &target);
