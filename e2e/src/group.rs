@@ -14,6 +14,7 @@ use operator_api::admin::{FileInfo, MemberDetail};
 use operator_api::config::ServiceKind;
 use operator_api::{MemberStatus, Role};
 use rustix::process::Signal;
+use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::admin::Admin;
@@ -46,9 +47,9 @@ pub struct GroupOptions {
     /// A backup that the group is restored from at its first start.
     pub restore: Option<PathBuf>,
     /// Options of the hub, as in the agent's configuration.
-    pub adc_options: Option<serde_json::Value>,
+    pub adc_options: Option<Value>,
     /// Options of the TFTP server, as in the agent's configuration.
-    pub tftp_options: Option<serde_json::Value>,
+    pub tftp_options: Option<Value>,
     /// Prefix of the names that clients may upload; `None` refuses all uploads.
     pub tftp_uploads: Option<&'static str>,
     /// First port; `None` chooses free ones. A directory that another run wrote needs the ports of that run.
@@ -262,6 +263,21 @@ impl Group {
     #[must_use]
     pub fn member_dir(&self, name: &str) -> PathBuf {
         self.dir().join(name)
+    }
+
+    /// Runs one member of the stopped group by itself, with a configuration for which `local` has no options. The
+    /// configuration in its data directory stays as it is.
+    pub fn run_member(&self, name: &str, change: impl FnOnce(&mut Value)) -> anyhow::Result<Process> {
+        let dir = self.member_dir(name);
+        let text = fs::read(dir.join("config.json")).context("reading a member's configuration")?;
+        let mut config: Value = serde_json::from_slice(&text).context("parsing a member's configuration")?;
+        config["exitWithStdin"] = false.into();
+        change(&mut config);
+        let file = self.scratch().join(format!("{name}.json"));
+        fs::write(&file, config.to_string()).context("writing a member's configuration")?;
+        let mut command = Command::new(agent()?);
+        command.args(["run", "--config"]).arg(&file);
+        Process::start("a member", command, dir.join("log"))
     }
 
     /// The process that runs `quorate-agent local`.

@@ -1,7 +1,6 @@
 //! A key-value store with something of everything in it.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 use rustix::process::Signal;
@@ -10,8 +9,7 @@ use serde_json::{Value, json};
 use super::curl;
 use crate::Group;
 use crate::clock::{PATIENCE, eventually};
-use crate::process::{Process, signal};
-use crate::program::agent;
+use crate::process::signal;
 
 /// A token as `tokensFile` has it.
 const TOKEN: &str = "a-token-of-sixteen-or-more";
@@ -139,16 +137,9 @@ pub fn store_kv_owned(group: &Group) -> anyhow::Result<()> {
     fs::write(&tokens, token.to_string()).context("writing the tokens")?;
     let mut members = Vec::new();
     for index in 0..3 {
-        let dir = group.member_dir(&format!("kv-{index}"));
-        let text = fs::read_to_string(dir.join("config.json")).context("reading a member's configuration")?;
-        let mut config: Value = serde_json::from_str(&text)?;
-        config["service"]["tokensFile"] = json!(tokens);
-        config["exitWithStdin"] = json!(false);
-        let file = group.scratch().join(format!("{index}.json"));
-        fs::write(&file, config.to_string()).context("writing a member's configuration")?;
-        let mut run = Command::new(agent()?);
-        run.args(["run", "--config"]).arg(&file);
-        members.push(Process::start("a member", run, dir.join("log"))?);
+        members.push(group.run_member(&format!("kv-{index}"), |config| {
+            config["service"]["tokensFile"] = json!(tokens);
+        })?);
     }
     let (port, bearer) = (
         group.kv_member_ports()[0],

@@ -10,11 +10,11 @@ use anyhow::ensure;
 use e2e::clock::{PATIENCE, eventually};
 use e2e::etcd::programs;
 use e2e::process::Process;
-use e2e::program::{agent, unpacked};
+use e2e::program::unpacked;
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use serde_json::{Value, json};
+use serde_json::json;
 
 const APP: &str = "app-0123456789abcdef";
 const PATRONI: &str = "patroni-0123456789abcdef";
@@ -61,17 +61,13 @@ fn guard(group: &mut Group) -> Process {
         {"name": "patroni", "token": PATRONI, "access": "write", "prefix": "/service/"},
     ]});
     fs::write(place.join("tokens.json"), tokens.to_string()).unwrap();
-    let file = group.member_dir("kv-0").join("config.json");
-    let mut config: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
-    config["exitWithStdin"] = json!(false);
-    let service = &mut config["service"];
-    service["tokensFile"] = json!(place.join("tokens.json"));
-    service["tls"] = json!({"certFile": place.join("store.crt"), "keyFile": place.join("store.key")});
-    service["clientCaFile"] = json!(place.join("ca.crt"));
-    fs::write(&file, config.to_string()).unwrap();
-    let mut command = Command::new(agent().unwrap());
-    command.args(["run", "--config"]).arg(&file);
-    Process::start("a member", command, place.join("member.output")).unwrap()
+    let member = group.run_member("kv-0", |config| {
+        let service = &mut config["service"];
+        service["tokensFile"] = json!(place.join("tokens.json"));
+        service["tls"] = json!({"certFile": place.join("store.crt"), "keyFile": place.join("store.key")});
+        service["clientCaFile"] = json!(place.join("ca.crt"));
+    });
+    member.unwrap()
 }
 
 #[test]
@@ -89,9 +85,7 @@ fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
         command.current_dir(place);
         let mut client = Process::start("a client", command, place.join("client.output")).unwrap();
         client.wait(PATIENCE).unwrap();
-        let output = client.output();
-        fs::remove_file(place.join("client.output")).unwrap();
-        output
+        client.output()
     };
     let etcdctl = |name: &str, words: &str| {
         let mut command = Command::new(programs().unwrap().join("etcdctl"));

@@ -9,7 +9,6 @@ use anyhow::{Context, ensure};
 use e2e::clock::{PATIENCE, eventually};
 use e2e::data::{MIB, ensure_identical};
 use e2e::process::Process;
-use e2e::program::agent;
 use e2e::raw::RawClient;
 use e2e::scenario::serve;
 use e2e::{Group, GroupOptions};
@@ -73,14 +72,7 @@ fn download_goes_on_in_the_same_file_when_all_members_die() {
 
 /// Starts the only member of a group again, with 30 s for running work when it is stopped. `local` leaves one.
 fn start_patient_member(group: &Group) -> anyhow::Result<Process> {
-    let file = group.member_dir("tftp-0").join("config.json");
-    let mut config: serde_json::Value = serde_json::from_slice(&std::fs::read(&file)?)?;
-    config["drainSeconds"] = json!(30);
-    config["exitWithStdin"] = json!(false);
-    std::fs::write(&file, config.to_string())?;
-    let mut command = Command::new(agent()?);
-    command.args(["run", "--config"]).arg(&file);
-    Process::start("a member", command, group.scratch().join("member.output"))
+    group.run_member("tftp-0", |config| config["drainSeconds"] = json!(30))
 }
 
 #[test]

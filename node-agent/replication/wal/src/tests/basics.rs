@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use super::{all, append, at, done, entry, ignore, small, vote};
+use super::{all, append, at, done, entry, ignore, small, vote, wait_until};
 use crate::record::{self, Batch, Record, Seed};
 use crate::segment::encode_header;
 use crate::{Durability, ENTRY_BYTES_MAX, OpenError, Options, Space, Wal};
@@ -244,16 +244,9 @@ fn moved_commit_index_is_written_when_idle() {
     };
     let (wal, _) = Wal::open(dir.path(), options).unwrap();
     append(&wal, vec![entry(1, 0, 10)]).unwrap();
-    let until = |what: &str, is_so: &dyn Fn() -> bool| {
-        let look = |_| {
-            std::thread::sleep(Duration::from_millis(1));
-            is_so()
-        };
-        assert!((0..60_000).any(look), "{what}");
-    };
-    until("the writer sleeps", &|| wal.handle.shared.lock().is_asleep);
+    wait_until("the writer sleeps", || wal.handle.shared.lock().is_asleep);
     wal.save_committed(Some(at(1, 0)));
-    until("the commit index is written", &|| wal.stats().batches >= 2);
+    wait_until("the commit index is written", || wal.stats().batches >= 2);
     for file in std::fs::read_dir(dir.path()).unwrap() {
         let file = file.unwrap();
         // Segments that are being prepared get another name meanwhile.

@@ -5,19 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::{Content, all, append, at, done, entry, ignore, small, vote};
+use super::{Content, all, append, at, done, entry, ignore, small, vote, wait_until};
 use crate::sim::SimDisk;
 use crate::{Options, Space, Wal};
-
-fn wait_until(what: &str, mut check: impl FnMut() -> bool) {
-    for _ in 0..1_000_000 {
-        if check() {
-            return;
-        }
-        std::thread::yield_now();
-    }
-    panic!("never: {what}");
-}
 
 /// A log whose next segment is ready, so that the preparer is quiet.
 fn settled(disk: &SimDisk, options: Options) -> Wal {

@@ -31,6 +31,16 @@ fn small() -> Options {
     }
 }
 
+/// Waits for the log's threads. They may have to sync a real disk.
+#[expect(clippy::disallowed_methods, reason = "a test that hangs must end")]
+fn wait_until(what: &str, mut check: impl FnMut() -> bool) {
+    let began = std::time::Instant::now();
+    while !check() {
+        assert!(began.elapsed() < Duration::from_secs(60), "never: {what}");
+        std::thread::yield_now();
+    }
+}
+
 fn at(term: u64, index: u64) -> Position {
     Position { term, node: 1, index }
 }
