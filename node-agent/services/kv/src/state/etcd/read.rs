@@ -97,6 +97,14 @@ impl KvState {
         })
     }
 
+    /// The [`Found::hash`] of all keys at a revision; 0 stands for the present one.
+    ///
+    /// # Errors
+    /// When the revision is not kept any more, or lies in the future.
+    pub fn hash(&self, revision: u64) -> Result<u32, Declined> {
+        self.everything(revision).map(|all| all.hash())
+    }
+
     /// Whether the keys of a revision can be read; 0 stands for the present one.
     pub(super) fn check_revision(&self, revision: u64) -> Result<(), Declined> {
         if revision > self.revision {

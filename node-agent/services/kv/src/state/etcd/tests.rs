@@ -440,13 +440,12 @@ fn old_revisions_name_the_lease_that_has_ended() {
         &mut state,
         Change::set("a".into(), "1".into(), Lifetime::Lease(7)),
     );
-    let hash = |state: &KvState| state.everything(2).unwrap().hash();
-    let before = hash(&state);
+    let before = state.hash(2);
     apply_at(&mut state, 1000, Change::Expire);
     assert_eq!((read(&state, 0).unwrap().as_str(), state.revision()), ("", 3));
-    assert_eq!(hash(&state), before);
+    assert_eq!(state.hash(2), before);
     // A member that was restarted says the same.
-    assert_eq!(hash(&KvState::restore(&state.snapshot()).unwrap()), before);
+    assert_eq!(KvState::restore(&state.snapshot()).unwrap().hash(2), before);
 }
 
 #[test]
