@@ -11,8 +11,8 @@ use crate::{StartError, Timing};
 /// The most entries in one message to a peer. Even with the largest commands the message stays
 /// below its limit.
 const APPEND_ENTRIES_MAX: u64 = 64;
-/// Commits that may wait while a member's state is held, by a backup or a long entry. With more, it answers no heartbeat
-/// either. A busy leader makes some thousands a second.
+/// Commits that may wait while a member's state is held, by a backup or a long entry. With more, the member
+/// stops answering heartbeats. A busy leader makes some thousands a second.
 const UNAPPLIED_COMMITS_MAX: u64 = 65_536;
 
 /// The timers of a [`Timing`] profile, in milliseconds.

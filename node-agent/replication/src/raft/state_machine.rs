@@ -47,7 +47,7 @@ pub(crate) trait Machine: Send + Sync {
     /// Applies the next entry. Waits for the present readers, and makes new ones wait.
     fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply>;
     /// True while another thread changes the state. Tasks on Raft's thread must not read the state then: they would
-    /// block that thread. It is only changed there, so it stays false until the task awaits.
+    /// block that thread. Only Raft's thread sets the flag, so a task that saw false may read until it next awaits.
     fn is_busy(&self) -> &watch::Sender<bool>;
     /// The last applied index; changes after each batch.
     fn index(&self) -> watch::Receiver<u64>;

@@ -132,7 +132,7 @@ struct Context {
     cache: Option<Cache>,
     /// One permit for each question of a cache that may be answered at a time.
     visits: Arc<Semaphore>,
-    /// One permit for the hash that is computed at a time: each has a list of all keys.
+    /// Lets one hash of the store be computed at a time: each needs memory for a list of all keys.
     hashing: Arc<Semaphore>,
     tasks: TaskTracker,
     /// The runtime of the service.

@@ -482,7 +482,7 @@ impl KvState {
         };
         self.bytes += size(&key, &item);
         let place = self.items.entry(key);
-        // That of the store, if it has one: all events of a key share its bytes.
+        // The event shares the bytes of the stored key, so the history holds no copies of it.
         let key = place.key().clone();
         let (item, before) = match place {
             Place::Vacant(place) => (place.insert(item), None),

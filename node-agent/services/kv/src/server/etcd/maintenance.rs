@@ -195,7 +195,7 @@ impl Calls {
         let (all, present, compacted) = self.context.replica.local(read);
         let all = all.map_err(messages::declined)?;
         let hashed = blocking(move || {
-            // The work goes on when its caller has left.
+            // The permit ends with the work, which goes on when the caller has left.
             let _turn = turn;
             (all.hash(), present, compacted)
         });
