@@ -153,7 +153,8 @@ shell() {
     local init
     init=$(init_pid)
     (($#)) || set -- "${SHELL:-bash}"
-    exec nsenter --target "$init" --net -- env PATH="$programs/bin:$PATH" KUBECONFIG="$state/admin.kubeconfig" \
+    # With Go's default for GOGC, a third of each call of kubectl goes into collecting garbage.
+    exec nsenter --target "$init" --net -- env PATH="$programs/bin:$PATH" KUBECONFIG="$state/admin.kubeconfig" GOGC=400 \
         KUBECACHEDIR="$state/kubectl-cache" QUORATE_CLUSTER="$name" QUORATE_LAB="$here/cluster" "$@"
 }
 

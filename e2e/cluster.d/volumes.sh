@@ -3,7 +3,7 @@
 # has the size of the claim, in memory.
 set -euo pipefail
 cd /run/quorate
-export KUBECONFIG=/run/quorate/admin.kubeconfig
+export KUBECONFIG=/run/quorate/admin.kubeconfig GOGC=400
 
 claims='{range .items[?(@.status.phase=="Pending")]}{.metadata.namespace} {.metadata.name} {.metadata.uid} {.spec.resources.requests.storage} {.spec.storageClassName} {.spec.accessModes[0]} {.metadata.annotations.volume\.kubernetes\.io/selected-node}{"\n"}{end}'
 
@@ -53,6 +53,8 @@ while :; do
         echo start
         kubectl get persistentvolumeclaims --all-namespaces --watch-only -o name || true
     } | while read -r _; do
+        # One look serves all changes so far. A claim changes several times, and a look takes two calls of kubectl.
+        while read -r -t 0 && read -r _; do :; done
         look || echo "the API server did not answer; trying again at the next change"
     done
     sleep 1
