@@ -420,6 +420,26 @@ etcdctl get a
 etcdctl check datascale 2>/dev/null
 "#;
 
+/// It writes for a minute. Its verdict is one of speed, and depends on the machine.
+#[test]
+fn etcdctl_checks_the_performance_without_an_error() {
+    let store = Store::judged().start(3).unwrap();
+    let etcdctl = |arguments: &[&str]| {
+        let output = Command::new(programs().unwrap().join("etcdctl"))
+            .env("ETCDCTL_ENDPOINTS", format!("http://127.0.0.1:{}", store.leader))
+            .args(arguments)
+            .output()
+            .unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let told = etcdctl(&["check", "perf", "--auto-compact", "--auto-defrag"]);
+    assert!(
+        told.contains(" writes/s") && !told.to_lowercase().contains("error"),
+        "{told}"
+    );
+    assert_eq!(etcdctl(&["get", "--prefix", ""]), "", "keys that it left");
+}
+
 #[test]
 fn etcdctl_is_told_why_where_it_cannot_do_what_it_does_on_etcd() {
     let commands = [
