@@ -53,9 +53,20 @@ impl Cluster {
         command
     }
 
-    /// Runs kubectl and returns what it printed.
+    /// Runs kubectl and returns what it printed. A write that is in doubt is repeated.
     pub fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        run(self.command(arguments), None)
+        // The errors of a command in a pod are the test's to judge.
+        if arguments.contains(&"exec") {
+            return run(self.command(arguments), None);
+        }
+        let is_done = |error: &anyhow::Error| {
+            let mut signs = [("create", "already exists"), ("delete", "(NotFound)")].into_iter();
+            signs.any(|(verb, sign)| arguments.contains(&verb) && error.to_string().contains(sign))
+        };
+        until_certain(|is_repeated| match run(self.command(arguments), None) {
+            Err(error) if is_repeated && is_done(&error) => Ok(String::new()),
+            ended => ended,
+        })
     }
 
     /// Applies manifests with server-side apply.
@@ -143,23 +154,28 @@ pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Applies manifests, again and again if the API server's store loses a member meanwhile: then nobody can say whether the
-/// objects were stored.
+/// Applies manifests, also when the API server's store loses a member meanwhile.
 pub(super) fn apply(kubectl: impl Fn() -> Command, manifests: &str) -> anyhow::Result<()> {
+    until_certain(|_| run(kubectl(), Some(manifests))).map(drop)
+}
+
+/// Calls `attempt` again while it fails because the API server's store has lost a member: then nobody can say whether its
+/// write was stored. `attempt` is told whether an earlier one may have taken place.
+pub(super) fn until_certain<T>(mut attempt: impl FnMut(bool) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let is_in_doubt = |error: &anyhow::Error| {
         let text = error.to_string();
         text.contains("rpc error: code = Unavailable") || text.contains("etcdserver: ")
     };
-    for _ in 0..STORE_LOSSES_MAX {
-        match run(kubectl(), Some(manifests)) {
+    for losses in 0..STORE_LOSSES_MAX {
+        match attempt(losses > 0) {
             Err(error) if is_in_doubt(&error) => eprintln!("{error:#}"),
-            applied => return applied.map(drop),
+            certain => return certain,
         }
     }
-    run(kubectl(), Some(manifests)).map(drop)
+    attempt(true)
 }
 
-/// How often the store may lose a member while a test applies the same manifests.
+/// How often the store may lose a member during one step of a test.
 const STORE_LOSSES_MAX: usize = 5;
 
 /// Runs a command to its end; a failure carries what it said.

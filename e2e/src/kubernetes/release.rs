@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::Space;
-use super::cluster::{image, variable};
+use super::cluster::{image, until_certain, variable};
 use crate::program::source_root;
 
 /// Name of the release: its objects are `q-quorate`.
@@ -129,7 +129,24 @@ impl<'a> Release<'a> {
         self.helm(&["get", "manifest", RELEASE])
     }
 
+    /// Runs helm, and again if one of its writes is in doubt.
     fn helm(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        until_certain(|is_repeated| {
+            if !is_repeated {
+                return self.helm_once(arguments);
+            }
+            // Helm takes the record of an interrupted command for one that still runs, and refuses all others.
+            let interrupted = "owner=helm,status in (pending-install,pending-upgrade,pending-rollback)";
+            self.space
+                .kubectl(&["delete", "secret", "--selector", interrupted])?;
+            match arguments {
+                ["install", rest @ ..] => self.helm_once(&[&["upgrade", "--install"], rest].concat()),
+                _ => self.helm_once(arguments),
+            }
+        })
+    }
+
+    fn helm_once(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = Command::new("helm")
             .args(["--namespace", self.space.name()])
             .args(arguments)
