@@ -194,7 +194,10 @@ impl Member {
             // The service must still run: it brings the new leader up to date, and then follows it.
             let handed_over = self.node.status().serving && hand_over(&self.node, &config.name).await;
             let drain_end = Instant::now() + drain;
-            self.surroundings.leave(handed_over, drain_end).await;
+            // The operator has leadership handed over before it deletes a pod, so the slices may still name a follower.
+            let status = self.node.status();
+            let follows = status.leader.is_some() && status.leader != status.node_id;
+            self.surroundings.leave(handed_over || follows, drain_end).await;
             self.stop_service.request();
             match timeout_at(drain_end, self.service.join_next()).await {
                 Ok(Some(Ok(Ok(()))) | None) => {}

@@ -91,3 +91,37 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
     let last = format!("red {}", entries.len() - 1);
     eventually("the key is as it was", PATIENCE, || says(&inside(&[url])?, &last)).unwrap();
 }
+
+/// The operator deletes a leader's pod as soon as another member leads, which may be before that one is in the slice.
+#[test]
+fn former_leader_answers_for_as_long_as_the_slice_names_it() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Space::new(&cluster, "kv-late").unwrap();
+    let operator = Operator::start(&space).unwrap();
+    let spec = json!({"timing": "Edge", "drainSeconds": 120});
+    let manifest = json!({
+        "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "settings"}, "spec": spec,
+    });
+    let store = KvCluster::apply(&space, "settings", &manifest.to_string()).unwrap();
+    store.await_settled().unwrap();
+    let client = ClientPod::start(&space, "client", None).unwrap();
+    let (former, token) = (store.leader().unwrap(), store.token().unwrap());
+
+    // From here on nobody writes the slice.
+    drop(operator);
+    space.kubectl(&["delete", "rolebinding", "--all"]).unwrap();
+    let admin = format!("{}:9400", store.address_of(&former).unwrap());
+    store.hand_over(&admin, &token).unwrap();
+    space
+        .kubectl(&["delete", "pod", &former, "--wait=false"])
+        .unwrap();
+
+    // For eight seconds: a member that no slice names has ended by then.
+    let writes =
+        "curl -sS --fail --fail-early --rate 10/s -X PUT -d 1 'http://settings:2390/v1/kv/key[1-80]'";
+    let written = client.run(&["sh", "-c", writes]);
+    assert_eq!(store.leader().unwrap(), former, "the slice has changed");
+    kill_pod(&space, &former).unwrap();
+    written.unwrap();
+}

@@ -74,10 +74,10 @@ impl Surroundings {
     }
 
     /// Leads no more clients here, and tells the others that this member goes. The service must still run, at the latest
-    /// until `drain_end`.
-    pub(super) async fn leave(&mut self, handed_over: bool, drain_end: Instant) {
+    /// until `drain_end`. `another_leads` says whether clients have a member to go to.
+    pub(super) async fn leave(&mut self, another_leads: bool, drain_end: Instant) {
         if let Some(routing) = &self.routing {
-            timeout_at(drain_end, unrouted(&routing.route, handed_over))
+            timeout_at(drain_end, unrouted(&routing.route, another_leads))
                 .await
                 .ok();
         }
@@ -92,8 +92,8 @@ impl Surroundings {
 /// Waits until Kubernetes sends no client to this pod any more, not even through a Service that selects all
 /// members. Until then the service keeps its ports open: a client whose packet is on its way must not be told
 /// that there is no such port.
-async fn unrouted(route: &Route, handed_over: bool) {
-    if handed_over || route.is_leaving() {
+async fn unrouted(route: &Route, another_leads: bool) {
+    if another_leads || route.is_leaving() {
         route.moved_away().await;
     }
     tokio::time::sleep(ROUTE_SETTLES).await;
