@@ -111,6 +111,17 @@ fn former_leader_answers_for_as_long_as_the_slice_names_it() {
     // From here on nobody writes the slice.
     drop(operator);
     space.kubectl(&["delete", "rolebinding", "--all"]).unwrap();
+    let pod = space.get("pod", &former).unwrap();
+    let account = pod["spec"]["serviceAccountName"].as_str().unwrap();
+    let user = format!("system:serviceaccount:{}:{account}", space.name());
+    let slice = format!("endpointslices/{}", store.slice());
+    eventually("members may not write the slice", PATIENCE, || {
+        // kubectl fails if the answer is no.
+        let allowed = space.kubectl(&["auth", "can-i", "update", &slice, "--as", &user]);
+        ensure!(allowed.is_err(), "they may");
+        Ok(())
+    })
+    .unwrap();
     let admin = format!("{}:9400", store.address_of(&former).unwrap());
     store.hand_over(&admin, &token).unwrap();
     space
