@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, end_and_check};
+use e2e::kubernetes::{ADMIN_PORT, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, end_and_check};
 use e2e::kv::faults::await_answers;
 use e2e::{eventually, program::stock};
 use serde_json::json;
@@ -122,7 +122,7 @@ fn former_leader_answers_for_as_long_as_the_slice_names_it() {
         Ok(())
     })
     .unwrap();
-    let admin = format!("{}:9400", store.address_of(&former).unwrap());
+    let admin = format!("{}:{ADMIN_PORT}", store.address_of(&former).unwrap());
     store.hand_over(&admin, &token).unwrap();
     space
         .kubectl(&["delete", "pod", &former, "--wait=false"])
