@@ -9,7 +9,7 @@ use super::cluster::{apply, run};
 use super::{Cluster, watch};
 
 /// How long a namespace may take to end.
-const END_SECONDS_MAX: &str = "120s";
+const END_WITHIN: Duration = Duration::from_secs(120);
 
 /// How much of each log is shown when a test fails.
 const LOG_LINES_SHOWN: &str = "60";
@@ -162,6 +162,17 @@ impl<'a> Space<'a> {
         watch::watch(what, within, command, probe)
     }
 
+    /// Deletes the namespace, and waits until it is gone.
+    fn end(&self) -> anyhow::Result<()> {
+        self.cluster
+            .kubectl(&["delete", "namespace", &self.name, "--wait=false"])?;
+        // Kubernetes begins to empty a namespace after 5 s. If it finds pods or claims then, it pauses for up to half
+        // of the pods' grace period before it looks again.
+        let slow = "pods,persistentvolumeclaims";
+        self.kubectl(&["delete", slow, "--all", "--now", "--wait=false"])?;
+        self.await_gone("namespace", &self.name, END_WITHIN)
+    }
+
     /// Prints what explains most failures: objects, events, and the logs of pods.
     fn show(&self) {
         let questions: [&[&str]; 3] = [
@@ -203,8 +214,7 @@ impl Drop for Space<'_> {
         if failing {
             self.show();
         }
-        let arguments = ["delete", "namespace", &self.name, "--timeout", END_SECONDS_MAX];
-        if let Err(error) = self.cluster.kubectl(&arguments) {
+        if let Err(error) = self.end() {
             eprintln!("{error:#}");
             assert!(failing, "the namespace {} did not end", self.name);
         }
