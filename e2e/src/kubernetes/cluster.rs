@@ -1,9 +1,11 @@
 //! The cluster that KUBECONFIG names, through kubectl: what users type is what is tested.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, bail, ensure};
 use rustix::fs::{FlockOperation, flock};
@@ -15,6 +17,7 @@ use crate::program::source_root;
 #[derive(Debug)]
 pub struct Cluster {
     lab: Option<PathBuf>,
+    is_shared: bool,
     _turn: File,
 }
 
@@ -39,8 +42,13 @@ impl Cluster {
         let path = std::env::temp_dir().join(format!("quorate-e2e-kubernetes-{name}.lock"));
         let turn = File::create(&path).with_context(|| format!("creating {}", path.display()))?;
         flock(&turn, turn_of).context("waiting for another test")?;
+        let is_shared = turn_of == FlockOperation::LockShared;
+        if !is_shared {
+            applied_files().clear();
+        }
         Ok(Self {
             lab: variable("QUORATE_LAB").map(PathBuf::from),
+            is_shared,
             _turn: turn,
         })
     }
@@ -77,11 +85,20 @@ impl Cluster {
 
     /// Applies a file or a folder of the source tree, which is never removed: to delete a definition is to
     /// delete all its resources, also those that no test made.
+    ///
+    /// Tests that share the cluster apply it once for all: checking the definitions takes the API server a second.
     pub fn apply_file(&self, path: &str) -> anyhow::Result<()> {
-        let path = source_root().join(path);
-        let path = path.to_string_lossy();
-        self.kubectl(&["apply", "--server-side", "--force-conflicts", "-f", &path])
-            .map(drop)
+        let mut applied = applied_files();
+        if applied.contains(path) {
+            return Ok(());
+        }
+        let file = source_root().join(path);
+        let file = file.to_string_lossy();
+        self.kubectl(&["apply", "--server-side", "--force-conflicts", "-f", &file])?;
+        if self.is_shared {
+            applied.insert(path.to_owned());
+        }
+        Ok(())
     }
 
     /// Runs a command of `e2e/cluster`, which only knows the cluster that it brought up.
@@ -138,6 +155,12 @@ impl Cluster {
             .map(str::to_owned)
             .with_context(|| format!("{node} has no address of that family"))
     }
+}
+
+/// The files that were applied since a test last had the cluster for itself: such a test may remove them.
+fn applied_files() -> MutexGuard<'static, BTreeSet<String>> {
+    static APPLIED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    APPLIED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The image of that name (`agent`, `operator`, `clients`), as `e2e/run` made it.
