@@ -27,7 +27,7 @@ mod traffic;
 mod watch;
 
 pub use clients::{ClientPod, PodDownload};
-pub use cluster::{Cluster, image};
+pub use cluster::{Cluster, image, until_certain};
 pub use hub::{AdcHub, OwnAddress};
 pub use kv::{KvCluster, end_and_check};
 pub use operator::Operator;

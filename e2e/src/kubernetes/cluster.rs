@@ -184,7 +184,7 @@ pub(super) fn apply(kubectl: impl Fn() -> Command, manifests: &str) -> anyhow::R
 
 /// Calls `attempt` again while it fails because the API server's store has lost a member: then nobody can say whether its
 /// write was stored. `attempt` is told whether an earlier one may have taken place.
-pub(super) fn until_certain<T>(mut attempt: impl FnMut(bool) -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn until_certain<T>(mut attempt: impl FnMut(bool) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let is_in_doubt = |error: &anyhow::Error| {
         let text = error.to_string();
         text.contains("rpc error: code = Unavailable") || text.contains("etcdserver: ")

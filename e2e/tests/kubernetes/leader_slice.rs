@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, PATIENCE, Space};
+use e2e::kubernetes::{ClientPod, Cluster, PATIENCE, Space, until_certain};
 use serde_json::{Value, json};
 
 const POLICY: &str = "charts/quorate/files/leader-slice-policy.yaml";
@@ -56,9 +56,11 @@ impl<'a> Scene<'a> {
 
     /// The pod with that number replaces the slice after `change`.
     fn write(&self, pod: usize, change: impl Fn(&mut Value)) -> anyhow::Result<()> {
-        let mut slice = self.space.get("endpointslice", SLICE)?;
-        change(&mut slice);
-        self.space.replace_as(&self.tokens[pod], &slice)
+        until_certain(|_| {
+            let mut slice = self.space.get("endpointslice", SLICE)?;
+            change(&mut slice);
+            self.space.replace_as(&self.tokens[pod], &slice)
+        })
     }
 
     /// The pod tries to replace the slice after `change`, and must be refused in words with `reason`.
