@@ -13,6 +13,9 @@ main() {
     export PATH=/run/programs/bin:/run/programs/debian/usr/bin:/run/programs/debian/usr/sbin:$PATH
     export LD_LIBRARY_PATH=/run/programs/debian/usr/lib/$(uname -m)-linux-gnu:/run/programs/debian/lib/$(uname -m)-linux-gnu
     cd "$run"
+    # A dozen Go programs share the processors with the tests: they collect garbage less often, for more memory. A durable
+    # cluster is for benchmarks of its store, and keeps Go's default.
+    [[ -e configuration/durable ]] || export GOGC=400
     mkdir -p pids commands
     control_groups
     network
