@@ -5,16 +5,22 @@ set -euo pipefail
 cd /run/quorate
 export KUBECONFIG=/run/quorate/admin.kubeconfig GOGC=400
 
-claims='{range .items[?(@.status.phase=="Pending")]}{.metadata.namespace} {.metadata.name} {.metadata.uid} {.spec.resources.requests.storage} {.spec.storageClassName} {.spec.accessModes[0]} {.metadata.annotations.volume\.kubernetes\.io/selected-node}{"\n"}{end}'
+# How often a write is tried, with a second in between: the API server's store may be electing a leader.
+tries_max=30
+
+claim_line='{.status.phase} {.metadata.namespace} {.metadata.name} {.metadata.uid} {.spec.resources.requests.storage} {.spec.storageClassName} {.spec.accessModes[0]} {.metadata.annotations.volume\.kubernetes\.io/selected-node}'
 
 provide() {
-    local namespace=$1 claim=$2 uid=$3 size=$4 mode=$5 node=$6 class=$7
+    local phase=$1 namespace=$2 claim=$3 uid=$4 size=$5 class=${6:-} mode=${7:-} node=${8:-}
+    # A claim changes several times before it is bound.
+    [[ $phase == Pending && $class == @(local|sized) && $node && ! -d disks/$node/$uid ]] || return 0
     mkdir -p "disks/$node/$uid"
     if [[ $class == sized ]]; then
         mount -t tmpfs -o "size=$(numfmt --from=auto "$size")" "$claim" "disks/$node/$uid"
     fi
     chmod 777 "disks/$node/$uid"
-    kubectl apply -f - >/dev/null <<END
+    # Without the API server's schemas, which kubectl would fetch each time.
+    write apply --server-side --validate=false -f - <<END
 apiVersion: v1
 kind: PersistentVolume
 metadata: {name: disk-$uid, annotations: {pv.kubernetes.io/provisioned-by: quorate.dev/local}}
@@ -32,30 +38,38 @@ END
     echo "a disk on $node for $namespace/$claim"
 }
 
-look() {
-    local namespace claim uid size class mode node volume
-    while read -r namespace claim uid size class mode node; do
-        if [[ $class == @(local|sized) && $node ]]; then
-            provide "$namespace" "$claim" "$uid" "$size" "$mode" "$node" "$class"
-        fi
-    done < <(kubectl get persistentvolumeclaims --all-namespaces -o jsonpath="$claims")
-    for volume in $(kubectl get persistentvolumes -o jsonpath='{range .items[?(@.status.phase=="Released")]}{.metadata.name}{"\n"}{end}'); do
-        kubectl delete persistentvolume "$volume" --wait=false >/dev/null
-        umount /run/quorate/disks/*/"${volume#disk-}" 2>/dev/null || true
-        rm -rf /run/quorate/disks/*/"${volume#disk-}"
-        echo "$volume is gone"
+take_back() {
+    local phase=$1 volume=${2:-} deleted=${3:-}
+    [[ $phase == Released && -z $deleted ]] || return 0
+    write delete persistentvolume "$volume" --ignore-not-found --wait=false </dev/null
+    umount /run/quorate/disks/*/"${volume#disk-}" 2>/dev/null || true
+    rm -rf /run/quorate/disks/*/"${volume#disk-}"
+    echo "$volume is gone"
+}
+
+# Runs kubectl with what comes on standard input, until it succeeds.
+write() {
+    local input tries
+    input=$(cat)
+    for ((tries = 0; tries < tries_max; tries++)); do
+        kubectl "$@" <<<"$input" >/dev/null && return
+        sleep 1
+    done
+    echo "gave up: kubectl $*"
+}
+
+# follow KIND JSONPATH FUNCTION: calls the function with these fields of each object, and again when the object changes.
+# The watch brings the fields along, since each start of kubectl takes a tenth of a second of a processor.
+follow() {
+    local fields
+    # A watch ends by itself from time to time.
+    while :; do
+        while read -ra fields; do
+            "$3" "${fields[@]}" || echo "$3 failed: ${fields[*]}"
+        done < <(kubectl get "$1" --all-namespaces --watch -o jsonpath="$2"'{"\n"}')
+        sleep 1
     done
 }
 
-# Every change of a claim is a line; the watch ends by itself from time to time.
-while :; do
-    {
-        echo start
-        kubectl get persistentvolumeclaims --all-namespaces --watch-only -o name || true
-    } | while read -r _; do
-        # One look serves all changes so far. A claim changes several times, and a look takes two calls of kubectl.
-        while read -r -t 0 && read -r _; do :; done
-        look || echo "the API server did not answer; trying again at the next change"
-    done
-    sleep 1
-done
+follow persistentvolumes '{.status.phase} {.metadata.name} {.metadata.deletionTimestamp}' take_back &
+follow persistentvolumeclaims "$claim_line" provide
