@@ -144,15 +144,17 @@ impl<'a> Resource<'a> {
 
     /// The address of a pod.
     pub fn address_of(&self, pod: &str) -> anyhow::Result<String> {
-        let pod = self.space.get("pod", pod)?;
-        let address = pod["status"]["podIP"].as_str();
-        address.map(str::to_owned).context("the pod has no address")
+        address_in(&self.space.get("pod", pod)?).map(str::to_owned)
     }
 
     /// The status that a member reports.
     pub fn status_of(&self, pod: &str) -> anyhow::Result<MemberStatus> {
+        self.status_in(&self.space.get("pod", pod)?)
+    }
+
+    fn status_in(&self, pod: &Value) -> anyhow::Result<MemberStatus> {
         self.admin
-            .status_at(&format!("{}:{ADMIN_PORT}", self.address_of(pod)?))
+            .status_at(&format!("{}:{ADMIN_PORT}", address_in(pod)?))
     }
 
     /// Waits until all members say that everybody votes and has caught up, and the
@@ -169,8 +171,8 @@ impl<'a> Resource<'a> {
             );
             let route = self.leader()?;
             for pod in &pods {
+                let status = self.status_in(pod)?;
                 let pod = pod["metadata"]["name"].as_str().unwrap_or_default();
-                let status = self.status_of(pod)?;
                 let detail = status.detail.context("no detail")?;
                 ensure!(detail.ready, "{pod} is not ready");
                 let voters = detail.members.iter().filter(|member| member.voter).count();
@@ -201,10 +203,9 @@ impl<'a> Resource<'a> {
 
     /// Lets the leader hand leadership over, and returns the pod that leads now.
     pub fn transfer(&self) -> anyhow::Result<String> {
-        let leader = self.leader()?;
-        let (uid, address) = (self.uid(&leader)?, self.address_of(&leader)?);
-        self.hand_over(&format!("{address}:{ADMIN_PORT}"), &self.token()?)?;
-        self.await_leader_after(&uid)
+        let leader = self.space.get("pod", &self.leader()?)?;
+        self.hand_over(&format!("{}:{ADMIN_PORT}", address_in(&leader)?), &self.token()?)?;
+        self.await_leader_after(&leader["metadata"]["uid"])
     }
 
     /// Asks a leader's admin port to hand leadership over.
@@ -221,6 +222,10 @@ impl<'a> Resource<'a> {
         }
         Ok(())
     }
+}
+
+fn address_in(pod: &Value) -> anyhow::Result<&str> {
+    pod["status"]["podIP"].as_str().context("the pod has no address")
 }
 
 fn named_in(slice: &Value) -> anyhow::Result<String> {
