@@ -11,6 +11,9 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The shortest pause between two looks at a state.
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
+/// The shortest one for states that come slowly.
+const SLOW_POLL_PAUSE: Duration = Duration::from_millis(200);
+
 /// The longest one, unless a look itself takes longer.
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -38,6 +41,24 @@ pub fn now() -> Instant {
 pub fn eventually<T>(
     what: &str,
     within: Duration,
+    probe: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    poll(what, within, POLL_PAUSE, probe)
+}
+
+/// Like [`eventually`], with at most five looks a second: for states that take seconds to come, and then stay.
+pub fn eventually_slowly<T>(
+    what: &str,
+    within: Duration,
+    probe: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    poll(what, within, SLOW_POLL_PAUSE, probe)
+}
+
+fn poll<T>(
+    what: &str,
+    within: Duration,
+    pause_min: Duration,
     mut probe: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let started = now();
@@ -48,7 +69,7 @@ pub fn eventually<T>(
             Ok(found) => return Ok(found),
             Err(error) => note(&mut reasons, format!("{error:#}")),
         }
-        let pause = (looked.elapsed() * PAUSE_PER_LOOK).clamp(POLL_PAUSE, POLL_PAUSE_MAX);
+        let pause = (looked.elapsed() * PAUSE_PER_LOOK).clamp(pause_min, POLL_PAUSE_MAX);
         if started.elapsed() >= within {
             let reasons: Vec<_> = reasons
                 .iter()

@@ -16,6 +16,7 @@ mod outside;
 pub mod probe;
 mod prometheus;
 mod proxy;
+mod reader;
 mod release;
 mod repeat;
 mod resource;

@@ -5,12 +5,13 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use anyhow::{Context, bail, ensure};
 use rustix::fs::{FlockOperation, flock};
 use serde_json::Value;
 
+use super::reader::Reader;
 use crate::program::source_root;
 
 /// The cluster under test.
@@ -18,6 +19,7 @@ use crate::program::source_root;
 pub struct Cluster {
     lab: Option<PathBuf>,
     is_shared: bool,
+    reader: OnceLock<Option<Reader>>,
     _turn: File,
 }
 
@@ -49,6 +51,7 @@ impl Cluster {
         Ok(Self {
             lab: variable("QUORATE_LAB").map(PathBuf::from),
             is_shared,
+            reader: OnceLock::new(),
             _turn: turn,
         })
     }
@@ -75,6 +78,12 @@ impl Cluster {
             Err(error) if is_repeated && is_done(&error) => Ok(String::new()),
             ended => ended,
         })
+    }
+
+    /// Only in the closed network of our own cluster: elsewhere, every user of this machine could use the proxy.
+    pub(super) fn reader(&self) -> Option<&Reader> {
+        self.lab.as_ref()?;
+        self.reader.get_or_init(|| Reader::start(self).ok()).as_ref()
     }
 
     /// Applies manifests with server-side apply.

@@ -12,7 +12,7 @@ use tempfile::NamedTempFile;
 use super::cluster::run;
 use super::{ADMIN_PORT, PATIENCE, Resource, Space};
 use crate::Admin;
-use crate::clock::eventually;
+use crate::clock::eventually_slowly;
 use crate::program::agent;
 
 /// The network that joins the nodes of `e2e/cluster`, where clients outside the pod network are.
@@ -49,7 +49,7 @@ impl<'a> AdcHub<'a> {
         token
             .write_all(self.token()?.as_bytes())
             .context("writing the token")?;
-        eventually("the leader takes the command", PATIENCE, || {
+        eventually_slowly("the leader takes the command", PATIENCE, || {
             let leader = self.address_of(&self.leader()?)?;
             let mut command = Command::new(agent()?);
             command.args(["adc", "--wait", "5", "--admin", &format!("{leader}:{ADMIN_PORT}")]);
@@ -108,7 +108,7 @@ impl<'a> AdcHub<'a> {
 
     /// Waits until each of these nicks is connected, to a member that lives, and returns them in that order.
     pub fn await_connected(&self, nicks: &[&str]) -> anyhow::Result<Vec<HubUser>> {
-        eventually("all users are connected", PATIENCE, || {
+        eventually_slowly("all users are connected", PATIENCE, || {
             let users = self.users(&self.leader()?)?;
             let connected = |nick: &&str| {
                 let user = users.iter().find(|user| user.nick == **nick);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
 use super::{ADMIN_PORT, Operator, PATIENCE, Space};
-use crate::clock::eventually;
+use crate::clock::eventually_slowly;
 use crate::process::Process;
 use crate::program::{source_root, stock};
 use crate::{Admin, ports};
@@ -74,7 +74,7 @@ impl Prometheus {
             _place: place,
         };
         // All of them: of what a counter had counted before, no alert is told.
-        eventually("Prometheus has seen everybody", PATIENCE, || {
+        eventually_slowly("Prometheus has seen everybody", PATIENCE, || {
             let seen = running.query("up == 1")?.len();
             ensure!(seen == everybody, "{seen} of {everybody}");
             Ok(())
@@ -85,7 +85,7 @@ impl Prometheus {
     /// Waits until an alert fires.
     pub fn await_alert(&self, name: &str) -> anyhow::Result<()> {
         let query = format!("ALERTS{{alertname=\"{name}\", alertstate=\"firing\"}}");
-        eventually(&format!("{name} fires"), PATIENCE, || {
+        eventually_slowly(&format!("{name} fires"), PATIENCE, || {
             ensure!(!self.query(&query)?.is_empty(), "it does not");
             Ok(())
         })

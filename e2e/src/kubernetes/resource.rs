@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{PATIENCE, Space};
 use crate::Admin;
-use crate::clock::eventually;
+use crate::clock::eventually_slowly;
 
 /// Where every member's admin port is.
 pub const ADMIN_PORT: u16 = 9400;
@@ -161,7 +161,7 @@ impl<'a> Resource<'a> {
     /// clients' address leads to the member that leads. The conditions of the resource
     /// might still be old ones; the members' answers are not.
     pub fn await_settled(&self) -> anyhow::Result<()> {
-        eventually(&format!("all of {} have caught up", self.name), PATIENCE, || {
+        eventually_slowly(&format!("all of {} have caught up", self.name), PATIENCE, || {
             let wanted = self.get()?["spec"]["replicas"].as_u64().unwrap_or(3);
             let pods = self.pods()?;
             ensure!(

@@ -75,16 +75,25 @@ impl<'a> Space<'a> {
 
     /// An object as it is now.
     pub fn get(&self, kind: &str, name: &str) -> anyhow::Result<Value> {
-        let text = self.kubectl(&["get", kind, name, "-o", "json"])?;
-        serde_json::from_str(&text).with_context(|| format!("reading {kind} {name}"))
+        self.read(kind, &format!("/{name}"), &[name])
     }
 
     /// All objects of a kind whose labels match `selector`.
     pub fn list(&self, kind: &str, selector: &str) -> anyhow::Result<Vec<Value>> {
-        let text = self.kubectl(&["get", kind, "--selector", selector, "-o", "json"])?;
-        let list: Value = serde_json::from_str(&text).with_context(|| format!("reading {kind}"))?;
+        let query = format!("?labelSelector={selector}");
+        let list = self.read(kind, &query, &["--selector", selector])?;
         let items = list["items"].as_array();
         items.cloned().with_context(|| format!("no list of {kind}"))
+    }
+
+    /// `rest` chooses objects in a path of the API, and `arguments` choose the same ones for kubectl.
+    fn read(&self, kind: &str, rest: &str, arguments: &[&str]) -> anyhow::Result<Value> {
+        let reader = self.cluster.reader();
+        if let Some(found) = reader.and_then(|reader| reader.read(&self.name, kind, rest)) {
+            return Ok(found);
+        }
+        let text = self.kubectl(&[&["get", kind, "-o", "json"], arguments].concat())?;
+        serde_json::from_str(&text).with_context(|| format!("reading {kind} {arguments:?}"))
     }
 
     /// Watches an object, which need not exist yet, until `probe` finds what it looks for in it.

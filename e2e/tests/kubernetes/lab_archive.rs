@@ -5,8 +5,8 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
+use e2e::clock::{eventually, eventually_slowly};
 use e2e::data::random_bytes;
-use e2e::eventually;
 use e2e::kubernetes::{AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster, image};
 use serde_json::{Value, json};
 
@@ -121,12 +121,7 @@ impl<'a> Site<'a> {
     }
 
     fn backups(&self) -> Vec<Value> {
-        let list = self
-            .space
-            .kubectl(&["get", "quoratebackups", "-o", "json"])
-            .unwrap();
-        let list: Value = serde_json::from_str(&list).unwrap();
-        list["items"].as_array().unwrap().clone()
+        self.space.list("quoratebackups", "").unwrap()
     }
 
     /// Makes one group of each kind, and waits until they serve.
@@ -148,7 +143,7 @@ impl<'a> Site<'a> {
     fn await_next_backups(&self, groups: &[&str]) {
         let name = |backup: &Value| backup["metadata"]["name"].clone();
         let known: Vec<_> = self.backups().iter().map(name).collect();
-        eventually("there are new backups", PATIENCE, || {
+        eventually_slowly("there are new backups", PATIENCE, || {
             let backups = self.backups();
             for group in groups {
                 let own = backups
