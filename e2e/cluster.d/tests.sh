@@ -3,8 +3,8 @@
 # Those that only `e2e/run long kubernetes` runs.
 kubernetes_long=(certificates lab_leader_loss lab_quiet scale upgrade)
 
-# What keeps the objects of the cluster that the tests start: etcd or quorate.
-cluster_store=${QUORATE_STORE:-etcd}
+# What keeps the objects of the cluster that the tests start: quorate or etcd.
+cluster_store=${QUORATE_STORE:-quorate}
 store_leader_seconds=30
 
 # kubernetes_tests short|long [FILTER]
@@ -38,9 +38,13 @@ kubernetes_tests() {
         echo "the cluster of $KUBECONFIG must have these images: ${image_files[*]}"
     else
         section "Kubernetes: up"
-        use_cluster
+        use_cluster "$cluster_store"
         beside=(e2e/cluster shell)
-        [[ $cluster_store == etcd ]] || begin_losses
+        # Only on request for the long tests, of which one counts writes, and for a cluster that was started by hand,
+        # which may have another store.
+        if [[ $cluster_store == quorate && (${QUORATE_STORE:-} || $which == short && ${cluster_is_ours:-}) ]]; then
+            begin_losses
+        fi
     fi
     # No network from here on. Most tests wait for pods more than they compute.
     section "Kubernetes tests, three at a time"
@@ -87,7 +91,7 @@ api_server_start_time() {
     e2e/cluster shell kubectl get --raw /metrics | grep '^process_start_time_seconds '
 }
 
-# Brings the cluster up, to end with this script however that ends; one that runs already is used, and left.
+# use_cluster STORE: brings the cluster up, to end with this script however that ends. One that runs already is used, and left.
 use_cluster() {
     local place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/kubernetes/cluster use
     mkdir -p "$place"
@@ -96,7 +100,7 @@ use_cluster() {
     flock "$use"
     if ! e2e/cluster status >/dev/null 2>&1; then
         cluster_is_ours=1
-        e2e/cluster up --owner $$ --store "$cluster_store" {use}>&-
+        e2e/cluster up --owner $$ --store "$1" {use}>&-
     fi
     e2e/cluster load "${image_files[@]}" {use}>&-
 }
