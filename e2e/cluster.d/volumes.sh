@@ -12,15 +12,16 @@ claim_line='{.status.phase} {.metadata.namespace} {.metadata.name} {.metadata.ui
 
 provide() {
     local phase=$1 namespace=$2 claim=$3 uid=$4 size=$5 class=${6:-} mode=${7:-} node=${8:-}
-    # A claim changes several times before it is bound.
-    [[ $phase == Pending && $class == @(local|sized) && $node && ! -d disks/$node/$uid ]] || return 0
-    mkdir -p "disks/$node/$uid"
-    if [[ $class == sized ]]; then
-        mount -t tmpfs -o "size=$(numfmt --from=auto "$size")" "$claim" "disks/$node/$uid"
+    local disk=disks/$node/$uid
+    # A claim changes several times before it is bound. After a failure, it is tried again when it is next seen.
+    [[ $phase == Pending && $class == @(local|sized) && $node && ! -e $disk.offered ]] || return 0
+    mkdir -p "$disk" || return
+    if [[ $class == sized ]] && ! mountpoint -q "$disk"; then
+        mount -t tmpfs -o "size=$(numfmt --from=auto "$size")" "$claim" "$disk" || return
     fi
-    chmod 777 "disks/$node/$uid"
+    chmod 777 "$disk" || return
     # Without the API server's schemas, which kubectl would fetch each time.
-    write apply --server-side --validate=false -f - <<END
+    write apply --server-side --validate=false -f - <<END || return
 apiVersion: v1
 kind: PersistentVolume
 metadata: {name: disk-$uid, annotations: {pv.kubernetes.io/provisioned-by: quorate.dev/local}}
@@ -30,20 +31,21 @@ spec:
   storageClassName: $class
   persistentVolumeReclaimPolicy: Retain
   claimRef: {apiVersion: v1, kind: PersistentVolumeClaim, namespace: $namespace, name: $claim, uid: $uid}
-  local: {path: /run/quorate/disks/$node/$uid}
+  local: {path: /run/quorate/$disk}
   nodeAffinity:
     required:
       nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [$node]}]}]
 END
+    touch "$disk.offered"
     echo "a disk on $node for $namespace/$claim"
 }
 
 take_back() {
     local phase=$1 volume=${2:-} deleted=${3:-}
     [[ $phase == Released && -z $deleted ]] || return 0
-    write delete persistentvolume "$volume" --ignore-not-found --wait=false </dev/null
+    write delete persistentvolume "$volume" --ignore-not-found --wait=false </dev/null || return
     umount /run/quorate/disks/*/"${volume#disk-}" 2>/dev/null || true
-    rm -rf /run/quorate/disks/*/"${volume#disk-}"
+    rm -rf /run/quorate/disks/*/"${volume#disk-}"{,.offered}
     echo "$volume is gone"
 }
 
@@ -56,10 +58,12 @@ write() {
         sleep 1
     done
     echo "gave up: kubectl $*"
+    return 1
 }
 
 # follow KIND JSONPATH FUNCTION: calls the function with these fields of each object, and again when the object changes.
 # The watch brings the fields along, since each start of kubectl takes a tenth of a second of a processor.
+# `set -e` does not hold in the function, which must return after each step that fails.
 follow() {
     local fields
     # A watch ends by itself from time to time.
