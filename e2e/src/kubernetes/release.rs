@@ -67,20 +67,26 @@ pub struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// Installs the chart and waits for the operators.
+    /// Installs the chart and waits for the operators. Definitions that are there already, from another test or a user,
+    /// become the release's, also if they are of another version.
     pub fn install(space: &'a Space<'a>, version: Version, values: &[&str]) -> anyhow::Result<Self> {
         let release = Self {
             space,
             version,
             values: values.iter().map(|value| (*value).to_owned()).collect(),
         };
-        release.apply("install", &[])?;
+        let mut command = vec!["install"];
+        // Helm 3 overwrites what others have applied, and does not know this flag.
+        if !release.helm(&["version", "--short"])?.starts_with("v3.") {
+            command.push("--force-conflicts");
+        }
+        release.apply(&command, &[])?;
         Ok(release)
     }
 
     /// `helm upgrade` with more values.
     pub fn upgrade(&self, values: &[&str]) -> anyhow::Result<()> {
-        self.apply("upgrade", values)
+        self.apply(&["upgrade"], values)
     }
 
     /// `helm upgrade` to another version.
@@ -89,11 +95,11 @@ impl<'a> Release<'a> {
         self.upgrade(&[])
     }
 
-    /// Definitions that are there already, from another test or a user, become the release's.
-    fn apply(&self, verb: &str, more: &[&str]) -> anyhow::Result<()> {
+    fn apply(&self, command: &[&str], more: &[&str]) -> anyhow::Result<()> {
         let chart = self.version.path("charts/quorate");
-        let waits = ["--take-ownership", "--wait", "--timeout", "180s"];
-        let mut arguments = [&[verb, RELEASE, &chart], &waits[..]].concat();
+        // An upgrade takes over, too: the definitions of kinds that the version before did not have.
+        let flags = ["--take-ownership", "--wait", "--timeout", "180s"];
+        let mut arguments = [command, &[RELEASE, &chart], &flags].concat();
         let values = self.version.images.iter().chain(&self.values);
         for value in values.map(String::as_str).chain(more.iter().copied()) {
             // A tag may consist of digits alone, and `--set` makes a number of it.

@@ -35,6 +35,8 @@ fn await_version(group: &Resource<'_>, name: &str) -> anyhow::Result<()> {
 fn groups_serve_through_an_upgrade_of_the_product_and_back() {
     let cluster = Cluster::connect().unwrap();
     let space = Space::new(&cluster, "upgrade").unwrap();
+    // As other tests leave them: the release must take over definitions that differ from its own.
+    cluster.apply_file("crds").unwrap();
     let mut release = Release::install(&space, Version::oldest().unwrap(), &[]).unwrap();
     let boot = TftpCluster::apply(&space, "boot", Traffic::GROUPS).unwrap();
     let settings = KvCluster::apply(&space, "settings", Traffic::GROUPS).unwrap();
