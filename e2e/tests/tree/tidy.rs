@@ -290,6 +290,17 @@ fn tests_neither_sleep_nor_are_ignored() {
     assert!(found.is_empty(), "{found:#?}");
 }
 
+/// Clones on one machine share their builds, and the one that built a program may be gone when another one runs it.
+#[test]
+fn no_program_holds_the_path_of_its_clone() {
+    let mut found = Vec::new();
+    for (path, text) in sources().unwrap() {
+        let holding = code(&text).filter(|(_, line)| line.contains("env!(\"CARGO_MANIFEST_"));
+        found.extend(holding.map(|(number, line)| format!("{}:{number}: {line}", path.display())));
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
+
 #[test]
 fn crates_use_only_the_crates_they_may() {
     let mut cargo = Command::new(env!("CARGO"));

@@ -5,7 +5,6 @@
 
 use std::cell::Cell;
 use std::io::Cursor;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -21,7 +20,8 @@ const SUM: usize = 32;
 
 /// One file of the archive of a release.
 fn stored(release: &str, name: &str) -> Vec<u8> {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/etcd/{release}.tar.xz"));
+    // Cargo runs a test in the folder of its package.
+    let archive = format!("tests/etcd/{release}.tar.xz");
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--xz", "--to-stdout", "--file"]);
     let output = tar.arg(archive).arg(name).output().unwrap();
