@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 #[derive(Parser)]
 struct Arguments {
     /// Number of resources.
-    #[arg(long, default_value_t = 1000)]
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     resources: u64,
     /// Number of resources that are applied between two measurements.
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     batch: u64,
     #[command(flatten)]
     keeper: Keeper,
@@ -39,7 +39,7 @@ const QUIET: Duration = Duration::from_mins(1);
 /// The kinds of resources, which take turns.
 const KINDS: [&str; 3] = ["TftpCluster", "KvCluster", "AdcHub"];
 
-/// How many groups are changed at the end, one after the other.
+/// How many groups of the first kind are changed at the end, one after the other, if there are so many.
 const CHANGES: u64 = 20;
 
 #[expect(clippy::cast_precision_loss, reason = "mebibytes of one process")]
@@ -92,7 +92,7 @@ fn main() -> anyhow::Result<()> {
     std::thread::sleep(QUIET);
     let asked = operator.requests()? - asked;
     look(made)?;
-    let change_seconds = (0..CHANGES)
+    let change_seconds = (0..CHANGES.min(made.div_ceil(KINDS.len() as u64)))
         .map(|number| change(&space, number))
         .collect::<anyhow::Result<_>>()?;
     let many = Many {
