@@ -243,33 +243,22 @@ fn summary(said: &str) -> &str {
     lines.rfind(|line| line.contains(", digest ")).unwrap_or(said)
 }
 
-/// If the first two runs of a seed differ, so many further ones must agree. One timer runs on the real clock: an HTTP/2
-/// server of the crate `h2` forgets a stream a second after it has reset it, and hyper has no setting for that. So a process
-/// that gets no processor for a second, at just that moment, takes another course.
-const RUNS_AFTER_A_DIFFERENCE: usize = 4;
-
 /// What is wrong with a seed, if anything.
 fn wrong(arguments: &Arguments, seed: u64, retention: bool, twice: bool) -> Option<String> {
-    let run = || match child(arguments, seed, retention) {
-        Ok((true, said)) => Ok(said),
-        Ok((false, said)) => Err(said),
-        Err(error) => Err(format!("{error:#}")),
+    let (passed, said) = match child(arguments, seed, retention) {
+        Ok(ended) => ended,
+        Err(error) => return Some(format!("{error:#}")),
     };
-    let checked = run().and_then(|said| {
-        if twice && summary(&run()?) != summary(&said) {
-            let further = (0..RUNS_AFTER_A_DIFFERENCE).map(|_| run());
-            let further = further.collect::<Result<Vec<_>, _>>()?;
-            if further.iter().any(|again| summary(again) != summary(&further[0])) {
-                return Err(format!("not the same each time:\n{}", further.concat()));
-            }
-            println!("seed {seed}: two runs differed, the next {RUNS_AFTER_A_DIFFERENCE} did not");
+    if !passed {
+        return Some(said);
+    }
+    if twice {
+        match child(arguments, seed, retention) {
+            Ok((_, again)) if summary(&again) == summary(&said) => {}
+            Ok((_, again)) => return Some(format!("not the same twice:\n{said}{again}")),
+            Err(error) => return Some(format!("{error:#}")),
         }
-        Ok(said)
-    });
-    let said = match checked {
-        Ok(said) => said,
-        Err(how) => return Some(how),
-    };
+    }
     println!("seed {seed}: {}", said.trim_end());
     None
 }
