@@ -140,7 +140,7 @@ pub(crate) struct Admin {
     /// `None` when the service is no hub.
     pub hub: Option<Arc<dyn HubDesk>>,
     /// The backup of an archive with which this member founds its group, if any.
-    pub archived: Option<Archived>,
+    pub archived: Option<Arc<Archived>>,
     /// The file for a backup that is sent to this member before it founds its group. `None` when it accepts
     /// none.
     pub sent_backup: Option<PathBuf>,

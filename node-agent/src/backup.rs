@@ -155,6 +155,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         archive,
         name: args.backup.clone(),
         before: args.before.clone(),
+        optional: false,
     };
     // The files of a TFTP group may be large: where the group is to be, there is room.
     let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join("restored")).as_deref())?;

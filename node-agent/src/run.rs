@@ -120,6 +120,7 @@ impl Member {
         })
         .await
         .with_context(|| format!("starting the {kind} service"))?;
+        let archived = archived(config, &node);
         let surroundings = Surroundings::start(Start {
             config,
             machine,
@@ -141,7 +142,7 @@ impl Member {
             lacks,
             files,
             hub,
-            archived: archived(config),
+            archived,
             sent_backup: config.restore_from.clone().filter(|_| config.accepts_backup),
             neighbourhood: surroundings.neighbourhood(),
             metrics,
@@ -149,11 +150,10 @@ impl Member {
             phase: phases,
         });
         tracing::info!(member = config.name, service = %kind, admin = %address(&listener), "the member runs");
-        let admin = admin::server::serve(listener, routes, stop_admin.clone());
         Ok(Self {
             node,
             service: JoinSet::from_iter([serving]),
-            admin: JoinSet::from_iter([admin]),
+            admin: JoinSet::from_iter([admin::server::serve(listener, routes, stop_admin.clone())]),
             phase,
             stop_service,
             stop_admin,
@@ -238,10 +238,12 @@ impl Member {
     }
 }
 
-/// The backup of an archive with which this member founds its group, if the configuration names one.
-fn archived(config: &AgentConfig) -> Option<Archived> {
+/// Makes the node fetch a backup from an archive when it bootstraps the group, if the configuration names one.
+fn archived(config: &AgentConfig, node: &Node) -> Option<Arc<Archived>> {
     let from = config.restore_archived.clone()?;
-    Some(Archived::new(from, config.restore_from.clone()?))
+    let archived = Arc::new(Archived::new(from, config.restore_from.clone()?));
+    node.fetch_backup_with(archived.clone());
+    Some(archived)
 }
 
 /// The token of requests that change something, if there is one. On a machine of its own it follows from the secret.

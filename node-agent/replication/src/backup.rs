@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -206,6 +207,27 @@ pub struct RestoreFrom {
 /// Reads the file that a new group begins with, at a time in milliseconds since the Unix epoch: [`Backup::read`], or a function
 /// that also makes backups of other programs' files.
 pub type ReadBackup = fn(&Path, u64) -> Result<Backup, BackupError>;
+
+/// Fetches the file of [`RestoreFrom`], for the one member that bootstraps the group.
+pub trait BackupSource: Send + Sync {
+    /// Fetches the file unless it is there. Returns within seconds; a longer download goes on in the background.
+    ///
+    /// # Errors
+    /// When the download is still running or has failed; the sentence says which. The caller retries.
+    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>>;
+
+    /// Removes what was fetched, because the group exists.
+    fn discard(&self);
+}
+
+/// What a [`BackupSource`] found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fetched {
+    /// The backup is in the file.
+    Backup,
+    /// There is no backup, and the group may bootstrap empty.
+    Nothing,
+}
 
 /// Why a backup file is not used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -9,9 +9,10 @@ use tokio::time::timeout;
 use tracing::info;
 use uuid::Uuid;
 
-use crate::backup::{Backup, BackupHeader, Keeper, RestoreFrom, TakenBackup};
+use crate::backup::{Backup, BackupHeader, Fetched, Keeper, RestoreFrom, TakenBackup};
 use crate::checked::STATE_BYTES_MAX;
 use crate::identity::{Identity, Stored};
+use crate::lineage::in_lineage_of;
 use crate::member::Member;
 use crate::membership::become_member;
 use crate::platform::blocking;
@@ -27,8 +28,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes this member the only voter of a new group.
 pub(crate) async fn found(member: &Arc<Member>, group_id: Uuid) -> Result<Identity, MembershipError> {
-    let (node_id, snapshot) = match &member.options.restore {
-        None => (FOUNDER, None),
+    let (group_id, node_id, snapshot) = match fetch_backup(member).await? {
+        None => (group_id, FOUNDER, None),
         Some(from) => {
             let now = member.platform.unix_ms();
             let (header, state) = read(member.applied.clone(), member.keeper(), from.clone(), now).await?;
@@ -41,7 +42,8 @@ pub(crate) async fn found(member: &Arc<Member>, group_id: Uuid) -> Result<Identi
             let voters = BTreeMap::from([(header.founder(), member.own_node())]);
             let snapshot = View::of_new_group(header.index, header.unix_ms, state, voters)
                 .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
-            (header.founder(), Some(snapshot))
+            let group_id = in_lineage_of(header.group_id, group_id);
+            (group_id, header.founder(), Some(snapshot))
         }
     };
     let stored = Stored {
@@ -49,7 +51,24 @@ pub(crate) async fn found(member: &Arc<Member>, group_id: Uuid) -> Result<Identi
         founding: true,
     };
     become_member(member, stored, snapshot).await?;
+    if let Some(source) = member.backup_source.get() {
+        source.discard();
+    }
     Ok(stored.identity)
+}
+
+/// The backup that the group begins with, once its file is there; none if the group begins empty or exists.
+async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, MembershipError> {
+    let fetched = match member.backup_source.get() {
+        _ if member.running().is_some() => Fetched::Nothing,
+        Some(source) => source.fetch().await.map_err(MembershipError::Invalid)?,
+        None => Fetched::Backup,
+    };
+    Ok(member
+        .options
+        .restore
+        .as_ref()
+        .filter(|_| fetched == Fetched::Backup))
 }
 
 /// Reads a backup and prepares its state for a group that is founded at `now_ms`: numbers go on beyond those

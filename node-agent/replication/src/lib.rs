@@ -18,6 +18,7 @@ mod guests;
 mod health;
 mod identity;
 mod line;
+mod lineage;
 mod member;
 mod membership;
 mod node;
@@ -54,7 +55,8 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub use backup::{
-    Backup, BackupCheck, BackupError, BackupHeader, Keeper, ReadBackup, RestoreFrom, TakenBackup,
+    Backup, BackupCheck, BackupError, BackupHeader, BackupSource, Fetched, Keeper, ReadBackup, RestoreFrom,
+    TakenBackup,
 };
 pub use bootstrap::Seeds;
 pub use certificate::{certificate_refused, certificates, private_key};
@@ -64,6 +66,7 @@ pub use guests::Guest;
 pub use health::{Health, port_refused};
 pub use identity::Identity;
 pub use line::{Host, Line};
+pub use lineage::{same_lineage, successor_id};
 pub use node::Node;
 pub use platform::blocking;
 pub use raft::leadership::Lease;

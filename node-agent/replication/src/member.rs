@@ -18,7 +18,7 @@ use tonic::transport::Server;
 use tracing::{info, warn};
 use wal::Wal;
 
-use crate::backup::Keeper;
+use crate::backup::{BackupSource, Keeper};
 use crate::bootstrap::{Bootstrap, BootstrapServer};
 use crate::catch_up::CatchUp;
 use crate::compaction::Compaction;
@@ -166,6 +166,7 @@ pub(crate) struct Member {
     running: OnceLock<Running>,
     answerer: OnceLock<Answerer>,
     keeper: OnceLock<Arc<dyn Keeper>>,
+    pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
     told: mpsc::Sender<Told>,
     told_receiver: Mutex<Option<mpsc::Receiver<Told>>>,
     runtime: tokio::runtime::Handle,
@@ -218,6 +219,7 @@ impl Member {
             running: OnceLock::new(),
             answerer: OnceLock::new(),
             keeper: OnceLock::new(),
+            backup_source: OnceLock::new(),
             told,
             told_receiver: Mutex::new(Some(told_receiver)),
             runtime: runtime.handle(),

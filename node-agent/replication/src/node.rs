@@ -99,12 +99,19 @@ impl Node {
     }
 
     /// Makes this member the only voter of a new group, which begins with the backup that the options name.
-    /// Call it once in a group's life, on one member.
+    /// Call it once in a group's life, on one member. With a backup, the end of `group_id` is replaced so that the group is
+    /// of the backup's lineage ([`same_lineage`](crate::same_lineage)); the result has the group's UUID.
     ///
     /// # Errors
     /// When this member is in a group already, or the backup cannot be used.
     pub async fn initialize(&self, group_id: Uuid) -> Result<Identity, MembershipError> {
         found(&self.member, group_id).await
+    }
+
+    /// Installs what fetches the backup that the options name. Call it before the group is bootstrapped; only the first
+    /// call counts.
+    pub fn fetch_backup_with(&self, source: Arc<dyn crate::BackupSource>) {
+        self.member.backup_source.get_or_init(|| source);
     }
 
     /// Admits a member with an empty disk as a learner. Only the leader can. The new node id is the index of

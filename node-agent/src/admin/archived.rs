@@ -1,14 +1,16 @@
-//! The backup of an archive with which this member founds its group. It is fetched when the member is asked for the first
-//! time to found the group: the others never need it.
+//! The archived backup that a group begins with. Only the member that bootstraps the group fetches it, when the admin port
+//! or the seeds tell it to.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use futures::future::BoxFuture;
 use operator_api::config::ArchivedBackup;
-use replication::BackupHeader;
+use replication::{BackupHeader, BackupSource, Fetched};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::{Admin, Refusal};
 use crate::backup::{CONTENT, withdraw};
@@ -18,8 +20,17 @@ pub(crate) struct Archived {
     from: ArchivedBackup,
     /// Where it is kept until the group exists.
     file: PathBuf,
-    /// The one task that fetches it. Whoever asks may go away meanwhile.
-    task: Mutex<JoinSet<anyhow::Result<BackupHeader>>>,
+    download: Mutex<Download>,
+}
+
+#[derive(Default)]
+struct Download {
+    /// The one task that fetches the backup. It outlives the request that started it.
+    task: JoinSet<anyhow::Result<Option<BackupHeader>>>,
+    /// The backup is optional, and the archive has none.
+    found_nothing: bool,
+    /// When and why the last attempt failed.
+    failure: Option<(Instant, String)>,
 }
 
 impl Archived {
@@ -27,94 +38,133 @@ impl Archived {
         Self {
             from,
             file,
-            task: Mutex::default(),
+            download: Mutex::default(),
         }
     }
 
-    /// Succeeds when the backup is there. Otherwise it is being fetched, and the caller has to ask again.
-    async fn fetched(&self) -> Result<(), Refusal> {
-        let mut task = self.task.lock().await;
-        if self.file.exists() {
-            return Ok(());
-        }
-        if task.is_empty() {
-            let (from, file) = (self.from.clone(), self.file.clone());
-            task.spawn(async move { withdraw(&from, &file).await });
-        }
-        let why = match tokio::time::timeout(ANSWER_AFTER, task.join_next()).await {
-            Ok(Some(Ok(Ok(header)))) => {
-                tracing::info!(
-                    index = header.index,
-                    service = header.service,
-                    "the backup was fetched"
-                );
-                return Ok(());
-            }
-            Ok(Some(Ok(Err(error)))) => format!("{error:#}"),
-            Ok(Some(Err(error))) => error.to_string(),
-            Ok(None) => "nobody fetched it".to_owned(),
-            Err(_) => {
-                return Err(Refusal::new(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "the backup with which the group begins is being fetched: ask again",
-                ));
-            }
+    /// Succeeds once the download has ended well. After an error the caller retries.
+    async fn fetched(&self) -> Result<Fetched, Refusal> {
+        let failed = |why: &str| {
+            let words = format!("the backup with which the group begins could not be fetched: {why}");
+            Refusal::new(StatusCode::CONFLICT, words)
         };
-        tracing::error!(
-            error = why,
-            "the backup with which the group begins could not be fetched"
-        );
-        Err(Refusal::new(
-            StatusCode::CONFLICT,
-            format!("the backup with which the group begins could not be fetched: {why}"),
-        ))
+        let mut download = self.download.lock().await;
+        if self.file.exists() {
+            return Ok(Fetched::Backup);
+        }
+        if download.found_nothing {
+            return Ok(Fetched::Nothing);
+        }
+        if let Some((at, why)) = &download.failure
+            && at.elapsed() < RETRY_AFTER
+        {
+            return Err(failed(why));
+        }
+        if download.task.is_empty() {
+            let (from, file) = (self.from.clone(), self.file.clone());
+            download.task.spawn(async move { withdraw(&from, &file).await });
+        }
+        let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
+            return Err(Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the backup with which the group begins is being fetched: ask again",
+            ));
+        };
+        match ended.unwrap_or_else(|error| Err(error.into())) {
+            Ok(Some(BackupHeader { index, service, .. })) => {
+                tracing::info!(index, service, "the backup was fetched");
+                Ok(Fetched::Backup)
+            }
+            Ok(None) => {
+                let archive = &self.from.archive.place;
+                tracing::warn!(archive, "the archive has no backup: the group bootstraps empty");
+                download.found_nothing = true;
+                Ok(Fetched::Nothing)
+            }
+            Err(error) => {
+                let why = format!("{error:#}");
+                tracing::error!(
+                    error = why,
+                    "the backup with which the group begins could not be fetched"
+                );
+                let refusal = failed(&why);
+                download.failure = Some((Instant::now(), why));
+                Err(refusal)
+            }
+        }
+    }
+}
+
+impl BackupSource for Archived {
+    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>> {
+        Box::pin(async { self.fetched().await.map_err(|refusal| refusal.problem.error) })
+    }
+
+    fn discard(&self) {
+        std::fs::remove_file(&self.file).ok();
+        std::fs::remove_dir_all(self.file.with_file_name(CONTENT)).ok();
     }
 }
 
 impl Admin {
-    /// Fetches the backup with which the group begins, if this member is to found it with one of an archive.
+    /// Waits for the archived backup, if there is one, so that a running download gets a response that clients retry.
     pub(super) async fn fetch_archived_backup(&self) -> Result<(), Refusal> {
         match &self.archived {
-            Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await,
+            Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await.map(drop),
             _ => Ok(()),
-        }
-    }
-
-    /// Removes the backup after the group was founded with it.
-    pub(super) fn forget_archived_backup(&self) {
-        if let Some(archived) = &self.archived {
-            std::fs::remove_file(&archived.file).ok();
-            std::fs::remove_dir_all(archived.file.with_file_name(CONTENT)).ok();
         }
     }
 }
 
 /// How long a caller waits for the backup. The operator waits for 10 s.
-const ANSWER_AFTER: Duration = Duration::from_secs(5);
+const RESPOND_AFTER: Duration = Duration::from_secs(5);
+
+/// The pause after a failed download. Seeds ask five times a second, and a bucket bills each request.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use operator_api::config::ArchiveConfig;
 
     use super::*;
 
-    #[tokio::test]
-    async fn backup_that_cannot_be_fetched_is_asked_for_again() {
-        let dir = tempfile::tempdir().unwrap();
+    fn archived(dir: &Path, optional: bool) -> Archived {
         let archive = ArchiveConfig {
-            place: dir.path().join("archive").display().to_string(),
+            place: dir.join("archive").display().to_string(),
             ..ArchiveConfig::default()
         };
         let from = ArchivedBackup {
             archive,
+            optional,
             ..ArchivedBackup::default()
         };
-        let archived = Archived::new(from, dir.path().join("backup"));
+        Archived::new(from, dir.join("backup"))
+    }
+
+    #[tokio::test]
+    async fn backup_that_cannot_be_fetched_is_asked_for_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let archived = archived(dir.path(), false);
         for _ in 0..2 {
-            let refusal = archived.fetched().await.unwrap_err();
-            assert!(refusal.problem.error.contains("has no backup"), "{refusal:?}");
+            let why = archived.fetch().await.unwrap_err();
+            assert!(why.contains("has no backup"), "{why}");
         }
         std::fs::write(dir.path().join("backup"), "it").unwrap();
-        assert!(archived.fetched().await.is_ok());
+        assert_eq!(archived.fetch().await, Ok(Fetched::Backup));
+    }
+
+    #[tokio::test]
+    async fn optional_backup_may_be_absent_but_not_unreadable() {
+        let dir = tempfile::tempdir().unwrap();
+        let place = dir.path().join("archive");
+        assert_eq!(archived(dir.path(), true).fetch().await, Ok(Fetched::Nothing));
+        std::fs::write(&place, "no directory").unwrap();
+        archived(dir.path(), true).fetch().await.unwrap_err();
+        std::fs::remove_file(&place).unwrap();
+        std::fs::create_dir(&place).unwrap();
+        std::fs::write(place.join("20261221T093615.000Z.backup"), "damaged").unwrap();
+        archived(dir.path(), true).fetch().await.unwrap_err();
     }
 }

@@ -36,7 +36,6 @@ async fn initialize(State(admin): Shared, _: Authorized, Body(body): Body<Initia
     admin.fetch_archived_backup().await?;
     let identity = take(admin.control.initialize(group_id)).await?;
     admin.forget_sent_backup();
-    admin.forget_archived_backup();
     Ok(identity_json(&identity))
 }
 

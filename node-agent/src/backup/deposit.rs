@@ -49,6 +49,8 @@ pub(super) async fn deposit(
         index,
         bytes,
         removed: removed.iter().map(Name::to_string).collect(),
+        removed_count: removed.len(),
+        oldest_kept: None,
     })
 }
 

@@ -12,10 +12,13 @@ use super::archive::{Archive, CONTENT, write_file};
 use super::deposit::contents;
 
 /// Writes a backup into `file`, and the content of a TFTP group's files into the folder [`CONTENT`] beside it. Content that
-/// is there already is not fetched again. The file appears last.
-pub(crate) async fn withdraw(from: &ArchivedBackup, file: &Path) -> anyhow::Result<BackupHeader> {
+/// is there already is not fetched again. The file appears last. Returns `None` if the backup is optional and the archive has none.
+pub(crate) async fn withdraw(from: &ArchivedBackup, file: &Path) -> anyhow::Result<Option<BackupHeader>> {
     let archive = Archive::open(&from.archive)?;
     let before = from.before.as_deref().map(time).transpose()?;
+    if from.optional && archive.backups().await?.is_empty() {
+        return Ok(None);
+    }
     let name = archive.find(from.name.as_deref(), before).await?;
     let aside = file.with_added_extension("fetched");
     write_file(&aside, archive.backup(&name).await?)
@@ -25,7 +28,7 @@ pub(crate) async fn withdraw(from: &ArchivedBackup, file: &Path) -> anyhow::Resu
     if fetched.is_err() {
         std::fs::remove_file(&aside).ok();
     }
-    fetched.with_context(|| format!("the backup {name}"))
+    fetched.map(Some).with_context(|| format!("the backup {name}"))
 }
 
 /// Checks the backup in `aside`, fetches what belongs to it, and gives it its name.

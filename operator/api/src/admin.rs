@@ -46,8 +46,15 @@ pub struct BackupDone {
     /// Size of the state and of the content of all files, in bytes.
     pub bytes: u64,
     /// Names of the backups that were removed because enough newer ones are there, or because they were too old.
+    /// Oldest first, and cut so that the report stays below the 4,096 bytes of a pod's termination message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
+    /// How many backups were removed, also those that `removed` has no room for.
+    #[serde(default)]
+    pub removed_count: usize,
+    /// Name of the oldest backup of this group's lineage that is left, not counting those that were given a name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_kept: Option<String>,
 }
 
 /// What a member says of itself: `GET /v1/status`, and a row of `quorate-agent status --json`.

@@ -52,6 +52,7 @@ pub(crate) fn backup(archive: &BackupArchive, from: &FromArchive, own: &Names) -
         archive: config(archive, &of),
         name: from.backup.clone(),
         before: from.before.as_ref().map(|before| before.0.to_string()),
+        optional: false,
     }
 }
 

@@ -38,4 +38,8 @@ pub struct ArchivedBackup {
     /// Only backups that were taken at this time or before count (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
+    /// Lets the group bootstrap empty if the archive has no backup at all. An archive that cannot be read, or whose backups
+    /// do not match `name` and `before`, never does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }

@@ -47,6 +47,8 @@ async fn a_group_founded_from_a_backup_uses_no_number_of_the_old_group() {
     let mut new = restored(&bytes).of_three().await;
     new.propose("three").await;
     new.everyone_has("three").await;
+    let successor = new.members[&0].node.status().group_id.unwrap();
+    assert!(successor != group.group_id && crate::same_lineage(successor, group.group_id));
     let mut stopped = Vec::new();
     for number in 0..3 {
         let id = new.members[&number].replica.id();
