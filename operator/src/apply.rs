@@ -3,6 +3,7 @@
 
 pub(crate) mod caches;
 pub(crate) mod certificates;
+pub(crate) mod claims;
 mod password_key;
 mod volumes;
 

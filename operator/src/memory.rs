@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::ip_family::IpFamily;
 use crate::plan::Progress;
+use crate::plan::claims::Wanted;
 use crate::plan::slices::SliceState;
 
 /// An object's kind and name.
@@ -46,6 +47,8 @@ pub(crate) struct Memory {
     pub renewal: Option<(Option<String>, Instant)>,
     /// The ConfigMaps that were kept when all others were deleted.
     pub pruned_for: Vec<String>,
+    /// What the volume claims of each StatefulSet were last brought in line with, by its name.
+    pub claims: BTreeMap<String, Wanted>,
     /// The states of the leader's EndpointSlices.
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
     /// The status that was last written, and when.

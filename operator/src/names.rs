@@ -28,6 +28,9 @@ pub(crate) const SCHEDULED_LABEL: &str = "quorate.dev/scheduled";
 /// can be lost: a backup that is restored does not have it.
 pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 
+/// Annotation of a volume claim: the UUID of the group whose data it holds. The operator deletes no claim of another group.
+pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
+
 /// Annotation of the StatefulSet: generation of the custom resource for which it was made. Until this is the
 /// newest one, nobody knows whether pods must be replaced. The pod template does not have it, so a change
 /// replaces no pod.

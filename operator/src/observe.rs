@@ -248,7 +248,7 @@ pub(crate) async fn observe(
 ) -> Observed {
     let stateful_set = stateful_set(group, stores);
     // Without a StatefulSet its pods may still be there. Before a group hibernates, pods of members that left it have to
-    // end together with their volumes.
+    // end.
     let seats = stateful_set
         .as_ref()
         .filter(|_| !group.hibernates)

@@ -6,6 +6,7 @@
 pub(crate) mod backups;
 pub(crate) mod caches;
 pub(crate) mod certificates;
+pub(crate) mod claims;
 mod hibernation;
 pub(crate) mod obstacles;
 pub(crate) mod old_volumes;
@@ -279,6 +280,7 @@ fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
             .max()
             .map_or(0, |highest| highest.saturating_add(1)),
     };
+    let there = there.max(pods_of_voters(group, observed));
     if there > wanted && !matches!(step, Step::Retire { .. } | Step::Done) {
         there
     } else {
@@ -286,11 +288,26 @@ fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
     }
 }
 
+/// How many pods it takes to run every voter of a group without a leader; 0 if it has one. A StatefulSet that was scaled
+/// or deleted by hand may lack voters that the resource no longer asks for, and that an election needs.
+fn pods_of_voters(group: &Validated, observed: &Observed) -> i32 {
+    if observed.leader().is_some() {
+        return 0;
+    }
+    let answers = observed.answers.values().flatten();
+    let newest = answers.max_by_key(|status| (status.term, status.applied_index));
+    let detail = newest.and_then(|status| status.detail.as_ref());
+    let members = detail.iter().flat_map(|detail| &detail.members);
+    let voters = members.filter(|member| member.voter);
+    let highest = voters.filter_map(|voter| group.names.ordinal(&voter.name)).max();
+    highest.map_or(0, |highest| highest.saturating_add(1))
+}
+
 /// The action for a membership step; `None` if an upgrade may go on meanwhile.
 fn membership_action(observed: &Observed, step: &Step) -> Option<Action> {
     match step {
         Step::Wait { .. } | Step::Stuck { .. } | Step::Done => None,
-        // The StatefulSet deletes the pods of members that left: see `pods`.
+        // The StatefulSet deletes the pods of members that left: see `pods`, and `claims.rs` for their volumes.
         Step::Retire { .. } => Some(Action::Nothing),
         Step::Reset { member } => Some(match observed.pods.get(member) {
             Some(pod) if !pod.is_terminating => Action::Reset {

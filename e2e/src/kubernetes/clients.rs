@@ -4,10 +4,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::cluster::image;
 use super::{PATIENCE, Space};
+use crate::clock::eventually;
 use crate::data::sha256;
 use crate::process::Process;
 
@@ -64,6 +65,22 @@ impl<'a> ClientPod<'a> {
     /// Runs a command in it and returns what it printed.
     pub fn run(&self, command: &[&str]) -> anyhow::Result<String> {
         self.space.exec(&self.name, command)
+    }
+
+    /// Sets a key of the KvCluster `store` to `value`, or only reads it. Retries until the store responds. Returns the value
+    /// in the response.
+    pub fn key(&self, store: &str, key: &str, value: Option<&str>) -> anyhow::Result<Value> {
+        let url = format!("http://{store}:2390/v1/kv/{key}?blocking=true");
+        let mut command = vec!["curl", "-sS", "--max-time", "20", &url];
+        command.extend(value.into_iter().flat_map(|value| ["-X", "PUT", "-d", value]));
+        eventually("the store responds", PATIENCE, || {
+            let response: Value = serde_json::from_str(&self.run(&command)?)?;
+            ensure!(
+                response["valid"] == true && response["timeout"] == false,
+                "{response}"
+            );
+            Ok(response["value"].clone())
+        })
     }
 
     /// The kubectl command that runs `command` in the pod; the caller starts it.

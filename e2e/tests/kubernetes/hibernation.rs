@@ -32,19 +32,12 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
-    let colour = |arguments: &[&str]| {
-        let url = "http://settings:2390/v1/kv/colour?blocking=true";
-        let answer = client.run(&[&["curl", "-sS", "--max-time", "20", url], arguments].concat())?;
-        let answer: Value = serde_json::from_str(&answer)?;
-        ensure!(answer["valid"] == true && answer["timeout"] == false, "{answer}");
-        Ok(answer["value"].clone())
-    };
-    eventually("a key is set", PATIENCE, || colour(&["-X", "PUT", "-d", "red"])).unwrap();
+    let colour = |value| client.key("settings", "colour", value).unwrap();
+    colour(Some("red"));
 
     labels_of_a_service_replace_no_pod(&settings);
     pods_change_one_by_one(&settings);
-    let read = eventually("the new pods answer", PATIENCE, || colour(&[])).unwrap();
-    assert_eq!(read, "red");
+    assert_eq!(colour(None), "red");
 
     let before = volumes(&space);
     assert_eq!(before.len(), 4, "{before:?}");
@@ -65,8 +58,7 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
     settings.change(&json!({"hibernate": false})).unwrap();
     settings.await_ready().unwrap();
     settings.await_settled().unwrap();
-    let read = eventually("the woken store answers", PATIENCE, || colour(&[])).unwrap();
-    assert_eq!(read, "red");
+    assert_eq!(colour(None), "red");
     assert_eq!(volumes(&space), before);
 
     // Two members leave first, with their volumes: one that woke up alone would have no majority.
@@ -84,8 +76,7 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
     .unwrap();
     settings.change(&json!({"hibernate": false})).unwrap();
     settings.await_ready().unwrap();
-    let read = eventually("the last member answers", PATIENCE, || colour(&[])).unwrap();
-    assert_eq!(read, "red");
+    assert_eq!(colour(None), "red");
 }
 
 /// The UID of each volume claim, by name.

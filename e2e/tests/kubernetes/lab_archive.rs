@@ -5,7 +5,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{eventually, eventually_slowly};
+use e2e::clock::eventually_slowly;
 use e2e::data::random_bytes;
 use e2e::kubernetes::{AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster, image};
 use serde_json::{Value, json};
@@ -162,17 +162,6 @@ impl<'a> Site<'a> {
     }
 }
 
-fn ask(pod: &ClientPod<'_>, arguments: &[&str]) -> Value {
-    let url = "http://settings:2390/v1/kv/colour?blocking=true";
-    eventually("the store answers", PATIENCE, || {
-        let answer = pod.run(&[&["curl", "-sS", "--max-time", "20", url], arguments].concat())?;
-        let answer: Value = serde_json::from_str(&answer)?;
-        ensure!(answer["valid"] == true && answer["timeout"] == false, "{answer}");
-        Ok(answer["value"].clone())
-    })
-    .unwrap()
-}
-
 #[test]
 fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     let cluster = Cluster::share().unwrap();
@@ -198,7 +187,7 @@ fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     boot.put("kernel", &kernel).unwrap();
     chat.moderate(&["ban", "bob", "spam"], None).unwrap();
     let client = ClientPod::start(&old.space, "client", None).unwrap();
-    ask(&client, &["-X", "PUT", "-d", "red"]);
+    client.key("settings", "colour", Some("red")).unwrap();
     old.await_next_backups(&["boot", "settings", "chat"]);
     backup_by_hand_is_tried(&old);
     failure_is_told(&old);
@@ -214,7 +203,7 @@ fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     let (_boot, _settings, chat) = new.groups(Some(&was));
     let client = ClientPod::start(&new.space, "client", None).unwrap();
     client.fetch("tftp://boot/kernel", &kernel, PATIENCE).unwrap();
-    assert_eq!(ask(&client, &[]), "red");
+    assert_eq!(client.key("settings", "colour", None).unwrap(), "red");
     let bans = chat.moderate(&["bans"], None).unwrap();
     assert!(bans.contains("bob"), "{bans}");
     std::fs::remove_dir_all(&folder).unwrap();

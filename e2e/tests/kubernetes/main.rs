@@ -26,3 +26,4 @@ mod samples;
 mod scale;
 mod tftp;
 mod upgrade;
+mod volumes;

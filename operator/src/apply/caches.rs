@@ -24,7 +24,8 @@ pub(crate) async fn remove(client: &Client, group: &Validated, left: &LeftOver) 
     delete_own::<NetworkPolicy>(client, group, &name).await?;
     // A volume is there until its pod has ended. `storage.whenDeleted` speaks of the whole resource.
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    for ordinal in 0..left.volumes {
+    // The StatefulSet may have fewer pods than volumes: its group hibernates, or it was scaled by hand.
+    for ordinal in 0..CACHES_MAX {
         let claim = names.volume_claim(ordinal);
         is_gone(claims.delete(&claim, &DeleteParams::default()).await, || {
             format!("deleting the volume claim {claim}")
@@ -58,3 +59,6 @@ where
     });
     is_gone(api.delete(name, &params).await, what)
 }
+
+/// Caches at one place. The schema has the same limit.
+const CACHES_MAX: i32 = 32;

@@ -96,8 +96,8 @@ fn annotations<const N: usize>(all: [(&str, Option<String>); N]) -> Option<BTree
     (!there.is_empty()).then_some(there)
 }
 
-/// The claim template, and when claims are deleted. The disk of a removed member must never vote again, so it
-/// is deleted with the member. Only a group that hibernates has no pods at all, and keeps its disks.
+/// The claim template, and its retention policy: Kubernetes deletes no claim when the StatefulSet is scaled or deleted.
+/// `plan/claims.rs` decides when one goes.
 fn claims(
     group: &Validated,
     around: &Surroundings,
@@ -105,10 +105,7 @@ fn claims(
     Option<Vec<PersistentVolumeClaim>>,
     Option<StatefulSetPersistentVolumeClaimRetentionPolicy>,
 ) {
-    let Storage::Persistent {
-        size, class, is_kept, ..
-    } = &group.storage
-    else {
+    let Storage::Persistent { size, class, .. } = &group.storage else {
         return (None, None);
     };
     let size = around.volume_size.as_ref().unwrap_or(size);
@@ -129,10 +126,9 @@ fn claims(
         }),
         ..PersistentVolumeClaim::default()
     };
-    let when_deleted = if *is_kept { "Retain" } else { "Delete" };
     let retention = StatefulSetPersistentVolumeClaimRetentionPolicy {
-        when_deleted: Some(when_deleted.to_owned()),
-        when_scaled: Some(if around.pods == 0 { "Retain" } else { "Delete" }.to_owned()),
+        when_deleted: Some("Retain".to_owned()),
+        when_scaled: Some("Retain".to_owned()),
     };
     (Some(vec![claim]), Some(retention))
 }

@@ -162,14 +162,13 @@ fn volumes_stay_when_all_pods_go_and_the_pods_come_back_as_they_were() {
         let group = service(spec);
         child(&children(&group, &around(pods)), "StatefulSet", "boot")["spec"].clone()
     };
-    let awake = set(serde_json::json!({}), 3);
+    let storage = serde_json::json!({"whenDeleted": "Delete"});
+    let awake = set(serde_json::json!({"storage": storage}), 3);
     let asleep = set(serde_json::json!({"hibernate": true}), 0);
-    let when_scaled =
-        |set: &serde_json::Value| set["persistentVolumeClaimRetentionPolicy"]["whenScaled"].clone();
-    assert_eq!(
-        (when_scaled(&awake), when_scaled(&asleep)),
-        ("Delete".into(), "Retain".into())
-    );
+    let retain = serde_json::json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
+    for set in [&awake, &asleep] {
+        assert_eq!(set["persistentVolumeClaimRetentionPolicy"], retain);
+    }
     assert_eq!(awake["template"], asleep["template"]);
 }
 

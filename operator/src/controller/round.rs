@@ -21,6 +21,7 @@ use crate::chain::chain;
 use crate::kinds::Group;
 use crate::memory::{Memory, lasting};
 use crate::observe::{self, GroupSecret};
+use crate::plan::claims::Wanted;
 use crate::plan::slices::Repair;
 use crate::plan::{self, Observed, Plan, Progress, StatefulSet, pace};
 use crate::status::{self, Report, events};
@@ -59,6 +60,8 @@ pub(super) async fn round<K: Group>(
     }
     let mut plan = plan::plan(&group, &observed);
     let outcome = if group.is_paused {
+        // Claims may be changed by hand during a pause.
+        memory.claims.clear();
         Ok(Duration::MAX)
     } else {
         let mut work = Work {
@@ -135,7 +138,10 @@ impl<K: Group> Work<'_, K> {
         if let Some(event) = events::of_action(&self.plan.action, self.observed) {
             self.publish(&event).await;
         }
-        // Last: what is wrong with a cache must not keep members from anything.
+        // Last: what is wrong with a claim or a cache must not keep members from anything.
+        if let Some(wanted) = Wanted::of_members(self.group, self.observed, self.plan) {
+            apply::claims::reconcile(client, self.group, wanted, memory).await?;
+        }
         self.caches(memory).await?;
         let has_settled =
             self.plan.progress == Progress::Complete && plan::caches::are_current(self.group, self.observed);
@@ -159,9 +165,13 @@ impl<K: Group> Work<'_, K> {
             };
             let around = self.around(pods, standing.map(|set| &set.stateful_set));
             apply::children(client, caches, &build::caches(caches, &around), memory).await?;
+            if let Some(wanted) = Wanted::of_caches(caches, self.observed, pods) {
+                apply::claims::reconcile(client, caches, wanted, memory).await?;
+            }
         }
         for left in plan::caches::left_over(self.group, self.observed) {
             apply::caches::remove(client, self.group, &left).await?;
+            memory.claims.remove(&left.names.stateful_set());
             let note = format!(
                 "the caches {} were taken out of the resource, and end",
                 left.names.stateful_set()

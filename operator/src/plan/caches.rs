@@ -10,8 +10,6 @@ pub(crate) struct LeftOver {
     pub names: Names,
     /// UID of the StatefulSet.
     pub uid: String,
-    /// How many volumes it has at most.
-    pub volumes: i32,
 }
 
 /// Whether all caches have the configuration that the resource asks for.
@@ -39,11 +37,6 @@ pub(crate) fn left_over(group: &Validated, observed: &Observed) -> Vec<LeftOver>
             Some(LeftOver {
                 names: group.names.of_cache(entry.to_owned()),
                 uid: found.stateful_set.uid.clone(),
-                volumes: match found.stateful_set.replicas {
-                    // The group hibernates: there are volumes without pods.
-                    0 => CACHES_MAX,
-                    pods => pods,
-                },
             })
         })
         .collect()
@@ -64,6 +57,3 @@ pub(super) fn volumes(group: &Validated, observed: &Observed) -> Option<(Action,
         Some((action, progress))
     })
 }
-
-/// Caches at one place. The schema has the same limit.
-const CACHES_MAX: i32 = 32;

@@ -1,5 +1,6 @@
 mod caches;
 mod certificates;
+mod claims;
 mod generation;
 mod hibernation;
 mod volumes;

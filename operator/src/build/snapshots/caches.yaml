@@ -186,8 +186,8 @@ metadata:
 spec:
   minReadySeconds: 0
   persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Delete
-    whenScaled: Delete
+    whenDeleted: Retain
+    whenScaled: Retain
   podManagementPolicy: Parallel
   replicas: 2
   revisionHistoryLimit: 2

@@ -396,8 +396,8 @@ metadata:
 spec:
   minReadySeconds: 3
   persistentVolumeClaimRetentionPolicy:
-    whenDeleted: Delete
-    whenScaled: Delete
+    whenDeleted: Retain
+    whenScaled: Retain
   podManagementPolicy: Parallel
   replicas: 5
   revisionHistoryLimit: 2

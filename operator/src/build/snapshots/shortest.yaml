@@ -294,7 +294,7 @@ spec:
   minReadySeconds: 0
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
-    whenScaled: Delete
+    whenScaled: Retain
   podManagementPolicy: Parallel
   replicas: 3
   revisionHistoryLimit: 2

@@ -1,7 +1,9 @@
 //! Caches that are taken out, and their volumes.
 
 use super::*;
+use crate::names::GROUP_ANNOTATION;
 use crate::plan::caches::{are_current, left_over};
+use crate::plan::claims::{Change, Wanted};
 
 /// A group with caches at the harbour, whose StatefulSet has 2 pods with volumes of 2Gi.
 fn world(caches: serde_json::Value) -> World {
@@ -31,16 +33,16 @@ fn world(caches: serde_json::Value) -> World {
 fn only_caches_that_were_taken_out_are_left_over() {
     let names = |world: &World| {
         let left = left_over(&world.service, &world.observed);
-        let named = left.iter().map(|left| (left.names.stateful_set(), left.volumes));
+        let named = left.iter().map(|left| left.names.stateful_set());
         named.collect::<Vec<_>>()
     };
     let harbour = serde_json::json!([{"name": "harbour", "replicas": 2}]);
-    assert_eq!(names(&world(harbour)), []);
+    assert!(names(&world(harbour)).is_empty());
     let mut other = world(serde_json::json!([{"name": "pier"}]));
-    assert_eq!(names(&other), [("boot-cache-harbour".to_owned(), 2)]);
+    assert_eq!(names(&other), ["boot-cache-harbour"]);
     let set = other.observed.caches.get_mut("boot-cache-harbour").unwrap();
     set.stateful_set.is_terminating = true;
-    assert_eq!(names(&other), []);
+    assert!(names(&other).is_empty());
 }
 
 #[test]
@@ -70,4 +72,18 @@ fn volumes_of_caches_grow_and_do_not_shrink() {
         panic!("{:?}", sized("1Gi"));
     };
     assert!(why.starts_with("the caches boot-cache-harbour: "), "{why}");
+}
+
+#[test]
+fn claims_of_caches_go_only_when_the_resource_asks_for_fewer() {
+    let world = world(serde_json::json!([{"name": "harbour", "replicas": 2}]));
+    let harbour = &world.service.caches[0];
+    let claim = serde_json::json!({"annotations": {GROUP_ANNOTATION: "g"}});
+    let claim = serde_json::from_value(claim).unwrap();
+    // No pods while the group hibernates.
+    for pods in [2, 0] {
+        let wanted = Wanted::of_caches(harbour, &world.observed, pods).unwrap();
+        assert_eq!(wanted.change(harbour, 1, &claim), Change::Nothing);
+        assert_eq!(wanted.change(harbour, 2, &claim), Change::Delete);
+    }
 }

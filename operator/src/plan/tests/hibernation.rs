@@ -45,7 +45,7 @@ fn members_that_are_to_go_leave_before_the_others_hibernate() {
     world.check("remove 4 at boot-0, 5 pods, moving RemovingMember");
     world.observed.stateful_set = set;
     world.observed.stateful_set.as_mut().unwrap().replicas = 3;
-    // Kubernetes deletes a volume once its pod has ended, unless it is told in between to keep all volumes.
+    // Their volumes are deleted only while a leader says that they have left.
     for ordinal in [3, 4] {
         assert_eq!(plan(&world.service, &world.observed).pods, 3);
         world.observed.pods.remove(&name(ordinal));

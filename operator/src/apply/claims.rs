@@ -1,0 +1,99 @@
+//! Sets the owners of volume claims, and deletes those of members that have left the group. Does I/O.
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::Client;
+use kube::api::{Api, DeleteParams, ObjectMeta, Patch, PatchParams, Preconditions};
+use serde_json::json;
+
+use super::{Apply, is_gone};
+use crate::memory::Memory;
+use crate::names::{GROUP_ANNOTATION, MANAGER};
+use crate::plan::claims::{Change, Wanted};
+use crate::validate::Validated;
+
+/// Brings the claims of one StatefulSet in line with `wanted`. Sends no request if they are known to be.
+pub(crate) async fn reconcile(
+    client: &Client,
+    set: &Validated,
+    wanted: Wanted,
+    memory: &mut Memory,
+) -> Result<(), Apply> {
+    let key = set.names.stateful_set();
+    if memory.claims.get(&key).is_some_and(|done| done.covers(&wanted)) {
+        return Ok(());
+    }
+    memory.claims.remove(&key);
+    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &set.names.namespace);
+    let found = read(&api, set, set.replicas.max(wanted.pods)).await?;
+    // The highest first: after a failure, `read` finds the rest without a gap.
+    for (ordinal, claim) in found.iter().rev() {
+        let name = set.names.volume_claim(*ordinal);
+        carry_out(&api, &name, claim, wanted.change(set, *ordinal, claim)).await?;
+    }
+    let exists = |wanted: i32| found.iter().any(|(ordinal, _)| *ordinal == wanted);
+    // Kubernetes creates a claim also if it then cannot create the pod, and no watch reports that.
+    if (0..wanted.pods).all(exists) {
+        memory.claims.insert(key, wanted);
+    }
+    Ok(())
+}
+
+/// The claims of the first `pods` ordinals, and those that follow them without a gap.
+async fn read(
+    api: &Api<PersistentVolumeClaim>,
+    set: &Validated,
+    pods: i32,
+) -> Result<Vec<(i32, ObjectMeta)>, Apply> {
+    let mut found = Vec::new();
+    for ordinal in 0..CLAIMS_MAX {
+        let name = set.names.volume_claim(ordinal);
+        let claim = api.get_metadata_opt(&name).await.map_err(|source| Apply::Api {
+            what: format!("reading the volume claim {name}"),
+            source,
+        })?;
+        match claim {
+            Some(claim) => found.push((ordinal, claim.metadata)),
+            None if ordinal >= pods => break,
+            None => {}
+        }
+    }
+    Ok(found)
+}
+
+/// Fails with a conflict if the claim has changed since it was read.
+async fn carry_out(
+    api: &Api<PersistentVolumeClaim>,
+    name: &str,
+    claim: &ObjectMeta,
+    change: Change,
+) -> Result<(), Apply> {
+    match change {
+        Change::Nothing => Ok(()),
+        Change::Delete => {
+            let params = DeleteParams::default().preconditions(Preconditions {
+                uid: claim.uid.clone(),
+                resource_version: claim.resource_version.clone(),
+            });
+            is_gone(api.delete(name, &params).await, || {
+                format!("deleting the volume claim {name}")
+            })
+        }
+        Change::Update { owners, group_id } => {
+            let patch = json!({"metadata": {
+                "resourceVersion": claim.resource_version,
+                "ownerReferences": owners,
+                "annotations": {GROUP_ANNOTATION: group_id},
+            }});
+            let params = PatchParams {
+                field_manager: Some(MANAGER.to_owned()),
+                ..PatchParams::default()
+            };
+            is_gone(api.patch(name, &params, &Patch::Merge(&patch)).await, || {
+                format!("setting the owners of the volume claim {name}")
+            })
+        }
+    }
+}
+
+/// Claims of one StatefulSet that are looked at: twice the most pods that a resource can ask for.
+const CLAIMS_MAX: i32 = 64;

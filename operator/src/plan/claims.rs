@@ -1,0 +1,167 @@
+//! Who owns the volume claims of a group, and when one is deleted. Pure.
+//!
+//! Kubernetes deletes no claim for what happens to a StatefulSet: its retention policy is always `Retain`. The operator
+//! deletes a claim after its member has left the group. With `storage.whenDeleted: Delete` the custom resource owns the
+//! claims, so the garbage collector deletes them with it, also while no operator runs.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use operator_api::membership::Initialization;
+
+use super::{Observed, Plan};
+use crate::names::GROUP_ANNOTATION;
+use crate::validate::{Storage, Validated};
+
+/// What the claims of one StatefulSet depend on. Claims are not watched: they are read again when this changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Wanted {
+    /// Number of pods that the StatefulSet has now. Each must have a claim.
+    pub pods: i32,
+    is_kept: bool,
+    /// Changes when a pod is replaced, which may come with a new claim.
+    pod_marks: Vec<String>,
+    /// `None` while no leader of this group reports it.
+    membership: Option<Membership>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Membership {
+    group_id: String,
+    /// Ordinals of the pods that are members, or edge caches, of the group.
+    ordinals: Vec<i32>,
+    /// Whether these are exactly the wanted ones, and the StatefulSet has no others.
+    is_settled: bool,
+}
+
+/// What to do with one claim.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Change {
+    Nothing,
+    Delete,
+    /// Write these owners, and this value of [`GROUP_ANNOTATION`].
+    Update {
+        owners: Vec<OwnerReference>,
+        group_id: Option<String>,
+    },
+}
+
+impl Wanted {
+    /// For the members' claims; `None` if they have none.
+    pub(crate) fn of_members(group: &Validated, observed: &Observed, plan: &Plan) -> Option<Self> {
+        let detail = observed.leader().and_then(|leader| leader.detail.as_ref());
+        let detail = detail.filter(|detail| detail.group_id.as_ref() == group_id(observed));
+        let membership = detail.zip(group_id(observed)).map(|(detail, group_id)| {
+            let members = detail.members.iter();
+            let ordinals = members.filter_map(|member| group.names.ordinal(&member.name));
+            let mut ordinals: Vec<_> = ordinals.collect();
+            ordinals.sort_unstable();
+            Membership {
+                group_id: group_id.clone(),
+                is_settled: plan.pods <= group.replicas
+                    && ordinals.iter().copied().eq(0..group.replicas)
+                    && detail.members.iter().all(|member| member.voter),
+                ordinals,
+            }
+        });
+        let pod_marks = observed.pods.values().map(|pod| pod.uid.clone());
+        Self::new(group, plan.pods, pod_marks.collect(), membership)
+    }
+
+    /// For the claims of the edge caches at one place, which have `pods` pods now; `None` if they have none. An edge cache
+    /// has no vote, so it has left as soon as the resource asks for fewer.
+    pub(crate) fn of_caches(caches: &Validated, observed: &Observed, pods: i32) -> Option<Self> {
+        let membership = group_id(observed).map(|group_id| Membership {
+            group_id: group_id.clone(),
+            ordinals: (0..caches.replicas).collect(),
+            is_settled: true,
+        });
+        // Their pods are not watched, but the StatefulSet counts them.
+        let set = observed.caches.get(&caches.names.stateful_set());
+        let pod_marks = set.map(|set| format!("{}/{}", set.ready, set.pods));
+        Self::new(caches, pods, pod_marks.into_iter().collect(), membership)
+    }
+
+    fn new(
+        set: &Validated,
+        pods: i32,
+        pod_marks: Vec<String>,
+        membership: Option<Membership>,
+    ) -> Option<Self> {
+        matches!(set.storage, Storage::Persistent { .. }).then(|| Self {
+            pods,
+            is_kept: set.storage.is_kept(),
+            pod_marks,
+            membership,
+        })
+    }
+
+    /// Whether claims that were brought in line with `self` need nothing more for `next`. An election changes nothing.
+    pub(crate) fn covers(&self, next: &Self) -> bool {
+        (self.pods, self.is_kept, &self.pod_marks) == (next.pods, next.is_kept, &next.pod_marks)
+            && (next.membership.is_none() || self.membership == next.membership)
+    }
+
+    /// Decides about the claim of the pod with this ordinal.
+    pub(crate) fn change(&self, set: &Validated, ordinal: i32, claim: &ObjectMeta) -> Change {
+        if claim.deletion_timestamp.is_some() {
+            return Change::Nothing;
+        }
+        let annotations = claim.annotations.as_ref();
+        let marked = annotations.and_then(|annotations| annotations.get(GROUP_ANNOTATION));
+        let membership = self.membership.as_ref();
+        let member_of = membership.filter(|membership| membership.ordinals.contains(&ordinal));
+        // A deleted resource may have left the claim, with the last copy of another group's data.
+        let is_of_group = match marked {
+            Some(marked) => membership.is_some_and(|membership| membership.group_id == *marked),
+            None => was_made_for(set, claim),
+        };
+        let is_used = ordinal < set.replicas.max(self.pods) || member_of.is_some();
+        if !is_used && is_of_group && membership.is_some_and(|membership| membership.is_settled) {
+            return Change::Delete;
+        }
+        let found = claim.owner_references.as_deref().unwrap_or_default();
+        let owners = owners(set, found, !self.is_kept && (is_used || is_of_group));
+        let group_id = member_of.map(|membership| &membership.group_id).or(marked);
+        if owners == found && group_id == marked {
+            return Change::Nothing;
+        }
+        Change::Update {
+            owners,
+            group_id: group_id.cloned(),
+        }
+    }
+}
+
+/// The owners that a claim is to have. Earlier versions let the StatefulSet or a pod own it, and Kubernetes takes that back
+/// only for pods that exist.
+fn owners(set: &Validated, found: &[OwnerReference], goes_with_resource: bool) -> Vec<OwnerReference> {
+    let stays = |owner: &&OwnerReference| match owner.kind.as_str() {
+        "StatefulSet" => owner.name != set.names.stateful_set(),
+        "Pod" => set.names.ordinal(&owner.name).is_none(),
+        _ => owner.uid != set.owner.uid || goes_with_resource,
+    };
+    let mut owners: Vec<_> = found.iter().filter(stays).cloned().collect();
+    if goes_with_resource && owners.iter().all(|owner| owner.uid != set.owner.uid) {
+        // The StatefulSet controller warns about claims that have another controller.
+        owners.push(OwnerReference {
+            controller: None,
+            block_owner_deletion: None,
+            ..set.owner.clone()
+        });
+    }
+    owners
+}
+
+fn group_id(observed: &Observed) -> Option<&String> {
+    match &observed.initialization {
+        Initialization::Done { group_id } => Some(group_id),
+        _ => None,
+    }
+}
+
+/// Whether the StatefulSet of this very resource created the claim.
+fn was_made_for(set: &Validated, claim: &ObjectMeta) -> bool {
+    let labels = claim.labels.as_ref();
+    let has = |(name, value): (&String, &String)| labels.and_then(|labels| labels.get(name)) == Some(value);
+    let times = claim.creation_timestamp.as_ref().zip(set.created.as_ref());
+    set.names.selector().iter().all(has) && times.is_some_and(|(claim, resource)| claim.0 >= resource.0)
+}
