@@ -4,11 +4,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::task::Poll;
 
 use front::Certificate;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use replication::{Followed, ServeError};
 use rustls::ServerConfig;
+use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
@@ -37,6 +41,8 @@ pub struct AccessFiles {
 pub(super) struct Access {
     tokens: Option<Followed<Tokens>>,
     certificate: Option<Certificate>,
+    /// Notified when the tokens may have changed.
+    changed: watch::Sender<()>,
 }
 
 impl Access {
@@ -53,21 +59,58 @@ impl Access {
             .map(|(cert, key)| Certificate::open_for(files.client_ca.as_deref(), cert, key, &PROTOCOLS));
         let tokens = tokens.transpose().map_err(ServeError)?;
         let certificate = certificate.transpose().map_err(ServeError)?;
+        let changed = watch::channel(()).0;
         if let Some(tokens) = &tokens {
-            tasks.spawn(tokens.follow(log_change));
+            let changed = changed.clone();
+            tasks.spawn(tokens.follow(move |alarm| {
+                changed.send_replace(());
+                log_change(alarm);
+            }));
         }
         if let Some(certificate) = &certificate {
             tasks.spawn(certificate.follow(log_change));
         }
-        Ok(Self { tokens, certificate })
+        Ok(Self {
+            tokens,
+            certificate,
+            changed,
+        })
     }
 
     /// What the caller of a request may do.
     pub(super) fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        match &self.tokens {
-            None => Ok(Grant::EVERYTHING),
-            Some(tokens) => tokens.read(|tokens| tokens.grant(headers)),
+        self.tokens(|tokens| tokens.grant(headers))
+            .unwrap_or(Ok(Grant::EVERYTHING))
+    }
+
+    /// What the caller of an earlier request may do now.
+    pub(super) fn renew(&self, grant: &Grant) -> Result<Grant, Refusal> {
+        self.tokens(|tokens| tokens.grant_to(grant.credential()))
+            .unwrap_or(Ok(Grant::EVERYTHING))
+    }
+
+    /// Reports changes of the tokens. It begins as changed, since they may have changed after a caller was admitted.
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        let mut changes = self.changed.subscribe();
+        changes.mark_changed();
+        changes
+    }
+
+    /// Returns once a caller's token is gone, or `check` refuses its present rights.
+    pub(super) async fn withdrawn(
+        &self,
+        grant: &Grant,
+        check: impl Fn(&Grant) -> Result<(), Refusal>,
+    ) -> Refusal {
+        if self.tokens.is_some() {
+            let mut changes = self.changes();
+            while changes.changed().await.is_ok() {
+                if let Err(refusal) = self.renew(grant).and_then(|grant| check(&grant)) {
+                    return refusal;
+                }
+            }
         }
+        std::future::pending().await
     }
 
     /// Lets a request without a token carry that of its client's name, if the client has shown a certificate for it. So a
@@ -106,6 +149,28 @@ impl Access {
             "alarm": self.alarm(),
         })
     }
+}
+
+/// The items of a stream until `last` is ready. Its result is the last item: what the stream still holds is dropped.
+pub(super) fn ended_by<T: Send + 'static>(
+    items: BoxStream<'static, T>,
+    last: impl Future<Output = T> + Send + 'static,
+) -> BoxStream<'static, T> {
+    // Not cooperative: a task that has used up its budget must not overlook `last` and send one more item.
+    let mut open = Some((items, tokio::task::unconstrained(last).boxed()));
+    let guarded = stream::poll_fn(move |context| {
+        let Some((items, last)) = &mut open else {
+            return Poll::Ready(None);
+        };
+        match last.poll_unpin(context) {
+            Poll::Pending => items.poll_next_unpin(context),
+            Poll::Ready(last) => {
+                open = None;
+                Poll::Ready(Some(last))
+            }
+        }
+    });
+    guarded.boxed()
 }
 
 fn log_change(alarm: Option<&str>) {

@@ -32,6 +32,12 @@ pub(super) enum StreamEvent {
     Overrun,
     /// Nothing happened for a while.
     Beat,
+    /// The client's token has lost the right to the stream. Ends the stream.
+    Refused {
+        /// The HTTP status that a new request would get: 401 or 403.
+        status: u16,
+        sentence: String,
+    },
 }
 
 impl StreamEvent {
@@ -64,6 +70,10 @@ impl StreamEvent {
             }
             Self::Overrun => Bytes::from_static(b"event: overrun\ndata: {}\n\n"),
             Self::Beat => Bytes::from_static(b":\n\n"),
+            Self::Refused { status, sentence } => {
+                let data = serde_json::json!({ "status": status, "error": sentence });
+                format!("event: refused\ndata: {data}\n\n").into()
+            }
         }
     }
 }

@@ -369,6 +369,11 @@ mod tests {
             b"\x02\x04\x01m\x01\x141.2.000000000000000f"
         );
         assert_eq!(&event(StreamEvent::Beat)[..], b"\x02\x06");
+        let (status, sentence) = (401, "no".to_owned());
+        assert_eq!(
+            &event(StreamEvent::Refused { status, sentence })[..],
+            b"\x02\x07\x91\x03\x02no"
+        );
     }
 
     #[test]

@@ -8,8 +8,9 @@ use kv_api::{Answer, Operation, Outbox, Refusal, Row, Terms, Value};
 use replication::Shutdown;
 
 use super::Context;
+use super::access::ended_by;
 use super::deadline::Deadline;
-use super::events::EventStream;
+use super::events::{EventStream, StreamEvent};
 use super::writes::Identity;
 use crate::access::{Authorization, Grant, Level};
 use crate::state::{Change, Owner};
@@ -72,7 +73,52 @@ impl Context {
     }
 
     /// Carries an operation out. Rights that depend on more than [`Context::admit`] has seen are checked here.
+    /// A read that waits, and a stream, end as soon as the caller's token loses the right to them.
     pub(super) async fn perform(
+        self: &Arc<Self>,
+        operation: Operation,
+        terms: &Terms,
+        grant: &Grant,
+        until: Shutdown,
+    ) -> Result<Reply, Refusal> {
+        let read = name_read(&operation);
+        let withdrawn = async {
+            match &read {
+                Some(name) => {
+                    self.access
+                        .withdrawn(grant, |grant| grant.check(Level::Read, name))
+                        .await
+                }
+                // A change may be in the log already, so a refusal could be untrue.
+                None => std::future::pending().await,
+            }
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = self.dispatch(operation, terms, grant, until) => reply?,
+            refusal = withdrawn => return Err(refusal),
+        };
+        Ok(match (reply, read) {
+            (Reply::Events(events), Some(name)) => Reply::Events(self.while_readable(events, name, grant)),
+            (reply, _) => reply,
+        })
+    }
+
+    /// Ends a stream with a refusal once its caller may no longer read `name`.
+    fn while_readable(&self, events: EventStream, name: Arc<str>, grant: &Grant) -> EventStream {
+        let (access, grant) = (self.access.clone(), grant.clone());
+        ended_by(events, async move {
+            let refusal = access
+                .withdrawn(&grant, |grant| grant.check(Level::Read, &name))
+                .await;
+            StreamEvent::Refused {
+                status: refusal.status.as_u16(),
+                sentence: refusal.sentence,
+            }
+        })
+    }
+
+    async fn dispatch(
         self: &Arc<Self>,
         operation: Operation,
         terms: &Terms,
@@ -146,6 +192,18 @@ impl Context {
             } => self.extract(server, &log, whole_lines, client).await?,
         };
         Ok(Reply::Answer(answer))
+    }
+}
+
+/// The key, prefix, journal or bus address that an operation reads; none if it changes something or names none.
+fn name_read(operation: &Operation) -> Option<Arc<str>> {
+    match operation {
+        Operation::Get { key: name }
+        | Operation::Range { prefix: name, .. }
+        | Operation::Watch { prefix: name, .. }
+        | Operation::Entries { journal: name, .. }
+        | Operation::Subscribe { address: name } => Some(name.clone()),
+        _ => None,
     }
 }
 

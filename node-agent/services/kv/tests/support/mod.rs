@@ -353,6 +353,26 @@ impl Group {
         ask(self.addresses[number].1, method, &patient(path), body).await
     }
 
+    /// Asks one member with a token.
+    pub(crate) async fn ask_as(
+        &self,
+        token: &str,
+        number: usize,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Answer {
+        let head = format!(
+            "{method} {} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}",
+            patient(path)
+        );
+        self.send(
+            number,
+            &format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()),
+        )
+        .await
+    }
+
     /// Asks at the leader's address.
     pub(crate) async fn ask_leader(&self, method: &str, path: &str, body: &str) -> Answer {
         ask(self.leaders.local_addr().unwrap(), method, &patient(path), body).await

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use etcd_api::Error;
 use etcd_api::etcdserverpb::ResponseHeader;
+use futures::stream::BoxStream;
+use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::{KEY_BYTES_MAX, Refusal, Terms};
 use replication::Shutdown;
@@ -14,7 +16,7 @@ use tonic::metadata::MetadataMap;
 use super::messages::{declined, signed};
 use crate::access::{self, Grant, Level};
 use crate::server::Context;
-use crate::server::access::ETCD_TOKEN;
+use crate::server::access::{ETCD_TOKEN, ended_by};
 use crate::server::deadline::{Deadline, now, reached};
 use crate::server::past::NoPast;
 use crate::server::perform::Client;
@@ -163,6 +165,32 @@ impl Calls {
         })
     }
 
+    /// Returns the error for a caller once its token is gone, or its rights no longer satisfy `allows`.
+    pub(super) async fn withdrawn(&self, grant: &Grant, allows: impl Fn(&Grant) -> bool) -> Status {
+        let check = |grant: &Grant| match allows(grant) {
+            true => Ok(()),
+            false => Err(Refusal::new(
+                StatusCode::FORBIDDEN,
+                Error::PermissionDenied.text(),
+            )),
+        };
+        refused(self.context.access.withdrawn(grant, check).await)
+    }
+
+    /// Ends a stream of responses with the error of [`Calls::withdrawn`].
+    pub(super) fn while_allowed<T: Send + 'static>(
+        &self,
+        grant: Grant,
+        allows: impl Fn(&Grant) -> bool + Send + Sync + 'static,
+        responses: BoxStream<'static, Result<T, Status>>,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let calls = self.clone();
+        ended_by(
+            responses,
+            async move { Err(calls.withdrawn(&grant, allows).await) },
+        )
+    }
+
     /// A deadline that leaves time for the answer.
     fn deadline(&self, headers: &HeaderMap) -> Deadline {
         let given = headers.get("grpc-timeout").and_then(timeout);
@@ -261,8 +289,9 @@ impl Calls {
 /// A refusal of the store in etcd's words.
 pub(super) fn refused(refusal: Refusal) -> Status {
     match refusal.status {
-        hyper::StatusCode::FORBIDDEN => Error::PermissionDenied.into(),
-        hyper::StatusCode::INSUFFICIENT_STORAGE => Error::NoSpace.into(),
+        StatusCode::UNAUTHORIZED => Error::InvalidAuthToken.into(),
+        StatusCode::FORBIDDEN => Error::PermissionDenied.into(),
+        StatusCode::INSUFFICIENT_STORAGE => Error::NoSpace.into(),
         _ => Status::unavailable(refusal.sentence),
     }
 }

@@ -1,6 +1,8 @@
 //! Locks and elections: keys with a common prefix that wait for each other. The key that was made first has the lock, or
 //! leads.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::{KeyValue, ResponseHeader};
@@ -19,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::calls::{Caller, Calls, unexpected};
 use super::{messages, requests};
-use crate::access::Level;
+use crate::access::{Grant, Level};
 use crate::state::etcd::{
     Compare, Delete, Field, Order, Pair, Put, Range, Relation, Span, Step, StepDone, Target, Txn, TxnDone,
 };
@@ -164,6 +166,7 @@ impl Election for Calls {
         let caller = self.begin(request.metadata()).await?;
         let prefix = prefix(&request.into_inner().name)?;
         caller.check(Level::Read, &Span::of_prefix(&prefix))?;
+        let may_read = may_use(Level::Read, &prefix);
         // So that what was acknowledged before is seen.
         self.read(&caller, |_| ()).await?;
         let calls = self.clone();
@@ -187,7 +190,11 @@ impl Election for Calls {
                 }
             }
         });
-        Ok(Response::new(told.boxed()))
+        Ok(Response::new(self.while_allowed(
+            caller.grant,
+            may_read,
+            told.boxed(),
+        )))
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
@@ -230,16 +237,8 @@ impl Calls {
             calls: self,
             place: Some(place),
         };
-        let earlier = Range {
-            created: (0, created - 1),
-            order: Some(Order {
-                by: Field::Created,
-                falls: true,
-            }),
-            limit: 1,
-            keys_only: true,
-            ..Range::now(Span::of_prefix(&prefix))
-        };
+        let earlier = last_before(&prefix, created);
+        let mut withdrawn = pin!(self.withdrawn(&caller.grant, may_use(Level::Write, &prefix)));
         let mut applied = self.context.replica.applied();
         applied.mark_changed();
         // The place right before this one. Only when it is gone is the line searched again: every client that waits looks
@@ -247,8 +246,10 @@ impl Calls {
         let mut before: Option<Pair> = None;
         loop {
             tokio::select! {
-                changed = applied.changed() => changed.map_err(|_| Status::from(Error::Stopped))?,
+                biased;
+                status = &mut withdrawn => return Err(status),
                 () = self.until.requested() => return Err(Error::Stopped.into()),
+                changed = applied.changed() => changed.map_err(|_| Status::from(Error::Stopped))?,
             }
             let read = |state: &KvState| {
                 let is_there =
@@ -372,6 +373,26 @@ fn prefix(name: &Bytes) -> Result<Vec<u8>, Error> {
         0 => Err(Error::EmptyKey),
         1..=NAME_BYTES_MAX => Ok([name, &b"/"[..]].concat()),
         _ => Err(Error::RequestTooLarge),
+    }
+}
+
+/// Tests whether a grant covers all keys with a prefix.
+fn may_use(level: Level, prefix: &[u8]) -> impl Fn(&Grant) -> bool + use<> {
+    let span = Span::of_prefix(prefix);
+    move |grant| grant.allows_span(level, &span)
+}
+
+/// Finds the key with a prefix that was made last before the revision `created`.
+fn last_before(prefix: &[u8], created: u64) -> Range {
+    Range {
+        created: (0, created - 1),
+        order: Some(Order {
+            by: Field::Created,
+            falls: true,
+        }),
+        limit: 1,
+        keys_only: true,
+        ..Range::now(Span::of_prefix(prefix))
     }
 }
 

@@ -13,7 +13,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::calls::{Caller, Calls, unexpected};
 use super::messages;
-use crate::access::Level;
+use crate::access::{Grant, Level};
 use crate::state::etcd::Span;
 use crate::state::{Change, KvState, Outcome};
 
@@ -79,7 +79,8 @@ impl Lease for Calls {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let metadata = request.metadata().clone();
-        self.begin(&metadata).await?;
+        let caller = self.begin(&metadata).await?;
+        check_somewhere(&caller)?;
         let open = (self.until.clone(), request.into_inner());
         let asked = stream::unfold(Some(open), |open| async move {
             let (until, mut requests) = open?;
@@ -96,8 +97,12 @@ impl Lease for Calls {
             async move { calls.keep_alive(&caller?, id?).await }
         });
         // The first error ends the stream.
-        let kept = renewals.buffered(RENEWALS_MAX);
-        Ok(Response::new(kept.boxed()))
+        let kept = renewals.buffered(RENEWALS_MAX).boxed();
+        Ok(Response::new(self.while_allowed(
+            caller.grant,
+            Grant::writes_somewhere,
+            kept,
+        )))
     }
 
     async fn lease_time_to_live(

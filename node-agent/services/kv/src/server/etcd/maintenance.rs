@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 
 use super::calls::{Caller, Calls, shown};
 use super::{COMMON_VERSION, VERSION, messages, requests};
-use crate::access::Level;
+use crate::access::{Grant, Level};
 use crate::state::KvState;
 use crate::state::etcd::Pair;
 
@@ -153,7 +153,11 @@ impl Maintenance for Calls {
             });
             ready(Some(answer.map_err(|error| Status::internal(error.to_string()))))
         });
-        Ok(Response::new(pieces.boxed()))
+        Ok(Response::new(self.while_allowed(
+            caller.grant,
+            is_administrator,
+            pieces.boxed(),
+        )))
     }
 
     async fn move_leader(
@@ -263,8 +267,12 @@ fn key_value(Pair { key, record }: &Pair) -> KeyValue {
     }
 }
 
+fn is_administrator(grant: &Grant) -> bool {
+    grant.allows(Level::Admin, "")
+}
+
 fn check_administrator(caller: &Caller) -> Result<(), Error> {
-    match caller.grant.allows(Level::Admin, "") {
+    match is_administrator(&caller.grant) {
         true => Ok(()),
         false => Err(Error::PermissionDenied),
     }

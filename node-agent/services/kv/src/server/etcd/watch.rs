@@ -73,7 +73,9 @@ impl Watch for Calls {
             .metadata()
             .get(NEEDS_LEADER)
             .is_some_and(|given| given == "true");
+        let grant = caller.grant.clone();
         let watcher = Watcher {
+            tokens: self.context.access.changes(),
             calls: self.clone(),
             caller,
             look_for_leader_at: needs_leader.then(|| now() + LEADER_LOOK),
@@ -93,7 +95,8 @@ impl Watch for Calls {
         let told = stream::unfold(told, |mut told| async move {
             told.recv().await.map(|answer| (answer, told))
         });
-        Ok(Response::new(told.boxed()))
+        // The stream ends with its token. If the token only loses a prefix, the watches there end.
+        Ok(Response::new(self.while_allowed(grant, |_| true, told.boxed())))
     }
 }
 
@@ -101,6 +104,8 @@ impl Watch for Calls {
 struct Watcher {
     calls: Calls,
     caller: Caller,
+    /// Changes of the tokens that `caller` does not reflect yet.
+    tokens: watch::Receiver<()>,
     /// When to look whether this member still hears a leader; none if its client does not mind.
     look_for_leader_at: Option<Instant>,
     watches: BTreeMap<i64, Watched>,
@@ -154,6 +159,7 @@ impl Watcher {
                 biased;
                 // After this error etcd's client goes on at another member; after `NoLeader` it ends its watches.
                 () = until.requested() => return self.end(Error::Stopped).await,
+                Ok(()) = self.tokens.changed() => self.cancel_forbidden().await,
                 request = requests.message(), if is_listened_to => match request {
                     Ok(Some(request)) => self.take(request).await,
                     // The client has no further requests, and still wants answers.
@@ -203,6 +209,29 @@ impl Watcher {
 
     fn revision(&self) -> u64 {
         self.calls.context.replica.local(KvState::revision)
+    }
+
+    /// Looks the caller's rights up again, and cancels the watches that they no longer cover.
+    async fn cancel_forbidden(&mut self) -> Result<(), Gone> {
+        self.tokens.mark_unchanged();
+        let (access, caller) = (&self.calls.context.access, &mut self.caller);
+        caller.grant = access.renew(&caller.grant).map_err(|_| Gone)?;
+        let is_forbidden = |_: &i64, watched: &mut Watched| caller.check(Level::Read, &watched.span).is_err();
+        let forbidden: Vec<i64> = self
+            .watches
+            .extract_if(.., is_forbidden)
+            .map(|(id, _)| id)
+            .collect();
+        for id in forbidden {
+            let answer = self.answer(self.revision(), id);
+            self.send(WatchResponse {
+                canceled: true,
+                cancel_reason: Error::PermissionDenied.text().to_owned(),
+                ..answer
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     async fn take(&mut self, request: WatchRequest) -> Result<(), Gone> {
@@ -335,6 +364,10 @@ impl Watcher {
     /// Tells all watches what is new.
     async fn tell(&mut self) -> Result<(), Gone> {
         loop {
+            // A slow client keeps this loop running for as long as there are changes.
+            while self.tokens.has_changed().unwrap_or_default() {
+                self.cancel_forbidden().await?;
+            }
             self.applied.mark_unchanged();
             let found = self.look();
             for id in found.late {

@@ -167,6 +167,7 @@ pub(super) fn watched(event: StreamEvent) -> Result<WatchResponse, Status> {
             "this watch was too slow: what comes next is forgotten; read the keys anew",
             oldest,
         )),
+        StreamEvent::Refused { status, sentence } => Err(withdrawn(status, sentence)),
         StreamEvent::Subscribed | StreamEvent::Message(_) | StreamEvent::Overrun | StreamEvent::Beat => {
             Err(another_shape())
         }
@@ -183,6 +184,7 @@ pub(super) fn received(event: StreamEvent) -> Option<Result<Message, Status>> {
         StreamEvent::Overrun => Some(Err(Status::resource_exhausted(
             "this subscriber let too many messages wait: further ones are lost",
         ))),
+        StreamEvent::Refused { status, sentence } => Some(Err(withdrawn(status, sentence))),
         // HTTP/2 has its own signs of life, and the stream's head says that the subscriber is found.
         StreamEvent::Subscribed | StreamEvent::Beat => None,
         StreamEvent::Watching { .. } | StreamEvent::Changes(_) | StreamEvent::Compacted { .. } => {
@@ -206,6 +208,10 @@ pub(super) fn refused_message(refusal: Refusal) -> Status {
         return Status::out_of_range(refusal.sentence);
     }
     refused(refusal)
+}
+
+fn withdrawn(status: u16, sentence: String) -> Status {
+    Status::new(StatusCode::from_u16(status).map_or(Code::Unknown, code), sentence)
 }
 
 fn forgotten(sentence: &str, oldest: u64) -> Status {
