@@ -52,11 +52,12 @@ fn bytes(path: &Path) -> anyhow::Result<Vec<u8>> {
     replication::read_text(path).with_context(|| format!("reading the configuration file {}", path.display()))
 }
 
+/// The value of an environment variable of this process.
 #[expect(
     clippy::disallowed_methods,
-    reason = "what differs between the pods of one StatefulSet can only come from their environment"
+    reason = "what differs between the pods of a StatefulSet, proxies and cloud credentials come from the environment"
 )]
-fn environment(name: &str) -> Option<String> {
+pub(crate) fn environment(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 

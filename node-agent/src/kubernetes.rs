@@ -5,6 +5,7 @@
 //! changes what a member does for clients, and an API server that does not answer only delays the mirror.
 
 mod api;
+mod https;
 mod metrics;
 mod publisher;
 mod slice;

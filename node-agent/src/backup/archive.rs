@@ -34,9 +34,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PLACE")]
     archive: Option<String>,
     /// The address of a bucket's server, if it is not Amazon's: `https://minio.example:9000`.
-    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL")]
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
     s3_endpoint: Option<String>,
-    /// The region of the bucket; by default us-east-1.
+    /// The region of the bucket; by default `AWS_DEFAULT_REGION`, or us-east-1.
     #[arg(long, value_name = "REGION", env = "AWS_REGION")]
     s3_region: Option<String>,
     /// A directory with the files `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; by default, the environment variables

@@ -19,7 +19,7 @@ use operator_api::epoch::AGENT_FIELD_MANAGER;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::https::{self, HttpsClient};
+use super::https::{self, HttpsClient};
 
 /// The EndpointSlices of one namespace.
 pub(crate) struct ApiServer {
@@ -203,7 +203,7 @@ impl ApiServer {
 }
 
 fn connect(service_account: &std::path::Path) -> anyhow::Result<HttpsClient> {
-    https::client(https::roots(&service_account.join(CA_FILE))?)
+    https::client(crate::outbound::read_roots(&service_account.join(CA_FILE))?)
 }
 
 #[expect(

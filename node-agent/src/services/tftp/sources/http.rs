@@ -1,30 +1,36 @@
 //! One file over HTTP or HTTPS as a source.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::stream::unfold;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::{Request, Response, StatusCode, header};
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::{Request, Response, StatusCode};
 use tftp::path::FilePath;
 use tftp::state::ContentHash;
 use url::Url;
 
 use super::keeper::Opened;
 use super::plan::Wanted;
-use crate::https::{self, HttpsClient};
+use crate::outbound::{self, Body, Client, Failure, Proxies, Timing, Trust, userinfo};
 
 /// A file to download.
 pub(super) struct Download {
-    url: Url,
+    remote: Remote,
     path: FilePath,
     content: ContentHash,
     bytes_max: u64,
-    client: HttpsClient,
+}
+
+/// Where the file is.
+#[derive(Clone)]
+struct Remote {
+    /// Without credentials.
+    url: Url,
+    /// The credentials that the configured URL had.
+    authorization: Option<HeaderValue>,
+    client: Client,
 }
 
 impl Download {
@@ -35,16 +41,21 @@ impl Download {
         bytes_max: u64,
         ca_file: Option<&Path>,
     ) -> anyhow::Result<Self> {
-        let roots = match ca_file {
-            Some(file) => https::roots(file)?,
-            None => https::system_roots(),
-        };
+        let mut url = userinfo::parse(url).context("url")?;
+        let trust = Trust::new(
+            ca_file,
+            "the source's `caFile` (in Kubernetes: `ca.crt` of its `caConfigMapRef`)",
+        )?;
+        let proxies = Proxies::from_environment(&crate::config::environment);
         Ok(Self {
-            url: Url::parse(url).with_context(|| format!("url `{url}`"))?,
+            remote: Remote {
+                authorization: userinfo::take_basic(&mut url),
+                url,
+                client: Client::new(&trust, proxies, Timing::default())?,
+            },
             path: FilePath::try_new(path).with_context(|| format!("path `{path}`"))?,
             content: sha256.to_ascii_lowercase().parse().context("sha256")?,
             bytes_max,
-            client: https::client(roots)?,
         })
     }
 
@@ -56,191 +67,167 @@ impl Download {
         }
     }
 
-    /// Downloads the file. More than `bytes_max` bytes are an error. Whoever stores the bytes checks their
-    /// hash.
+    /// Downloads the file, and resumes when the connection breaks. More than `bytes_max` bytes are an error. The
+    /// caller checks the hash, and retries if the first request fails.
     pub(super) async fn open(&self) -> anyhow::Result<Opened> {
-        let response = self
-            .request()
-            .await
-            .with_context(|| format!("downloading {}", self.url))?;
-        let (url, bytes_max) = (self.url.clone(), self.bytes_max);
-        let state = (response.into_body(), 0_u64);
-        let bytes = unfold(Some(state), move |state| {
-            let url = url.clone();
-            async move {
-                let (mut body, received) = state?;
-                match next_piece(&mut body).await {
-                    Ok(None) => None,
-                    Ok(Some(piece)) => {
-                        let received = received + piece.len() as u64;
-                        if received > bytes_max {
-                            return Some((
-                                Err(anyhow!("{url} has more than bytesMax, {bytes_max} bytes")),
-                                None,
-                            ));
-                        }
-                        Some((Ok(piece), Some((body, received))))
-                    }
-                    Err(error) => Some((Err(error.context(format!("downloading {url}"))), None)),
-                }
-            }
-        });
+        let what = format!("downloading {}", userinfo::shown(&self.remote.url));
+        let first = self.first_response().await.with_context(|| what.clone())?;
+        let remote = self.remote.clone();
+        let get_again = move |headers| remote.clone().get(headers);
+        let (bytes_max, mut received) = (self.bytes_max, 0);
+        let mut count = move |chunk: Bytes| {
+            received += chunk.len() as u64;
+            ensure!(
+                received <= bytes_max,
+                "the file has more than bytesMax, {bytes_max} bytes"
+            );
+            Ok(chunk)
+        };
+        let bytes = outbound::resuming(&self.remote.client, first, get_again)
+            .map(move |chunk| chunk.and_then(&mut count).with_context(|| what.clone()));
         Ok(Opened {
             bytes: bytes.boxed(),
             size: None,
         })
     }
 
-    async fn request(&self) -> anyhow::Result<Response<Incoming>> {
-        let mut url = self.url.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            let request = Request::get(url.as_str())
-                .header(header::HOST, host(&url)?)
-                .header(
-                    header::USER_AGENT,
-                    concat!("quorate-agent/", env!("CARGO_PKG_VERSION")),
-                )
-                .body(Full::new(Bytes::new()))
-                .context("building the request")?;
-            let response = tokio::time::timeout(ANSWER_TIMEOUT, self.client.request(request))
-                .await
-                .map_err(|_| anyhow!("no answer within {ANSWER_TIMEOUT:?}"))??;
-            let status = response.status();
-            if status.is_redirection() && status != StatusCode::NOT_MODIFIED {
-                let location = response.headers().get(header::LOCATION);
-                let location = location
-                    .and_then(|value| value.to_str().ok())
-                    .context("a redirection to nowhere")?;
-                url = url
-                    .join(location)
-                    .with_context(|| format!("a redirection to `{location}`"))?;
-                continue;
-            }
-            ensure!(status == StatusCode::OK, "the server answered {status}");
-            let length = response.headers().get(header::CONTENT_LENGTH);
-            let length = length.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-            if let Some(length) = length.filter(|length| *length > self.bytes_max) {
-                bail!(
-                    "the file has {length} bytes, more than bytesMax, {}",
-                    self.bytes_max
-                );
-            }
-            return Ok(response);
+    async fn first_response(&self) -> anyhow::Result<Response<Body>> {
+        let response = self.remote.clone().get(HeaderMap::new()).await;
+        let response = response.map_err(Failure::into_error)?;
+        let length = response.headers().get(header::CONTENT_LENGTH);
+        let length = length.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        if let Some(length) = length.filter(|length| *length > self.bytes_max) {
+            bail!(
+                "the file has {length} bytes, more than bytesMax, {}",
+                self.bytes_max
+            );
         }
-        bail!("more than {REDIRECTS_MAX} redirections")
+        Ok(response)
     }
 }
 
-fn host(url: &Url) -> anyhow::Result<String> {
-    let host = url.host_str().with_context(|| format!("`{url}` names no host"))?;
-    Ok(url
-        .port()
-        .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
-}
-
-async fn next_piece(body: &mut Incoming) -> anyhow::Result<Option<Bytes>> {
-    loop {
-        let frame = tokio::time::timeout(PIECE_TIMEOUT, body.frame())
-            .await
-            .map_err(|_| anyhow!("nothing came for {PIECE_TIMEOUT:?}"))?;
-        match frame {
-            None => return Ok(None),
-            Some(frame) => {
-                if let Ok(data) = frame?.into_data() {
-                    return Ok(Some(data));
+impl Remote {
+    /// Requests the file once, and follows redirects. Each call begins at the configured URL, because a signed URL to
+    /// which a server redirects expires.
+    async fn get(self, headers: HeaderMap) -> Result<Response<Body>, Failure> {
+        let mut url = self.url.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            // A server that the configured one redirects to must not learn the password.
+            let configured = self
+                .authorization
+                .clone()
+                .filter(|_| url.origin() == self.url.origin());
+            let authorization = userinfo::take_basic(&mut url).or(configured);
+            let mut request = Request::get(url.as_str())
+                .body(Bytes::new())
+                .context("building the request")?;
+            *request.headers_mut() = headers.clone();
+            request
+                .headers_mut()
+                .extend(authorization.map(|value| (header::AUTHORIZATION, value)));
+            let response = self.client.send(request).await?;
+            match response.status() {
+                StatusCode::OK => return Ok(response),
+                StatusCode::PARTIAL_CONTENT if headers.contains_key(header::RANGE) => return Ok(response),
+                status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
+                    let location = response.headers().get(header::LOCATION);
+                    url = location
+                        .and_then(|location| url.join(location.to_str().ok()?).ok())
+                        .filter(|url| matches!(url.scheme(), "http" | "https"))
+                        .with_context(|| {
+                            format!("the server responded {status} without a usable Location")
+                        })?;
+                }
+                status => {
+                    let error = anyhow!("the server responded {status}");
+                    return Err(Failure::new(outbound::is_transient(status), error));
                 }
             }
         }
+        Err(anyhow!("more than {REDIRECTS_MAX} redirects").into())
     }
 }
 
 /// Most file servers redirect once or twice.
 const REDIRECTS_MAX: usize = 5;
 
-/// How long a server may take to answer, and then to send the next piece.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
-
 #[cfg(test)]
 mod tests {
-    use axum::Router;
-    use axum::http::HeaderMap;
-    use axum::response::Redirect;
-    use axum::routing::get;
     use futures::TryStreamExt;
-    use rustls::pki_types::PrivatePkcs8KeyDer;
-    use rustls::{ServerConfig, ServerConnection};
-    use tokio::net::TcpListener;
-    use tokio::task::JoinSet;
 
     use super::*;
+    use crate::outbound::scripted::{Scripted, cut_short, header, response};
 
     const HASH: &str = "BA7816BF8F01CFEA414140DE5DAE2223B00361A396177A9CB410FF61F20015AD";
 
-    async fn download(path: &str, bytes_max: u64) -> anyhow::Result<Vec<u8>> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?;
-        let routes = Router::new()
-            .route(
-                "/file",
-                get(async |headers: HeaderMap| {
-                    assert_eq!(
-                        headers[header::HOST].to_str().unwrap().split_once(':').unwrap().0,
-                        "127.0.0.1"
-                    );
-                    "abc"
-                }),
-            )
-            .route("/moved", get(async || Redirect::temporary("file")))
-            .route("/loop", get(async || Redirect::temporary("/loop")));
-        let mut server = JoinSet::new();
-        server.spawn(async move { axum::serve(listener, routes).await });
-        let source = Download::new(&format!("http://{address}{path}"), HASH, "abc", bytes_max, None)?;
-        let pieces: Vec<Bytes> = source.open().await?.bytes.try_collect().await?;
-        Ok(pieces.concat())
+    async fn download(url: &str, bytes_max: u64) -> anyhow::Result<Vec<u8>> {
+        let source = Download::new(url, HASH, "abc", bytes_max, None)?;
+        let chunks: Vec<Bytes> = source.open().await?.bytes.try_collect().await?;
+        Ok(chunks.concat())
     }
 
     #[tokio::test]
-    async fn file_is_downloaded_through_redirections() {
-        assert_eq!(download("/file", 3).await.unwrap(), b"abc");
-        assert_eq!(download("/moved", 3).await.unwrap(), b"abc");
+    async fn password_is_sent_to_the_configured_server_only() {
+        let mirror = Scripted::start([response("200", "abc")]).await;
+        let away = response(&format!("302\nlocation: {}/file", mirror.url()), "");
+        let server = Scripted::start([response("307\nlocation: moved", ""), away]).await;
+        let url = format!("http://user:p%40ss@{}/file", server.address);
+        assert_eq!(download(&url, 3).await.unwrap(), b"abc");
+        let requests = [server.requests(), mirror.requests()].concat();
+        let sent: Vec<_> = requests
+            .iter()
+            .map(|request| header(request, "authorization"))
+            .collect();
+        assert_eq!(
+            sent,
+            [Some("Basic dXNlcjpwQHNz"), Some("Basic dXNlcjpwQHNz"), None]
+        );
     }
 
     #[tokio::test]
-    async fn what_is_wrong_is_said() {
-        for (path, bytes_max, part) in [
-            ("/file", 2, "more than bytesMax, 2"),
-            ("/nothing", 9, "404"),
-            ("/loop", 9, "more than 5 redirections"),
+    async fn broken_download_resumes_when_the_server_is_back() {
+        let rest = response("206\netag: 1\ncontent-range: bytes 1-2/3", "bc");
+        let server = Scripted::start([cut_short("200\netag: 1", "abc", 1), response("503", ""), rest]).await;
+        assert_eq!(download(&server.url(), 3).await.unwrap(), b"abc");
+        assert_eq!(header(&server.requests()[2], "range"), Some("bytes=1-"));
+    }
+
+    #[tokio::test]
+    async fn errors_name_the_cause_and_no_credentials() {
+        let without_length = "HTTP/1.1 200 OK\r\n\r\nabc".to_owned();
+        for (responses, part) in [
+            (vec![response("200", "abc")], "3 bytes, more than bytesMax, 2"),
+            (vec![without_length], "more than bytesMax, 2"),
+            (vec![response("404", "")], "404"),
+            (
+                vec![response("307\nlocation: /loop", ""); 6],
+                "more than 5 redirects",
+            ),
+            (
+                vec![response("302\nlocation: ftp://a:secret@b/", "")],
+                "without a usable Location",
+            ),
+            (vec![cut_short("200", "ab", 1)], "the connection broke"),
         ] {
-            let error = format!("{:#}", download(path, bytes_max).await.unwrap_err());
-            assert!(error.contains(part), "{error}, expected {part}");
+            let server = Scripted::start(responses).await;
+            let url = format!("http://secret:secret@{}/file?token=secret", server.address);
+            let error = format!("{:#}", download(&url, 2).await.unwrap_err());
+            assert!(
+                error.starts_with(&format!("downloading {}/file: ", server.url())),
+                "{error}"
+            );
+            assert!(
+                error.contains(part) && !error.contains("secret"),
+                "{error}, expected {part}"
+            );
         }
-    }
-
-    /// Serves nothing: the client ends the connection when it has seen the certificate.
-    fn show_certificate(listener: &std::net::TcpListener) {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-        let config = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key.into())
-            .unwrap();
-        let (mut client, _) = listener.accept().unwrap();
-        let mut tls = ServerConnection::new(config.into()).unwrap();
-        tls.complete_io(&mut client).unwrap_err();
-    }
-
-    #[tokio::test]
-    async fn server_that_nobody_trusts_is_said_to_be_one() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("https://{}/file", listener.local_addr().unwrap());
-        let server = tokio::task::spawn_blocking(move || show_certificate(&listener));
-        let source = Download::new(&url, HASH, "abc", 9, None).unwrap();
-        let error = format!("{:#}", source.open().await.err().unwrap());
-        assert!(error.contains("UnknownIssuer"), "{error}");
-        server.await.unwrap();
+        let error = format!(
+            "{:#}",
+            download("http://user:secret/@host/", 2).await.unwrap_err()
+        );
+        assert!(
+            error.contains("percent-encode") && !error.contains("secret"),
+            "{error}"
+        );
     }
 }

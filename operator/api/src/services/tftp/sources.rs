@@ -83,7 +83,8 @@ impl FileSource {
                 )
             }
             Self::Http { url, .. } if !url.starts_with("http://") && !url.starts_with("https://") => {
-                format!("url is `{url}`: it must begin with http:// or https://")
+                // The URL is not shown: it may hold a password.
+                "url must begin with http:// or https://".to_owned()
             }
             Self::Http { sha256, .. } if !is_sha256(sha256) => {
                 format!("sha256 is `{sha256}`: it must be 64 hexadecimal digits")

@@ -1,0 +1,57 @@
+//! Finds the URL and the region of a bucket.
+
+use anyhow::{Context, anyhow, ensure};
+use operator_api::config::ArchiveConfig;
+use rusty_s3::{Bucket, Credentials, UrlStyle};
+
+use crate::outbound::{Environment, userinfo};
+
+/// The bucket, and the keys that its endpoint held as `https://KEY:SECRET@host`. No error shows the endpoint.
+pub(super) fn locate(
+    name: &str,
+    config: &ArchiveConfig,
+    environment: Environment<'_>,
+) -> anyhow::Result<(Bucket, Option<Credentials>)> {
+    let given = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
+    let region = given(&config.region)
+        .or_else(|| environment("AWS_REGION"))
+        .or_else(|| environment("AWS_DEFAULT_REGION"))
+        .unwrap_or_else(|| REGION.to_owned());
+    let (endpoint, style) = match given(&config.endpoint) {
+        Some(endpoint) if endpoint.contains(IN_HOST) => {
+            (endpoint.replacen(IN_HOST, "", 1), UrlStyle::VirtualHost)
+        }
+        Some(endpoint) => (endpoint, UrlStyle::Path),
+        None if is_dns_label(name) => (amazon("s3", &region), UrlStyle::VirtualHost),
+        // Amazon's certificate for `*.s3.REGION.amazonaws.com` matches one label only.
+        None => (amazon("s3", &region), UrlStyle::Path),
+    };
+    let mut url = userinfo::parse(&endpoint).context("the endpoint")?;
+    let keys = userinfo::take(&mut url).map(|(key, secret)| {
+        Credentials::new(String::from_utf8_lossy(&key), String::from_utf8_lossy(&secret))
+    });
+    ensure!(
+        !url.as_str().contains('@'),
+        "the endpoint: percent-encode `/`, `?` and `#` in its secret key"
+    );
+    let bucket = Bucket::new(url, style, name.to_owned(), region)
+        .map_err(|error| anyhow!("the endpoint and the name of the bucket make no URL: {error}"))?;
+    Ok((bucket, keys))
+}
+
+/// The regional endpoint of one of Amazon's services.
+pub(super) fn amazon(service: &str, region: &str) -> String {
+    let country = if region.starts_with("cn-") { ".cn" } else { "" };
+    format!("https://{service}.{region}.amazonaws.com{country}")
+}
+
+fn is_dns_label(name: &str) -> bool {
+    name.bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+}
+
+/// The region of servers that have none.
+const REGION: &str = "us-east-1";
+
+/// Stands before the host of an endpoint that wants virtual-hosted buckets: `https://{bucket}.s3.example`.
+const IN_HOST: &str = "{bucket}.";

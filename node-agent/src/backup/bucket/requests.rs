@@ -1,0 +1,294 @@
+//! Signs and sends the requests of the S3 protocol, and retries them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use hyper::{HeaderMap, Request, Response, StatusCode, header};
+use jiff::Timestamp;
+use md5::{Digest, Md5};
+use operator_api::config::ArchiveConfig;
+use rusty_s3::{Credentials, Method};
+use url::{Position, Url};
+
+use super::credentials::Provider;
+use super::{endpoint, xml};
+use crate::outbound::{self, Body, Client, Environment, Failure, Proxies, Timing, Trust, WorkTime, userinfo};
+
+/// The server of one bucket.
+#[derive(Debug)]
+pub(super) struct Server {
+    pub(super) bucket: rusty_s3::Bucket,
+    pub(super) client: Client,
+    credentials: Provider,
+}
+
+/// One request. It may be sent several times, so it must be safe to repeat.
+#[derive(Clone)]
+pub(super) struct Call {
+    method: Method,
+    /// Empty for the bucket itself.
+    key: String,
+    // The signature needs both maps in the order of their names.
+    query: BTreeMap<&'static str, String>,
+    signed_headers: BTreeMap<&'static str, String>,
+    unsigned_headers: HeaderMap,
+    body: Bytes,
+    work_time: Duration,
+    /// The root element of the document that reports success, if there is one.
+    result: Option<&'static str>,
+}
+
+/// An error response of S3 or STS.
+#[derive(Debug, thiserror::Error)]
+#[error("the server responded {status}: {reason}")]
+pub(super) struct Refusal {
+    pub(super) status: StatusCode,
+    /// Such as `NoSuchKey`. Empty if the response has none.
+    pub(super) code: String,
+    reason: String,
+}
+
+impl Call {
+    pub(super) fn new(method: Method, key: &str) -> Self {
+        Self {
+            method,
+            key: key.to_owned(),
+            query: BTreeMap::new(),
+            signed_headers: BTreeMap::new(),
+            unsigned_headers: HeaderMap::new(),
+            body: Bytes::new(),
+            work_time: Duration::ZERO,
+            result: None,
+        }
+    }
+
+    pub(super) fn query(mut self, name: &'static str, value: &str) -> Self {
+        self.query.insert(name, value.to_owned());
+        self
+    }
+
+    /// Adds a header that the signature covers. `name` is in lower case.
+    pub(super) fn header(mut self, name: &'static str, value: &str) -> Self {
+        self.signed_headers.insert(name, value.to_owned());
+        self
+    }
+
+    pub(super) fn unsigned(mut self, headers: HeaderMap) -> Self {
+        self.unsigned_headers = headers;
+        self
+    }
+
+    /// Sets the body and its checksum. The server refuses a body that changed on the way with `BadDigest`.
+    pub(super) fn body(mut self, body: Bytes) -> Self {
+        let checksum = BASE64_STANDARD.encode(Md5::digest(&body));
+        self.body = body;
+        self.header("content-md5", &checksum)
+    }
+
+    /// Lets the server work for this long before it begins its response.
+    pub(super) const fn working_for(mut self, time: Duration) -> Self {
+        self.work_time = time;
+        self
+    }
+
+    /// Takes a response for a success only if it holds this element. S3 may send 200, and fail afterwards.
+    pub(super) const fn expecting(mut self, element: &'static str) -> Self {
+        self.result = Some(element);
+        self
+    }
+}
+
+impl Server {
+    pub(super) fn new(
+        bucket: &str,
+        config: &ArchiveConfig,
+        environment: Environment<'_>,
+        timing: Timing,
+    ) -> anyhow::Result<Self> {
+        let (bucket, keys_in_url) = endpoint::locate(bucket, config, environment)?;
+        let dir = config.credentials_dir.as_deref();
+        let ca_file = dir.map(|dir| dir.join("ca.crt")).filter(|file| file.exists());
+        let setting = "`ca.crt` in the directory of --s3-credentials (in Kubernetes: in the bucket's Secret)";
+        let trust = Trust::new(ca_file.as_deref(), setting)?;
+        let client = Client::new(&trust, Proxies::from_environment(environment), timing)?;
+        let credentials = match Provider::fixed(dir, keys_in_url, environment)? {
+            Some(provider) => provider,
+            None => Provider::of_role(bucket.region(), &trust, environment, timing)?
+                .with_context(|| Provider::missing(dir))?,
+        };
+        Ok(Self {
+            bucket,
+            client,
+            credentials,
+        })
+    }
+
+    /// Sends a request until it succeeds, and reads the whole response.
+    ///
+    /// # Errors
+    /// A permanent failure, or the last transient one. [`Refusal::of`] finds the server's error in it.
+    pub(super) async fn call(&self, call: &Call) -> anyhow::Result<Response<String>> {
+        self.retrying(|| async {
+            let (head, body) = self.attempt(call).await?.into_parts();
+            let text = body.text(RESPONSE_BYTES_MAX).await?;
+            if text.contains("<Error>") {
+                return Err(Refusal::new(head.status, &text).into());
+            }
+            if let Some(element) = call.result.filter(|element| !text.contains(element)) {
+                return Err(Failure::Transient(anyhow!("the response has no {element}")));
+            }
+            Ok(Response::from_parts(head, text))
+        })
+        .await
+    }
+
+    /// As [`Self::call`], but returns when the response begins.
+    pub(super) async fn begin(&self, call: &Call) -> anyhow::Result<Response<Body>> {
+        self.retrying(|| self.attempt(call)).await
+    }
+
+    async fn retrying<T, F>(&self, attempt: impl Fn() -> F) -> anyhow::Result<T>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let mut backoff = self.client.backoff();
+        loop {
+            let failure = match attempt().await {
+                Ok(response) => return Ok(response),
+                Err(failure) => failure,
+            };
+            backoff.after(failure).await.with_context(|| self.about())?;
+        }
+    }
+
+    /// Sends a request once, and follows temporary redirects. The response has a status of 2xx.
+    pub(super) async fn attempt(&self, call: &Call) -> Result<Response<Body>, Failure> {
+        let mut url = self.bucket.object_url(&call.key).context("building a URL")?;
+        for _ in 0..=REDIRECTS_MAX {
+            let credentials = self.credentials.current().await?;
+            let response = self.client.send(self.signed(call, &url, &credentials)?).await?;
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            match redirect(&url, &response) {
+                Some(target) => url = target,
+                None => return Err(self.refusal(response).await.into()),
+            }
+        }
+        Err(Failure::Transient(anyhow!("more than {REDIRECTS_MAX} redirects")))
+    }
+
+    fn signed(&self, call: &Call, url: &Url, credentials: &Credentials) -> anyhow::Result<Request<Bytes>> {
+        let url = rusty_s3::signing::sign(
+            &Timestamp::now(),
+            call.method,
+            url.clone(),
+            credentials.key(),
+            credentials.secret(),
+            credentials.token(),
+            self.bucket.region(),
+            SIGNED_FOR.as_secs(),
+            call.query.iter().map(|(name, value)| (*name, value.as_str())),
+            call.signed_headers
+                .iter()
+                .map(|(name, value)| (*name, value.as_str())),
+        );
+        // The query has `+` for a space. Not every server reads that as the `%20` that was signed.
+        let query = url.query().unwrap_or_default().replace('+', "%20");
+        let mut request = Request::builder()
+            .method(call.method.to_str())
+            .uri(format!("{}?{query}", &url[..Position::AfterPath]))
+            .extension(WorkTime(call.work_time));
+        if matches!(call.method, Method::Put | Method::Post) {
+            request = request.header(header::CONTENT_LENGTH, call.body.len());
+        }
+        for (name, value) in &call.signed_headers {
+            request = request.header(*name, value);
+        }
+        let mut request = request.body(call.body.clone()).context("building a request")?;
+        request.headers_mut().extend(call.unsigned_headers.clone());
+        Ok(request)
+    }
+
+    async fn refusal(&self, response: Response<Body>) -> Refusal {
+        let (head, body) = response.into_parts();
+        let text = body.text(RESPONSE_BYTES_MAX).await.unwrap_or_default();
+        let mut refusal = Refusal::new(head.status, &text);
+        let region = head
+            .headers
+            .get("x-amz-bucket-region")
+            .and_then(|region| region.to_str().ok());
+        if let Some(region) = region.filter(|region| *region != self.bucket.region()) {
+            refusal.reason += &format!(" (set the region to {region})");
+        }
+        refusal
+    }
+
+    /// Names the server and the bucket, for errors.
+    pub(super) fn about(&self) -> String {
+        let host = self.bucket.base_url().host_str().unwrap_or_default();
+        format!("asking {host} for the bucket {}", self.bucket.name())
+    }
+}
+
+/// Where a 307 leads, unless that is from https to http. Amazon S3 sends it for a bucket that is new to its DNS.
+fn redirect(from: &Url, response: &Response<Body>) -> Option<Url> {
+    let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
+    let mut target = from.join(location).ok()?;
+    userinfo::take(&mut target);
+    let is_safe = target.scheme() == "https" || target.scheme() == from.scheme();
+    (response.status() == StatusCode::TEMPORARY_REDIRECT && is_safe).then_some(target)
+}
+
+impl Refusal {
+    pub(super) fn new(status: StatusCode, document: &str) -> Self {
+        let (code, message) = (xml::shown(document, "Code"), xml::shown(document, "Message"));
+        let reason = match (code.as_str(), message.as_str()) {
+            ("", _) => "without a reason".to_owned(),
+            (code, "") => code.to_owned(),
+            (code, message) => format!("{code}: {message}"),
+        };
+        Self { status, code, reason }
+    }
+
+    /// The response of the bucket's server that caused an error, if one did.
+    pub(super) fn of(error: &anyhow::Error) -> Option<&Self> {
+        error.downcast_ref()
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        let is_transient = outbound::is_transient(refusal.status)
+            || refusal.status == StatusCode::TEMPORARY_REDIRECT
+            || TRANSIENT_CODES.contains(&refusal.code.as_str());
+        Self::new(is_transient, refusal.into())
+    }
+}
+
+/// Errors that a retry may cure, and that come with a status of 4xx or inside a 200.
+const TRANSIENT_CODES: [&str; 10] = [
+    "BadDigest",
+    "ConditionalRequestConflict",
+    "IDPCommunicationError",
+    "IncompleteBody",
+    "InternalError",
+    "OperationAborted",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+    "Throttling",
+];
+
+/// How long after its signing a request may begin.
+const SIGNED_FOR: Duration = Duration::from_secs(900);
+
+/// A list of a thousand objects, in bytes.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+
+/// Amazon S3 redirects once.
+const REDIRECTS_MAX: usize = 3;

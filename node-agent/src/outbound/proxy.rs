@@ -1,0 +1,95 @@
+//! The proxies that `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` name, in upper or lower case.
+
+use std::net::IpAddr;
+
+use anyhow::{anyhow, ensure};
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use hyper_util::client::proxy::matcher::Matcher;
+
+use super::{Environment, userinfo};
+
+/// Decides which proxy a request takes. The default takes none.
+#[derive(Debug, Default)]
+pub(crate) struct Proxies {
+    http: Option<Setting>,
+    https: Option<Setting>,
+}
+
+/// An HTTP proxy.
+#[derive(Debug)]
+pub(super) struct Proxy {
+    /// Without credentials.
+    pub(super) uri: Uri,
+    /// The value of `Proxy-Authorization`.
+    pub(super) authorization: Option<HeaderValue>,
+}
+
+/// What one variable says.
+#[derive(Debug)]
+struct Setting {
+    /// An unusable value fails the requests that need it. It must not keep a member from starting.
+    proxy: Result<Proxy, String>,
+    /// Intercepts every host that `NO_PROXY` does not name.
+    matcher: Matcher,
+}
+
+impl Proxies {
+    pub(crate) fn from_environment(environment: Environment<'_>) -> Self {
+        let read = |name: &str| {
+            let values = [name.to_owned(), name.to_lowercase()].map(|name| environment(&name));
+            let mut values = values.into_iter().flatten().map(|value| value.trim().to_owned());
+            values.find(|value| !value.is_empty())
+        };
+        let exempt = read("NO_PROXY").unwrap_or_default();
+        // The matcher applies `*` to names only, and not to IP addresses.
+        if exempt == "*" {
+            return Self::default();
+        }
+        let setting = |name: &str| {
+            Some(Setting {
+                proxy: Proxy::parse(&read(name)?)
+                    .map_err(|error| format!("{name} cannot be used: {error:#}")),
+                // Only its `NO_PROXY` rules are used: it would silently ignore a proxy that it cannot parse.
+                matcher: Matcher::builder().all("proxy").no(exempt.as_str()).build(),
+            })
+        };
+        Self {
+            http: setting("HTTP_PROXY"),
+            https: setting("HTTPS_PROXY"),
+        }
+    }
+
+    /// The proxy for a server. Loopback addresses take none: they would mean the proxy's own machine.
+    pub(super) fn for_uri(&self, server: &Uri) -> anyhow::Result<Option<&Proxy>> {
+        let setting = match server.scheme_str() {
+            Some("https") => &self.https,
+            _ => &self.http,
+        };
+        let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
+        let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        setting
+            .as_ref()
+            .filter(|setting| !is_loopback && setting.matcher.intercept(server).is_some())
+            .map(|setting| setting.proxy.as_ref().map_err(|reason| anyhow!("{reason}")))
+            .transpose()
+    }
+}
+
+impl Proxy {
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let mut url = match text.contains("://") {
+            true => userinfo::parse(text)?,
+            false => userinfo::parse(&format!("http://{text}"))?,
+        };
+        let authorization = userinfo::take_basic(&mut url);
+        ensure!(
+            !url.as_str().contains('@'),
+            "percent-encode `/`, `?` and `#` in its password"
+        );
+        Ok(Self {
+            uri: url.origin().ascii_serialization().parse()?,
+            authorization,
+        })
+    }
+}
