@@ -69,6 +69,7 @@ pub use line::{Host, Line};
 pub use lineage::{same_lineage, successor_id};
 pub use node::Node;
 pub use platform::blocking;
+pub use raft::capabilities::LOG_FORMAT;
 pub use raft::leadership::Lease;
 pub use recent::{RecentEntry, Words};
 pub use replica::Replica;

@@ -26,6 +26,7 @@ use crate::guests::Guests;
 use crate::identity::{DataDir, Identity, Stored};
 use crate::membership;
 use crate::platform::{Platform, RaftRuntime, TcpListener};
+use crate::raft::capabilities::Capabilities;
 use crate::raft::elections::{self, Rhythm};
 use crate::raft::incoming;
 use crate::raft::leadership::{self, Lease};
@@ -40,7 +41,7 @@ use crate::raft::state_machine::{Machine, StateMachine};
 use crate::raft::types::{MemberNode, TypeConfig};
 use crate::status::Readiness;
 use crate::succession::Past;
-use crate::timers::{config, timers};
+use crate::timers::{Timers, config, timers};
 use crate::tls::Certificates;
 use crate::trust::{check_service, start_error};
 use crate::unfinished::finish_changes;
@@ -59,6 +60,7 @@ pub(crate) struct Running {
     pub(crate) identity: Identity,
     pub(crate) raft: Raft<TypeConfig, StateMachine>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) capabilities: Arc<Capabilities>,
     pub(crate) wal: Wal,
     /// The last index that was known to be committed when the log was opened.
     pub(crate) committed_at_start: u64,
@@ -317,7 +319,9 @@ impl Member {
             self.tasks.clone(),
             self.stop.clone(),
         );
-        let network = Network::new(peers.clone(), identity.node_id, wal.clone());
+        let timers = timers(self.options.timing);
+        let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers));
+        let network = Network::new(peers.clone(), capabilities.clone(), identity.node_id, wal.clone());
         let log_store = LogStore::new(wal.clone());
         let snapshots = SnapshotFile::new(self.data.path());
         snapshots
@@ -325,7 +329,7 @@ impl Member {
             .map_err(start_error("cannot clear the data directory"))?;
         let state_machine = StateMachine::new(self.applied.clone(), snapshots);
         let config = Arc::new(config(self.options.timing, &identity.group_id)?);
-        let promise = Promise::of_former_run(self.promised());
+        let promise = Promise::of_former_run();
         let start = Raft::new(identity.node_id, config, network, log_store, state_machine);
         let raft = self
             .runtime
@@ -338,14 +342,12 @@ impl Member {
             .to_others(&raft)
             .await
             .map_err(|error| StartError(format!("Raft did not start: {error}")))?;
-        let timers = timers(self.options.timing);
         let rhythm = Rhythm::new(&timers);
-        self.keep(elections::stand(raft.clone(), promise, rhythm.clone(), timers));
-        self.keep(elections::lead(raft.clone(), rhythm.clone(), timers));
         let running = Running {
             identity,
             raft,
             peers,
+            capabilities,
             wal,
             committed_at_start,
             catch_up: self.catch_up.clone(),
@@ -355,6 +357,7 @@ impl Member {
             platform: self.platform.clone(),
             directory: self.data.path().into(),
         };
+        self.spawn_elections(&running, timers);
         if stored.founding {
             self.found(&running).await?;
         }
@@ -368,9 +371,16 @@ impl Member {
         Ok(())
     }
 
-    /// How long voters promise their leader not to elect another, counted from each of their answers.
-    fn promised(&self) -> Duration {
-        timers(self.options.timing).promise()
+    fn spawn_elections(&self, running: &Running, timers: Timers) {
+        let (raft, rhythm) = (running.raft.clone(), running.rhythm.clone());
+        let stand = elections::stand(raft.clone(), running.promise, rhythm.clone(), timers);
+        self.keep(stand);
+        self.keep(elections::lead(
+            raft,
+            rhythm,
+            timers,
+            running.capabilities.clone(),
+        ));
     }
 
     /// Runs a part of Raft until the member stops. Raft's own end is told by its metrics.
@@ -413,10 +423,9 @@ impl Member {
     }
 
     fn spawn_watchers(self: &Arc<Self>, running: &Running) {
-        let lease_time = self.promised().mul_f64(LEASE_MARGIN);
         let follow = leadership::follow(
             running.raft.metrics(),
-            lease_time,
+            running.capabilities.clone(),
             self.lease.clone(),
             self.leadership.clone(),
             self.stop.clone(),
@@ -443,6 +452,7 @@ impl Member {
                         let nodes = metrics.membership_config.membership().nodes();
                         let members: BTreeSet<NodeId> = nodes.map(|(id, _)| *id).collect();
                         running.peers.retain(|id| members.contains(&id));
+                        running.capabilities.retain(|id| members.contains(&id));
                     }
                     if let Some(leader) = metrics.current_leader.filter(|leader| *leader != metrics.id) {
                         member.past().led_by(leader);
@@ -525,7 +535,3 @@ impl Member {
 
 /// How long a stopping member goes on sending answers to peers. Raft has ended by then.
 const PEERS_DRAIN: Duration = Duration::from_millis(100);
-
-/// The fraction of the followers' promise that the leader uses as its lease. The rest covers clocks that run
-/// at different speeds.
-const LEASE_MARGIN: f64 = 0.9;

@@ -16,6 +16,7 @@ use crate::backup::Keeper;
 use crate::member::{Member, Running};
 use crate::membership::transfer;
 use crate::platform::uptime;
+use crate::raft::capabilities::UNSTATED_FORMAT;
 use crate::raft::leadership::Lease;
 use crate::raft::log_store::stored;
 use crate::raft::proto::Message;
@@ -245,6 +246,19 @@ impl<S: State> Replica<S> {
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.member.leadership.subscribe()
+    }
+
+    /// The newest format of log entries and snapshots that every voter and learner is known to read: at most
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT), and 2 while a member is older or has not been heard yet. A service proposes
+    /// a command only if this is at least the format that introduced it.
+    #[must_use]
+    pub fn group_format(&self) -> u32 {
+        self.member.running().map_or(UNSTATED_FORMAT, |running| {
+            let metrics = running.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            let members = metrics.membership_config.membership().nodes();
+            running.capabilities.common_format(members.map(|(id, _)| *id))
+        })
     }
 
     /// Whether members speak TLS with each other.

@@ -34,7 +34,7 @@ const MEASURED: &str = "QUORATE_TIME_OUTS";
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "no way in for users: members of one group with different promises could serve side by side"
+    reason = "a benchmark's setting, not an option for users"
 )]
 fn measured() -> Option<Timers> {
     if !cfg!(simulation) && option_env!("QUORATE_TIME_OUTS").is_none() {
@@ -91,6 +91,25 @@ impl Timers {
 
     pub(crate) fn promise(&self) -> Duration {
         Duration::from_millis(self.promise)
+    }
+
+    /// The shortest promise of any profile.
+    pub(crate) fn shortest_promise() -> Duration {
+        timers(Timing::Lan).promise()
+    }
+
+    /// The longest promise of any profile.
+    pub(crate) fn longest_promise() -> Duration {
+        timers(Timing::Edge).promise()
+    }
+
+    /// The time from one heartbeat to the next, if the leader can rely on a voter for only `promise`.
+    pub(crate) fn heartbeat_within(&self, promise: Duration) -> Duration {
+        if promise < self.promise() {
+            timers(Timing::Lan).heartbeat()
+        } else {
+            self.heartbeat()
+        }
     }
 
     /// A random pause before an election.

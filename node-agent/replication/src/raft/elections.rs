@@ -16,6 +16,7 @@ use openraft::error::Fatal;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tokio::time::{Instant, sleep};
 
+use crate::raft::capabilities::Capabilities;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::TypeConfig;
@@ -184,7 +185,12 @@ impl Attempt {
 }
 
 /// Sends heartbeats while this member leads. Ends with Raft.
-pub(crate) async fn lead(raft: Core, rhythm: Rhythm, timers: Timers) -> Ended {
+pub(crate) async fn lead(
+    raft: Core,
+    rhythm: Rhythm,
+    timers: Timers,
+    capabilities: Arc<Capabilities>,
+) -> Ended {
     let mut role = raft.server_metrics();
     let mut since = None;
     loop {
@@ -203,7 +209,11 @@ pub(crate) async fn lead(raft: Core, rhythm: Rhythm, timers: Timers) -> Ended {
         if speaks(unheard, timers.promise()) {
             raft.trigger().heartbeat().await?;
         }
-        sleep(timers.heartbeat()).await;
+        let members = role.borrow_watched().membership_config.clone();
+        let voters = members.membership().voter_ids();
+        let promises = voters.map(|voter| capabilities.promise_of(voter));
+        let shortest = promises.fold(timers.promise(), Duration::min);
+        sleep(timers.heartbeat_within(shortest)).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Says who may serve clients: turns Raft's metrics into [`Leadership`] and the [`Lease`] that fences a
 //! deposed leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,10 +12,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::raft::capabilities::Capabilities;
 use crate::raft::types::TypeConfig;
 use crate::{Leadership, NodeId};
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+/// The fraction of a voter's promise that the leader uses as its lease. The rest covers clocks that run
+/// at different speeds.
+const LEASE_MARGIN: f64 = 0.9;
 
 /// Says whether this member may answer clients now. Asking is cheap, and necessary before each answer: a
 /// process that was paused still believes that it leads.
@@ -31,6 +37,12 @@ pub struct Lease {
 }
 
 impl Lease {
+    /// How much longer the lease lasts without a further response.
+    #[cfg(test)]
+    pub(crate) fn remaining(&self) -> Duration {
+        Duration::from_micros(self.until_us.load(Ordering::Acquire)).saturating_sub(self.epoch.elapsed())
+    }
+
     pub(crate) fn new() -> Self {
         Self {
             epoch: Instant::now(),
@@ -75,8 +87,8 @@ fn micros(duration: Duration) -> u64 {
 /// Until when `metrics` let this member serve; none when it does not lead.
 ///
 /// Raft's state `Leader` alone is no proof. An entry of the member's own term must be applied, because then
-/// everything that earlier leaders acknowledged is, too. And a quorum must have answered within `lease`.
-fn serves_until(metrics: &Metrics, lease: Duration, now: Instant) -> Option<Instant> {
+/// everything that earlier leaders acknowledged is, too. And a quorum must be bound by its promises.
+fn serves_until(metrics: &Metrics, capabilities: &Capabilities, now: Instant) -> Option<Instant> {
     let own_term = metrics
         .last_applied
         .is_some_and(|id| id.leader_id.node_id == metrics.id && id.leader_id.term == metrics.current_term);
@@ -92,15 +104,32 @@ fn serves_until(metrics: &Metrics, lease: Duration, now: Instant) -> Option<Inst
         // A group of one hears nobody and needs nobody.
         return Some(now + Duration::from_secs(24 * 3600));
     }
-    let age = metrics.last_quorum_acked.as_ref()?.elapsed();
-    (now + lease).checked_sub(age)
+    let acked = metrics.heartbeat.as_ref()?;
+    let bound_until = |voter: NodeId| {
+        let age = acked.get(&voter)?.as_ref()?.elapsed();
+        (now + capabilities.promise_of(voter).mul_f64(LEASE_MARGIN)).checked_sub(age)
+    };
+    let voter_sets = metrics.membership_config.membership().get_joint_config();
+    quorum_bound_until(voter_sets, bound_until)
 }
 
-/// Follows `metrics` and publishes who serves, until `stop`. `lease_time` is how long followers keep their
-/// promise not to elect another leader, less a margin for clocks that run at different speeds.
+/// Until when a majority of each set of voters is bound. There are two sets while the membership changes.
+fn quorum_bound_until<T: Ord>(
+    voter_sets: &[BTreeSet<NodeId>],
+    bound_until: impl Fn(NodeId) -> Option<T>,
+) -> Option<T> {
+    let majority = |voters: &BTreeSet<NodeId>| {
+        let mut ends: Vec<Option<T>> = voters.iter().map(|voter| bound_until(*voter)).collect();
+        ends.sort_unstable();
+        ends.into_iter().nth_back(voters.len() / 2)?
+    };
+    voter_sets.iter().map(majority).min()?
+}
+
+/// Follows `metrics` and publishes who serves, until `stop`.
 pub(crate) async fn follow(
     mut metrics: openraft::alias::WatchReceiverOf<TypeConfig, Metrics>,
-    lease_time: Duration,
+    capabilities: Arc<Capabilities>,
     lease: Lease,
     leadership: watch::Sender<Leadership>,
     stop: CancellationToken,
@@ -109,7 +138,7 @@ pub(crate) async fn follow(
         let now = Instant::now();
         let (until, term, leader) = {
             let metrics = metrics.borrow_and_update();
-            let until = serves_until(&metrics, lease_time, now);
+            let until = serves_until(&metrics, &capabilities, now);
             let leader: Option<NodeId> = metrics.current_leader.filter(|leader| *leader != metrics.id);
             lease.set_until(until, metrics.current_term);
             (until, metrics.current_term, leader)
@@ -141,6 +170,20 @@ pub(crate) async fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lease_ends_when_no_majority_is_bound() {
+        let until = |sets: &[&[NodeId]]| {
+            let sets: Vec<_> = sets.iter().map(|set| set.iter().copied().collect()).collect();
+            // Voter 9 has never responded; the others are bound until their id.
+            quorum_bound_until(&sets, |voter| (voter != 9).then_some(voter))
+        };
+        assert_eq!(until(&[&[1, 2, 3]]), Some(2));
+        assert_eq!(until(&[&[1, 2, 3, 4]]), Some(2));
+        assert_eq!(until(&[&[2, 3, 9]]), Some(2));
+        assert_eq!(until(&[&[3, 9]]), None);
+        assert_eq!(until(&[&[4, 5, 6], &[1, 2, 6]]), Some(2));
+    }
 
     #[test]
     fn a_term_that_was_given_away_is_not_served_again_and_a_later_one_is() {

@@ -1,5 +1,6 @@
 //! Raft behind the contract: ties openraft to our log, our network and a service's state.
 
+pub(crate) mod capabilities;
 pub(crate) mod codec;
 pub(crate) mod elections;
 pub(crate) mod incoming;

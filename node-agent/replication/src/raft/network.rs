@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryFutureExt as _, stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -22,6 +22,7 @@ use wal::Wal;
 
 use crate::NodeId;
 use crate::platform::blocking;
+use crate::raft::capabilities::Capabilities;
 use crate::raft::peers::{Client, Lane, Peers};
 use crate::raft::pipeline::{APPEND_STALL, NoAnswer, Requests};
 use crate::raft::proto::{self, Appended};
@@ -40,19 +41,26 @@ type RpcError = RPCError<TypeConfig>;
 #[derive(Clone)]
 pub(crate) struct Network {
     peers: Arc<Peers>,
+    capabilities: Arc<Capabilities>,
     from: NodeId,
     wal: Wal,
 }
 
 impl Network {
     /// `wal` is this member's log.
-    pub(crate) fn new(peers: Arc<Peers>, from: NodeId, wal: Wal) -> Self {
-        Self { peers, from, wal }
+    pub(crate) fn new(peers: Arc<Peers>, capabilities: Arc<Capabilities>, from: NodeId, wal: Wal) -> Self {
+        Self {
+            peers,
+            capabilities,
+            from,
+            wal,
+        }
     }
 
     fn link(&self, target: NodeId, node: &MemberNode, lane: Lane) -> Link {
         Link {
             peers: self.peers.clone(),
+            capabilities: self.capabilities.clone(),
             from: self.from,
             wal: self.wal.clone(),
             target,
@@ -81,6 +89,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// One of openraft's connections to one member.
 pub(crate) struct Link {
     peers: Arc<Peers>,
+    capabilities: Arc<Capabilities>,
     from: NodeId,
     wal: Wal,
     target: NodeId,
@@ -104,6 +113,17 @@ impl Link {
     ) -> Result<T, RpcError> {
         let outcome = tokio::time::timeout(deadline, call).await;
         self.judge(outcome.ok(), &self.timed_out(action, deadline))
+    }
+
+    /// Like [`Link::call`], for an append: its response states the follower's capabilities.
+    async fn call_append<T>(
+        &self,
+        deadline: Duration,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, RpcError> {
+        let call =
+            call.inspect_ok(|response| self.capabilities.read_response(self.target, response.metadata()));
+        self.call(RPCTypes::AppendEntries, deadline, call).await
     }
 
     /// Notes whether the peer answered, and converts the error. `outcome` is none when the call timed out.
@@ -226,9 +246,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let mut client = self.client()?;
-        let call = client.append(proto::AppendRequest::from(rpc));
+        let mut request = tonic::Request::new(proto::AppendRequest::from(rpc));
+        self.capabilities.write_heartbeat(request.metadata_mut());
         let reply = self
-            .call(RPCTypes::AppendEntries, option.hard_ttl(), call)
+            .call_append(option.hard_ttl(), client.append(request))
             .await?;
         Ok(converted(Appended::try_from(reply))?.into())
     }
@@ -258,7 +279,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             }
             let mut client = self.client()?;
             let call = client.append_stream(stream::iter(first).chain(requests));
-            let replies = self.call(RPCTypes::AppendEntries, APPEND_STALL, call).await?;
+            let replies = self.call_append(APPEND_STALL, call).await?;
             let stalled = self.timed_out(RPCTypes::AppendEntries, APPEND_STALL);
             let replies = stream::unfold(Some((answers, replies)), move |under_way| {
                 let stalled = stalled.clone();

@@ -4,9 +4,7 @@
 //! as long as a quorum is bound by that ([`Lease`](super::leadership::Lease)). openraft forgets the promise
 //! at a restart: it would vote, and stand for election, at once, and a second leader could serve beside the
 //! first. Nobody knows when the last answer was sent, but it was before this start. So a started member first
-//! waits as long as a promise lasts.
-
-use std::time::Duration;
+//! waits as long as the longest promise lasts: its last run may have had another `timing`.
 
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -15,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::TypeConfig;
+use crate::timers::Timers;
 
 /// How long a started member is bound by the promise of its last run.
 #[derive(Debug, Clone, Copy)]
@@ -23,9 +22,9 @@ pub(crate) struct Promise {
 }
 
 impl Promise {
-    /// Assumes that the last promise was made just now. Call it before Raft starts. `lease` is how long a
-    /// promise lasts.
-    pub(crate) fn of_former_run(lease: Duration) -> Self {
+    /// Assumes that the last promise was made just now. Call it before Raft starts.
+    pub(crate) fn of_former_run() -> Self {
+        let lease = Timers::longest_promise();
         #[cfg(simulation)]
         let lease = crate::simulation::remembered(lease);
         Self {

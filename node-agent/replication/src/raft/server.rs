@@ -111,6 +111,12 @@ async fn append(
     }
 }
 
+fn with_capabilities<T>(running: &Running, reply: T) -> Response<T> {
+    let mut response = Response::new(reply);
+    running.capabilities.write_response(response.metadata_mut());
+    response
+}
+
 /// Has the service answer a question. That happens on Raft's thread, so it pauses while another thread holds the state.
 pub(crate) async fn answer(
     member: &Member,
@@ -150,8 +156,9 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 #[tonic::async_trait]
 impl peer_server::Peer for PeerServer {
     async fn append(&self, request: Request<proto::AppendRequest>) -> Reply<proto::AppendReply> {
-        let (running, _) = self.accept(&request)?;
+        let (running, leader) = self.accept(&request)?;
         running.hear_leader();
+        running.capabilities.read_heartbeat(leader, request.metadata());
         // Entries come in a stream: only heartbeats take this call.
         running.rhythm.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request.into_inner())?;
@@ -167,7 +174,7 @@ impl peer_server::Peer for PeerServer {
                 Err(StreamAppendError::Conflict(id))
             }
         };
-        Ok(Response::new(appended.into()))
+        Ok(with_capabilities(running, appended.into()))
     }
 
     type AppendStreamStream = ReplyStreamOf<proto::AppendReply>;
@@ -190,7 +197,7 @@ impl peer_server::Peer for PeerServer {
         });
         let replies = running.raft.stream_append(requests);
         let replies = replies.map(|reply| reply.map(proto::AppendReply::from).map_err(stopped));
-        Ok(Response::new(Box::pin(replies)))
+        Ok(with_capabilities(running, Box::pin(replies)))
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {

@@ -22,6 +22,7 @@ use crate::{
 mod abandoned;
 mod backup;
 mod bootstrap;
+mod capabilities;
 mod certificates;
 mod line;
 mod promise;

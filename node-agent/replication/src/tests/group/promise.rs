@@ -79,7 +79,11 @@ async fn a_restarted_voter_elects_nobody_before_its_promise_is_over() {
             stopped = Some(options);
         }
     }
-    let options = stopped.unwrap();
+    // The promise of the last run counts, not the shorter one of this run.
+    let options = NodeOptions {
+        timing: Timing::Lan,
+        ..stopped.unwrap()
+    };
     let address = options.peer_advertise.clone();
     let started = Instant::now();
     group.start_with(voter, options).await;

@@ -1,0 +1,190 @@
+//! What members tell each other about their build and their timing, in the metadata of appends.
+//!
+//! Members of one group differ during a rolling upgrade, and while `timing` is changed. A follower states its
+//! capabilities in each response to its leader. The leader passes the log formats on with each heartbeat, so that the
+//! next leader also knows those of members that are down.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tonic::metadata::MetadataMap;
+use tracing::warn;
+
+use crate::NodeId;
+use crate::timers::Timers;
+
+/// The newest format of log entries and snapshots that this build reads.
+pub const LOG_FORMAT: u32 = 3;
+/// The format assumed for a member that states none.
+pub(crate) const UNSTATED_FORMAT: u32 = 2;
+
+/// In responses: the follower's [`LOG_FORMAT`].
+const FORMAT: &str = "quorate-format";
+/// In responses: for how many milliseconds the follower promises to elect no other leader.
+const PROMISE: &str = "quorate-promise-ms";
+/// In heartbeats: the formats that the leader knows, as `NODE=FORMAT,NODE=FORMAT`.
+const FORMATS: &str = "quorate-formats";
+
+/// The capabilities of this member, and what it has learned about those of its peers.
+#[derive(Debug)]
+pub(crate) struct Capabilities {
+    own_id: NodeId,
+    own_promise: Duration,
+    peers: Mutex<Learned>,
+}
+
+/// One entry for each member at most: see [`Capabilities::retain`].
+#[derive(Debug, Default)]
+struct Learned {
+    formats: BTreeMap<NodeId, u32>,
+    promises: BTreeMap<NodeId, Duration>,
+}
+
+impl Capabilities {
+    pub(crate) fn new(own_id: NodeId, timers: &Timers) -> Self {
+        Self {
+            own_id,
+            own_promise: timers.promise(),
+            peers: Mutex::default(),
+        }
+    }
+
+    fn peers(&self) -> MutexGuard<'_, Learned> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds this member's capabilities to a response to its leader.
+    pub(crate) fn write_response(&self, metadata: &mut MetadataMap) {
+        let promise_ms = u64::try_from(self.own_promise.as_millis()).unwrap_or(u64::MAX);
+        metadata.insert(FORMAT, LOG_FORMAT.into());
+        metadata.insert(PROMISE, promise_ms.into());
+    }
+
+    /// Records a follower's capabilities. Call it before Raft counts the response, which renews the lease.
+    pub(crate) fn read_response(&self, follower: NodeId, metadata: &MetadataMap) {
+        let format = text(metadata, FORMAT).parse().unwrap_or(UNSTATED_FORMAT);
+        let mut peers = self.peers();
+        peers.formats.insert(follower, format);
+        let Ok(promise) = text(metadata, PROMISE).parse().map(Duration::from_millis) else {
+            peers.promises.remove(&follower);
+            return;
+        };
+        if peers.promises.insert(follower, promise) != Some(promise) && promise != self.own_promise {
+            warn!(
+                peer = follower,
+                "this member and its peer differ in `timing`; the leader uses the shorter lease until they agree"
+            );
+        }
+    }
+
+    /// Adds the known formats to a heartbeat.
+    pub(crate) fn write_heartbeat(&self, metadata: &mut MetadataMap) {
+        let mut list = format!("{}={LOG_FORMAT}", self.own_id);
+        for (id, format) in &self.peers().formats {
+            list += &format!(",{id}={format}");
+        }
+        let list = list.parse().expect("digits and punctuation are valid metadata");
+        metadata.insert(FORMATS, list);
+    }
+
+    /// Takes over the leader's knowledge of formats.
+    pub(crate) fn read_heartbeat(&self, leader: NodeId, metadata: &MetadataMap) {
+        let pairs = text(metadata, FORMATS).split(',').filter_map(|pair| {
+            let (id, format) = pair.split_once('=')?;
+            Some((id.parse().ok()?, format.parse().ok()?))
+        });
+        let mut formats: BTreeMap<NodeId, u32> = pairs.filter(|(id, _)| *id != self.own_id).collect();
+        formats.entry(leader).or_insert(UNSTATED_FORMAT);
+        self.peers().formats = formats;
+    }
+
+    /// The newest format that all of these members are known to read.
+    pub(crate) fn common_format(&self, members: impl Iterator<Item = NodeId>) -> u32 {
+        let peers = self.peers();
+        let others = members.filter(|id| *id != self.own_id);
+        let formats = others.map(|id| peers.formats.get(&id).copied().unwrap_or(UNSTATED_FORMAT));
+        formats.fold(LOG_FORMAT, u32::min)
+    }
+
+    /// For how long after a response this leader may rely on `voter` to elect no other leader. A voter that does
+    /// not state its promise may have any profile, so the shortest one counts.
+    pub(crate) fn promise_of(&self, voter: NodeId) -> Duration {
+        if voter == self.own_id {
+            return self.own_promise;
+        }
+        let stated = self.peers().promises.get(&voter).copied();
+        self.own_promise
+            .min(stated.unwrap_or_else(Timers::shortest_promise))
+    }
+
+    /// Forgets the members that have left.
+    pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
+        let mut peers = self.peers();
+        peers.formats.retain(|id, _| keep(*id));
+        peers.promises.retain(|id, _| keep(*id));
+    }
+}
+
+fn text<'a>(metadata: &'a MetadataMap, key: &str) -> &'a str {
+    let value = metadata.get(key).and_then(|value| value.to_str().ok());
+    value.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Timing;
+    use crate::timers::timers;
+
+    fn member(id: NodeId, timing: Timing) -> Capabilities {
+        Capabilities::new(id, &timers(timing))
+    }
+
+    fn response(from: &Capabilities) -> MetadataMap {
+        let mut metadata = MetadataMap::new();
+        from.write_response(&mut metadata);
+        metadata
+    }
+
+    #[test]
+    fn one_old_or_unknown_member_holds_the_format_back() {
+        let (leader, follower) = (member(1, Timing::Lan), member(2, Timing::Lan));
+        let formats = || {
+            let mut heartbeat = MetadataMap::new();
+            leader.write_heartbeat(&mut heartbeat);
+            follower.read_heartbeat(1, &heartbeat);
+            [&leader, &follower].map(|member| member.common_format(1..=3))
+        };
+        leader.read_response(2, &response(&follower));
+        assert_eq!(formats(), [2, 2]);
+        leader.read_response(3, &response(&member(3, Timing::Lan)));
+        assert_eq!(formats(), [3, 3]);
+        assert_eq!(follower.common_format(1..=4), 2);
+        // Member 3 was rolled back to a build that states nothing.
+        leader.read_response(3, &MetadataMap::new());
+        assert_eq!(formats(), [2, 2]);
+    }
+
+    #[test]
+    fn an_old_leader_holds_the_format_back() {
+        let follower = member(2, Timing::Lan);
+        follower.read_response(1, &response(&member(1, Timing::Lan)));
+        assert_eq!(follower.common_format(1..=2), 3);
+        follower.read_heartbeat(1, &MetadataMap::new());
+        assert_eq!(follower.common_format(1..=2), 2);
+    }
+
+    #[test]
+    fn a_leader_relies_on_the_shorter_promise() {
+        let promises = |timing| {
+            let leader = member(1, timing);
+            leader.read_response(2, &response(&member(2, Timing::Lan)));
+            leader.read_response(3, &response(&member(3, Timing::Edge)));
+            leader.read_response(4, &MetadataMap::new());
+            [1, 2, 3, 4].map(|voter| leader.promise_of(voter).as_millis())
+        };
+        assert_eq!(promises(Timing::Edge), [600, 200, 600, 200]);
+        assert_eq!(promises(Timing::Lan), [200; 4]);
+    }
+}

@@ -1,0 +1,66 @@
+//! Members that differ in their timing, and what a group knows about the formats that its members read.
+
+use super::*;
+use crate::LOG_FORMAT;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_is_no_longer_than_the_promises_of_the_followers() {
+    let mut group = Group::new();
+    group.start(0).await;
+    let follower = NodeOptions {
+        timing: Timing::Lan,
+        ..group.options(1)
+    };
+    group.start_with(1, follower).await;
+    group.members[&0].node.initialize(group.group_id).await.unwrap();
+    group.admit(1).await;
+    let edge = &group.members[&0];
+    let lease = edge.replica.lease();
+    let remaining = within("a lease of the member with `Timing::Edge`", async {
+        loop {
+            group.propose("renews the lease").await;
+            // While it was the only voter, its lease lasted a day.
+            match lease.remaining() {
+                Duration::ZERO => {}
+                remaining if remaining > Duration::from_secs(3600) => continue,
+                remaining => break remaining,
+            }
+            // On a busy machine the other member may have been elected.
+            let leader = group.leader().await;
+            leader.node.transfer(Some(edge.replica.id())).await.ok();
+        }
+    })
+    .await;
+    // The follower promises 200 ms. A slow machine only makes this shorter.
+    assert!(remaining <= Duration::from_millis(180), "{remaining:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_leader_knows_the_format_of_a_member_that_is_down() {
+    let mut group = Group::new().of_three().await;
+    within("the format at all members", async {
+        while !group
+            .members
+            .values()
+            .all(|member| member.replica.group_format() == LOG_FORMAT)
+        {
+            group.propose("passes the time").await;
+        }
+    })
+    .await;
+    let leader = group.leader().await.replica.id();
+    let mut members = group.members.iter();
+    let (&number, _) = members.find(|(_, member)| member.replica.id() == leader).unwrap();
+    group.stop(number).await;
+    assert_eq!(group.leader().await.replica.group_format(), LOG_FORMAT);
+
+    let absent = group.options(3);
+    let add = async |leader: &Node| {
+        let (name, peer, admin) = (&absent.name, &absent.peer_advertise, &absent.admin_advertise);
+        leader
+            .add_learner(name.clone(), peer.clone(), admin.clone())
+            .await
+    };
+    group.step(add).await;
+    assert_eq!(group.leader().await.replica.group_format(), 2);
+}
