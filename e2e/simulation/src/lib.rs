@@ -23,6 +23,7 @@ mod lost_vote;
 mod member;
 mod membership;
 mod pairs;
+mod real_clock;
 mod records;
 mod restarted_voter;
 mod retention;

@@ -20,7 +20,7 @@ use crate::member::Machine;
 use crate::records::Records;
 use crate::serving::Serving;
 use crate::watchers::Watched;
-use crate::{clients, leases, local, membership, records, retention};
+use crate::{clients, leases, local, membership, real_clock, records, retention};
 
 /// What is simulated.
 #[derive(Debug, Clone, Copy)]
@@ -238,7 +238,7 @@ pub(crate) fn run<T>(
     let world = Arc::new(World::new(plan, root.path(), snapshot_every));
     let failed =
         |error: anyhow::Error| anyhow!("{error:#}\n\nwhat happened (virtual seconds):\n{}", events());
-    simulate(&world, &mut rng)
+    real_clock::stopped(|| simulate(&world, &mut rng))
         .and_then(|faults| check(&world, faults))
         .map_err(failed)
 }

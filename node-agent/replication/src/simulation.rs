@@ -165,11 +165,8 @@ pub fn with_seed<T>(seed: u64, run: impl FnOnce() -> T) -> T {
 
 /// Adapts the connections to peers to the simulated network.
 pub(crate) fn adapted(endpoint: Endpoint) -> Endpoint {
-    endpoint
-        // This timer uses the real clock, which would make a simulation unrepeatable: it must never fire.
-        .http2_reset_stream_duration(Duration::from_secs(24 * 3600))
-        // Lost packets are not sent again, so connections break more often.
-        .http2_keep_alive_interval(Duration::from_secs(1))
+    // Lost packets are not sent again, so connections break more often.
+    endpoint.http2_keep_alive_interval(Duration::from_secs(1))
 }
 
 /// One question in this many is held up, and its caller hears that the connection broke.
