@@ -4,7 +4,8 @@
 default:
     @just --list
 
-# Reads and judges, changes nothing: format, lints, documentation, all tests, dependencies. The gate before a commit.
+# Reads and judges, changes nothing: format, lints, documentation, all tests, dependencies. `deny` adds
+# the security advisories, which need the internet. The gate before a commit.
 check: deny
     e2e/run
 

@@ -118,6 +118,19 @@ install_files() {
     [[ -d $tools/patroni ]] || unpack_whole "$tools/patroni" patroni postgresql postgresql-client
 }
 
+# Makes cargo-deny findable. Debian has no package of it; conda-forge's takes seconds, and building it takes minutes.
+install_cargo_deny() {
+    local version=0.19.0 place
+    place=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/tools/cargo-deny-$version
+    export PATH=$PATH:$place/bin
+    command -v cargo-deny >/dev/null && return
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$place" --channel conda-forge "cargo-deny=$version"
+    else
+        cargo install --quiet --locked --debug --root "$place" "cargo-deny@$version"
+    fi
+}
+
 # unpack PACKAGE FILE TARGET
 unpack() {
     echo "unpacking $(basename "$3")"

@@ -39,7 +39,7 @@ fn dashboards() -> BTreeMap<String, Value> {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    let map: Value = serde_yaml::from_slice(&output.stdout).unwrap();
+    let map: Value = serde_saphyr::from_slice(&output.stdout).unwrap();
     let files = map["data"].as_object().unwrap().iter();
     files
         .map(|(name, text)| {
