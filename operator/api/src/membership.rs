@@ -138,7 +138,13 @@ fn group_of(status: &MemberStatus) -> Option<&str> {
 fn foreign_member(observed: &Observed) -> Option<Step> {
     let mut ours = match &observed.initialization {
         Initialization::Never => None,
-        Initialization::Asked { group_id, .. } | Initialization::Done { group_id } => Some(group_id.as_str()),
+        Initialization::Asked { group_id, .. } => {
+            let mut groups = answered(observed).filter_map(group_of);
+            groups
+                .find(|theirs| is_bootstrapped_as(theirs, group_id))
+                .or(Some(group_id))
+        }
+        Initialization::Done { group_id } => Some(group_id.as_str()),
     };
     for status in answered(observed) {
         let Some(theirs) = group_of(status) else { continue };
@@ -154,6 +160,13 @@ fn foreign_member(observed: &Observed) -> Option<Step> {
         }
     }
     None
+}
+
+/// Whether a group is the one that a member was asked to bootstrap with the UUID `asked`. A group that is restored from a
+/// backup takes the last part of its UUID from that backup, to keep its lineage.
+fn is_bootstrapped_as(group_id: &str, asked: &str) -> bool {
+    let parts = group_id.rsplit_once('-').zip(asked.rsplit_once('-'));
+    parts.is_some_and(|((own, _), (asked, _))| own == asked)
 }
 
 /// The next step while the mark does not say that the group exists.

@@ -118,6 +118,23 @@ fn situation(mark: &str, members: &str, group: &str) -> Observed {
     }
 }
 
+#[test]
+fn restored_group_is_recorded_with_the_lineage_of_its_backup() {
+    let next = |group_id: &str| {
+        let mut observed = situation("asked", "1* empty empty", "0=1");
+        observed.initialization = Initialization::Asked {
+            group_id: "a-b-c-d-random".to_owned(),
+            member: name(0),
+        };
+        let founder = observed.answers.values_mut().flatten().next().unwrap();
+        founder.detail.as_mut().unwrap().group_id = Some(group_id.to_owned());
+        plan(&observed, &wanted(3))
+    };
+    let group_id = "a-b-c-d-lineage".to_owned();
+    assert_eq!(next(&group_id), Step::RecordInitialized { group_id });
+    assert!(matches!(next("x-b-c-d-random"), Step::Stuck { .. }));
+}
+
 fn short(step: &Step) -> String {
     match step {
         Step::Wait { why } => format!("wait: {why}"),
