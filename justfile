@@ -12,7 +12,7 @@ check: deny
 # Formats, and applies the lints' own suggestions.
 fix:
     cargo fmt --all
-    cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --all-targets --features e2e/long --fix --allow-dirty --allow-staged
 
 # Rewrites `crds/`, the tables of options in the documents, and the expected texts that tests compare with; read the
 # difference before you commit it.
