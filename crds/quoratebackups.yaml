@@ -95,6 +95,10 @@ spec:
                 description: What went wrong or is waited for, in a sentence.
                 maxLength: 1024
                 type: string
+              reason:
+                description: 'Why it is delayed or has failed, in one word: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive` or `TrialFailed`. None while nothing is wrong.'
+                maxLength: 64
+                type: string
               state:
                 description: '`Waiting`: another backup of the group is taken first. `Running`. `Done`. `Failed`: `message` says why.'
                 enum:
@@ -108,6 +112,10 @@ spec:
         - spec
         title: QuorateBackup
         type: object
+        x-kubernetes-validations:
+        - message: 'the name may have at most 63 characters: it names a Job'
+          optionalOldSelf: true
+          rule: self.metadata.name.size() <= 63 || oldSelf.hasValue()
     served: true
     storage: true
     subresources:

@@ -16,3 +16,5 @@ spec:
         bucket: backups
         endpoint: https://minio.example:9000
         secretRef: {name: bucket}
+  # After a disaster this same manifest restores the newest backup. On the first day there is none, and the store starts empty.
+  restoreFrom: {type: Archive, optional: true}

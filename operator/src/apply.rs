@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{
     Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
 };
@@ -233,6 +234,43 @@ pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> 
     Ok(())
 }
 
+/// Deletes the NetworkPolicies of a group that wants none. Sends no request once they are known to be gone.
+pub(crate) async fn prune_network_policies(
+    client: &Client,
+    group: &Validated,
+    memory: &mut Memory,
+) -> Result<(), Apply> {
+    if group.ingress.is_none() && !memory.has_no_network_policy {
+        for set in group.sets() {
+            delete_own::<NetworkPolicy>(client, group, &set.names.stateful_set()).await?;
+        }
+    }
+    memory.has_no_network_policy = group.ingress.is_none();
+    Ok(())
+}
+
+/// Deletes an object, unless it belongs to somebody else.
+async fn delete_own<K>(client: &Client, group: &Validated, name: &str) -> Result<(), Apply>
+where
+    K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
+        + Clone
+        + std::fmt::Debug
+        + serde::de::DeserializeOwned,
+{
+    let api: Api<K> = Api::namespaced(client.clone(), &group.names.namespace);
+    let what = || format!("deleting the {} {name}", K::kind(&()));
+    let found = api.get_metadata_opt(name).await;
+    let found = found.map_err(|source| Apply::Api { what: what(), source })?;
+    let Some(own) = found.filter(|found| is_owned(found, &group.owner.uid)) else {
+        return Ok(());
+    };
+    let params = DeleteParams::default().preconditions(Preconditions {
+        uid: own.metadata.uid,
+        ..Preconditions::default()
+    });
+    is_gone(api.delete(name, &params).await, what)
+}
+
 async fn create<K>(client: &Client, group: &Validated, object: &K, what: &str) -> Result<K, Apply>
 where
     K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
@@ -248,7 +286,8 @@ where
     })
 }
 
-fn post() -> PostParams {
+/// Parameters with which the operator creates objects.
+pub(crate) fn post() -> PostParams {
     PostParams {
         field_manager: Some(MANAGER.to_owned()),
         ..PostParams::default()

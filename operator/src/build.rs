@@ -23,7 +23,7 @@ use serde::Serialize;
 
 use crate::validate::Validated;
 
-pub(crate) use backup_job::{TAKES, backup_job};
+pub(crate) use backup_job::{backup_job, scheduled_backup};
 pub(crate) use endpoint_slice::{LeaderEndpoint, leader_slice, leads_to, slice_state};
 pub(crate) use pod_monitor::resource as pod_monitor_resource;
 pub(crate) use secrets::{
@@ -93,8 +93,8 @@ pub(crate) fn children(group: &Validated, around: &Surroundings) -> Vec<Child> {
         Child::of(&services::clients(group)),
         Child::of(&services::every_member(group)),
         Child::of(&pod_disruption_budget::pod_disruption_budget(group)),
-        Child::of(&network_policy::network_policy(group)),
     ];
+    children.extend(network_policy::network_policy(group).as_ref().map(Child::of));
     if group.serves_everywhere {
         children.push(Child::of(&services::leader(group)));
     }
@@ -117,8 +117,8 @@ pub(crate) fn caches(caches: &Validated, around: &Surroundings) -> Vec<Child> {
         Child::of(&config_map::config_map(caches)),
         Child::of(&services::pods(caches)),
         Child::of(&services::caches(caches)),
-        Child::of(&network_policy::network_policy(caches)),
     ];
+    children.extend(network_policy::network_policy(caches).as_ref().map(Child::of));
     if !around.is_between_stateful_sets {
         children.push(Child::of(&stateful_set::stateful_set(caches, around)));
     }

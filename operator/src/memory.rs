@@ -45,6 +45,8 @@ pub(crate) struct Memory {
     /// What the renewal of the certificates between members waits for, if for anything, and when it was last
     /// checked.
     pub renewal: Option<(Option<String>, Instant)>,
+    /// Whether the NetworkPolicies were deleted, since the resource wants none.
+    pub has_no_network_policy: bool,
     /// The ConfigMaps that were kept when all others were deleted.
     pub pruned_for: Vec<String>,
     /// What the volume claims of each StatefulSet were last brought in line with, by its name.

@@ -33,11 +33,12 @@ pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 
 /// Annotation of the StatefulSet: generation of the custom resource for which it was made. Until this is the
 /// newest one, nobody knows whether pods must be replaced. The pod template does not have it, so a change
-/// replaces no pod.
+/// replaces no pod. A scheduled backup has it too: one that failed is retried when the resource changes.
 pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 
 /// Annotation of the StatefulSet: hash of the configuration in its pod template, which the operator does not keep in memory.
 /// It also changes without the resource: with the operator's version, and while a group gets its first certificates.
+/// On the Job of a backup it is the hash of the Job's specification.
 pub(crate) const CONFIG_ANNOTATION: &str = "quorate.dev/configuration";
 
 /// Annotation of pods, with a hash of certificates. Former operators replaced a hub's pods by changing it. Where
@@ -85,6 +86,12 @@ pub(crate) const SECRET_MODE: i32 = 0o440;
 
 /// Name of the volume claim in the StatefulSet's template.
 pub(crate) const DATA_CLAIM: &str = "data";
+
+/// Name of the container that takes a backup, and says in its termination message what it did.
+pub(crate) const BACKUP_CONTAINER: &str = "backup";
+
+/// Name of the container that test-restores a backup.
+pub(crate) const TRIAL_CONTAINER: &str = "trial";
 
 /// What names a group, and a set of pods in it: its members, or the caches at one place. The names and addresses of its
 /// objects follow from it.
@@ -143,6 +150,18 @@ impl Names {
             ..self.clone()
         };
         members.pod_labels()
+    }
+
+    /// The labels of backup pods and their Jobs. They differ from the members': Services select by those, and people by
+    /// the `instance` alone.
+    pub(crate) fn backup_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.labels();
+        for name in ["app.kubernetes.io/component", "app.kubernetes.io/instance"] {
+            if let Some(value) = labels.get_mut(name) {
+                value.push_str("-backup");
+            }
+        }
+        labels
     }
 
     /// The labels of these pods.

@@ -165,6 +165,19 @@ pub(crate) async fn refusal(
     Ok(last_refusal(&events.items, missing))
 }
 
+/// The message of the newest warning event about the object with this UID.
+pub(crate) async fn last_warning(api: &Api<core::Event>, uid: &str) -> Result<Option<String>, kube::Error> {
+    let fields = format!("involvedObject.uid={uid},type=Warning");
+    let events = api
+        .list(&ListParams::default().fields(&fields).limit(EVENTS_MAX))
+        .await?;
+    let newest = events
+        .items
+        .into_iter()
+        .max_by_key(|event| event.last_timestamp.as_ref().map(|time| time.0));
+    Ok(newest.and_then(|event| event.message).as_deref().map(shortened))
+}
+
 fn last_refusal(events: &[core::Event], missing: &[String]) -> Option<String> {
     let time = |event: &core::Event| event.last_timestamp.as_ref().map(|time| time.0);
     let about_missing = events.iter().filter(|event| {
@@ -486,7 +499,7 @@ const TROUBLES: [&str; 8] = [
     "RunContainerError",
 ];
 
-/// Events that are read of a StatefulSet. Repetitions are counted in one event, so there are few.
+/// Events that are read of one object. Repetitions are counted in one event, so there are few.
 const EVENTS_MAX: u32 = 50;
 
 /// Characters of a Kubernetes message that are quoted in a condition.

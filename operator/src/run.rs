@@ -212,6 +212,7 @@ async fn stand_by(args: &Args, metrics: Metrics) -> anyhow::Result<(Shared, Cand
         has_pod_monitors: has_pod_monitors(&client).await,
         settings: Settings {
             agent_image: args.agent_image.clone(),
+            namespace,
             cluster_domain: args.cluster_domain.clone(),
             ip_family: IpFamily::of(args.service_host.as_deref()),
             pod_monitor: PodMonitorSpec {

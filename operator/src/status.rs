@@ -16,7 +16,7 @@ use operator_api::resources::{
 };
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
-use crate::plan::backups::Standing;
+use crate::plan::backups::{Standing, Summary};
 use crate::plan::{Observed, Plan, Progress};
 use crate::validate::Validated;
 
@@ -31,8 +31,8 @@ pub(crate) struct Report<'a> {
     pub initialization: &'a Initialization,
     /// The pod that the Service leads to.
     pub route: Option<String>,
-    /// How the group's backups stand, if there is a schedule.
-    pub backups: Option<&'a Standing>,
+    /// How the group's backups stand; `None` without an archive, and until the backups are listed.
+    pub backups: Option<&'a Summary>,
     /// What failed in this round, in a sentence.
     pub problem: Option<&'a str>,
     /// For how many seconds the group's progress has been the same.
@@ -73,6 +73,10 @@ pub(crate) fn status(report: &Report<'_>, former: Option<&GroupStatus>, now: &Ti
             pod: pod.clone(),
             reason: bounded(reason),
         }),
+        last_backup_trial: match report.backups {
+            Some(backups) => backups.last_trial.clone(),
+            None => former.and_then(|former| former.last_backup_trial.clone()),
+        },
     }
 }
 
@@ -167,7 +171,10 @@ fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, n
         Some(degraded(report)),
         clients_must_repeat(report),
         hibernated(report),
-        report.backups.map(backed_up),
+        report
+            .backups
+            .and_then(|backups| backups.standing.as_ref())
+            .map(backed_up),
         Some(paused(report)),
     ];
     let generation = report.group.generation;
@@ -418,7 +425,7 @@ fn clients_must_repeat(report: &Report<'_>) -> Option<Verdict> {
     })
 }
 
-/// Exists once there is a schedule and the first backup was taken, or should have been.
+/// Exists once a schedule has its first backup, and while any backup is in trouble.
 fn backed_up(standing: &Standing) -> Verdict {
     match standing {
         Standing::Kept(name) => Verdict::new("BackedUp", true, "Kept", format!("the archive has {name}")),

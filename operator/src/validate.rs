@@ -4,6 +4,7 @@
 //! added here.
 
 mod caches;
+mod network_policy;
 mod part;
 mod pod;
 mod schedule;
@@ -30,8 +31,9 @@ use crate::names::{
     TOKEN_KEY,
 };
 
+pub(crate) use network_policy::Ingress;
 pub(crate) use operator_api::resources::{UpgradeSpec, UpgradeType};
-pub(crate) use pod::PodShape;
+pub(crate) use pod::{PodShape, resources};
 pub(crate) use schedule::Schedule;
 
 /// What the operator was started with.
@@ -39,6 +41,8 @@ pub(crate) use schedule::Schedule;
 pub(crate) struct Settings {
     /// The agent's image for resources that name none.
     pub agent_image: Option<String>,
+    /// The namespace in which the operator runs.
+    pub namespace: String,
     /// DNS domain of the cluster, such as `cluster.local`.
     pub cluster_domain: String,
     /// IP family that the cluster gives to Services that ask for none.
@@ -90,6 +94,10 @@ pub(crate) struct Validated {
     pub issues_certificates: bool,
     /// How a new version reaches the members.
     pub upgrade: UpgradeSpec,
+    /// What the NetworkPolicy admits; `None` if there is to be none.
+    pub ingress: Option<Ingress>,
+    /// Where backups are kept and how they are taken; `None` without an archive.
+    pub backup: Option<api::BackupSpec>,
     /// When backups are taken by themselves, if they are.
     pub backup_schedule: Option<Schedule>,
     /// The group's caches, an entry for each place. An entry has none itself.
@@ -221,6 +229,8 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
         tls_secret,
         issues_certificates: spec.tls.mode == TlsMode::SelfIssued,
         upgrade: spec.upgrade.clone(),
+        ingress: network_policy::ingress(spec, settings)?,
+        backup: spec.backup.clone(),
         backup_schedule: backup_schedule(spec)?,
         names,
         caches: Vec::new(),
@@ -248,16 +258,16 @@ fn mounts<K: Group>(resource: &K) -> Vec<Mount> {
 }
 
 /// The archive of the backup with which the group begins, and which backup that is.
-fn archived<K: Group>(resource: &K) -> Option<(&api::BackupArchive, api::FromArchive)> {
+fn archived<K: Group>(resource: &K) -> Option<(&api::BackupArchive, &api::RestoreFrom)> {
     let from = resource
         .restore_from()
         .filter(|from| from.type_ == RestoreType::Archive)?;
     let backup = resource.group().backup.as_ref()?;
-    Some((&backup.archive, from.archive.clone().unwrap_or_default()))
+    Some((&backup.archive, from))
 }
 
-/// The part of a ConfigMap's name that tells its text from others.
-fn hash(config_text: &str) -> String {
+/// A short hash that tells one text from others, such as the part of a ConfigMap's name.
+pub(crate) fn hash(config_text: &str) -> String {
     hex::encode(&Sha256::digest(config_text.as_bytes())[..HASH_BYTES])
 }
 
@@ -309,7 +319,7 @@ fn agent_config<K: Group>(
         accepts_backup: resource
             .restore_from()
             .is_some_and(|from| from.type_ == RestoreType::Upload),
-        restore_archived: archived(resource).map(|(archive, from)| archive::backup(archive, &from, names)),
+        restore_archived: archived(resource).map(|(archive, from)| archive::backup(archive, from, names)),
         service: resource.service_config(listen)?,
     })
 }

@@ -96,7 +96,7 @@ yes
   verbs: [create, delete]
 - apiGroups: [batch]
   resources: [jobs]
-  verbs: [get, list, watch, create]
+  verbs: [get, list, watch, create, delete]
 # Owner references that block the owner's deletion.
 - apiGroups: [quorate.dev]
   resources: [{{ include "quorate.resources" (dict "root" . "of" "/finalizers") }}]
@@ -144,7 +144,7 @@ yes
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
-# Why the API server refuses pods is said in the StatefulSet's events alone.
+# Only events say why the API server refuses pods, and why a backup pod cannot mount its volumes.
 - apiGroups: [""]
   resources: [events]
   verbs: [list]

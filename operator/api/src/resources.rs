@@ -12,6 +12,7 @@ mod backup;
 mod caches;
 mod group;
 mod kind;
+mod network_policy;
 mod pods;
 mod quantity;
 mod restore;
@@ -32,13 +33,14 @@ pub use crate::services::tftp::resource::{
 };
 pub(crate) use backup::archive_is_named;
 pub use backup::{
-    ArchiveType, BackupArchive, BackupKeep, BackupOf, BackupSpec, BackupState, BackupStatus, GroupKind,
-    QuorateBackup, QuorateBackupSpec, S3Archive, VolumeArchive,
+    ArchiveType, BackupArchive, BackupKeep, BackupOf, BackupSpec, BackupState, BackupStatus, BackupTrial,
+    GroupKind, QuorateBackup, QuorateBackupSpec, S3Archive, VolumeArchive,
 };
 pub(crate) use caches::{budget_fits, cache_names, caches_have_certificates, one};
 pub use group::{GroupSpec, ImagePullPolicy, LocalName, Resources};
 pub use kind::Kind;
 pub(crate) use kind::resource;
+pub use network_policy::NetworkPolicySpec;
 pub use pods::{
     EnvVar, InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodPart, PodSecurityContext, PodSpec,
     SeccompProfile, SeccompProfileType, Volume, VolumeMount,

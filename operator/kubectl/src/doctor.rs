@@ -1,5 +1,6 @@
 //! What is wrong, in sentences that a person can act on. Pure.
 
+mod backups;
 mod group;
 mod upgrade;
 

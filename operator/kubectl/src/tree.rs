@@ -24,6 +24,8 @@ pub(crate) fn tree(group: &Group) -> String {
         route(group).map(|line| ("route", line)),
         (!group.hibernates()).then(|| ("leader", leader(group))),
         upgrade(group).map(|line| ("upgrade", line)),
+        backups(group).map(|line| ("backups", line)),
+        trial(group).map(|line| ("trial", line)),
         group.is_paused.then(|| {
             (
                 "paused",
@@ -101,6 +103,20 @@ fn leader(group: &Group) -> String {
         Some(leader) => format!("{} epoch {}", leader.status.name, leader.epoch),
         None => "none that a quorum hears".to_owned(),
     }
+}
+
+fn backups(group: &Group) -> Option<String> {
+    let backed_up = group.condition("BackedUp")?;
+    Some(match backed_up.status.as_str() {
+        "True" => backed_up.message.clone(),
+        _ => format!("not BackedUp ({}): {}", backed_up.reason, backed_up.message),
+    })
+}
+
+fn trial(group: &Group) -> Option<String> {
+    let trial = group.status.last_backup_trial.as_ref()?;
+    let outcome = if trial.passed { "passed" } else { "failed" };
+    Some(format!("the test restore of {} {outcome}", trial.backup))
 }
 
 fn upgrade(group: &Group) -> Option<String> {

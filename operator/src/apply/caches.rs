@@ -1,17 +1,12 @@
 //! Deletes what caches had that were taken out of their resource. Does I/O.
 
-use std::fmt::Debug;
-
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::Client;
 use kube::api::{Api, DeleteParams, Preconditions};
-use kube::{Client, Resource};
-use serde::de::DeserializeOwned;
 
-use super::{Apply, is_gone};
-use crate::observe::is_owned;
+use super::{Apply, delete_own, is_gone};
 use crate::plan::caches::LeftOver;
 use crate::validate::Validated;
 
@@ -39,25 +34,6 @@ pub(crate) async fn remove(client: &Client, group: &Validated, left: &LeftOver) 
     is_gone(sets.delete(&name, &params).await, || {
         format!("deleting the StatefulSet {name}")
     })
-}
-
-/// Deletes an object, unless it belongs to somebody else.
-async fn delete_own<K>(client: &Client, group: &Validated, name: &str) -> Result<(), Apply>
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
-{
-    let api: Api<K> = Api::namespaced(client.clone(), &group.names.namespace);
-    let what = || format!("deleting the {} {name}", K::kind(&()));
-    let found = api.get_metadata_opt(name).await;
-    let found = found.map_err(|source| Apply::Api { what: what(), source })?;
-    let Some(own) = found.filter(|found| is_owned(found, &group.owner.uid)) else {
-        return Ok(());
-    };
-    let params = DeleteParams::default().preconditions(Preconditions {
-        uid: own.metadata.uid,
-        ..Preconditions::default()
-    });
-    is_gone(api.delete(name, &params).await, what)
 }
 
 /// Caches at one place. The schema has the same limit.

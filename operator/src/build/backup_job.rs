@@ -1,87 +1,164 @@
 //! The Job that takes a backup: a pod of the members' program, which asks them and writes into the archive.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use k8s_openapi::api::batch::v1::{
+    Job, JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement,
+    PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
+};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, EmptyDirVolumeSource, PodSpec, PodTemplateSpec, SecretVolumeSource,
     SecurityContext, Volume, VolumeMount,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
 use operator_api::config::ArchiveConfig;
-use operator_api::resources::{BackupSpec, QuorateBackup};
+use operator_api::resources::{BackupSpec, QuorateBackup, QuorateBackupSpec};
 
+use super::add;
+use super::stateful_set::environment;
 use crate::kinds::archive;
-use crate::names::{ADMIN_PORT, SECRET_MODE, TOKEN_DIR};
+use crate::names::{
+    ADMIN_PORT, BACKUP_CONTAINER, CONFIG_ANNOTATION, GENERATION_ANNOTATION, SCHEDULED_LABEL, SECRET_MODE,
+    TOKEN_DIR, TRIAL_CONTAINER,
+};
 use crate::plan::backups::is_scheduled;
-use crate::validate::Validated;
+use crate::validate::{Validated, hash, resources};
 
-/// Name of the container that takes the backup, and says in its termination message what it did.
-pub(crate) const TAKES: &str = "backup";
+/// The object with which the schedule asks for a backup. It goes with the resource; the backup itself stays.
+pub(crate) fn scheduled_backup(group: &Validated, spec: QuorateBackupSpec, now: Timestamp) -> QuorateBackup {
+    let name = format!("{}-{}", spec.of.name, now.strftime("%Y%m%d%H%M"));
+    let mut backup = QuorateBackup::new(&name, spec);
+    backup
+        .labels_mut()
+        .insert(SCHEDULED_LABEL.to_owned(), "true".to_owned());
+    let generation = group.generation.unwrap_or_default().to_string();
+    backup
+        .annotations_mut()
+        .insert(GENERATION_ANNOTATION.to_owned(), generation);
+    backup.owner_references_mut().push(OwnerReference {
+        controller: None,
+        block_owner_deletion: None,
+        ..group.owner.clone()
+    });
+    inherit(group, &mut backup.metadata);
+    backup
+}
 
-/// The Job of a backup. It has the same name.
-pub(crate) fn backup_job(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup) -> Job {
-    let shape = &group.pod;
-    let metadata = ObjectMeta {
+/// The Job of a backup. It has the same name. Unless it `prunes`, it removes no older backup.
+pub(crate) fn backup_job(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: bool) -> Job {
+    let mut pod_metadata = ObjectMeta {
+        labels: Some(group.names.backup_labels()),
+        annotations: Some(group.pod.annotations.clone()),
+        ..ObjectMeta::default()
+    };
+    add(pod_metadata.labels.get_or_insert_default(), &group.pod.labels);
+    inherit(group, &mut pod_metadata);
+    let job = JobSpec {
+        backoff_limit: Some(RETRIES_MAX),
+        active_deadline_seconds: Some(SECONDS_MAX),
+        ttl_seconds_after_finished: Some(FAILED_TTL_SECONDS),
+        pod_failure_policy: backup.spec.trial.then(trial_is_not_retried),
+        template: PodTemplateSpec {
+            metadata: Some(pod_metadata),
+            spec: Some(pod(group, spec, backup, prunes)),
+        },
+        ..JobSpec::default()
+    };
+    let text = serde_json::to_string(&job).expect("Kubernetes objects are JSON");
+    let mut metadata = ObjectMeta {
         name: Some(backup.name_any()),
         namespace: Some(group.names.namespace.clone()),
-        labels: Some(labels(group)),
+        labels: Some(group.names.backup_labels()),
+        annotations: Some([(CONFIG_ANNOTATION.to_owned(), hash(&text))].into()),
         owner_references: Some(backup.controller_owner_ref(&()).into_iter().collect()),
         ..ObjectMeta::default()
     };
-    let place = archive::config(&spec.archive, &group.names);
-    let mut containers = vec![container(group, spec, TAKES, taking(group, spec, backup, &place))];
-    let mut before = None;
-    if backup.spec.trial {
-        let trial = ["restore".to_owned(), "--trial".to_owned()].into_iter();
-        let trial = trial.chain(at(&place)).collect();
-        before = Some(std::mem::replace(
-            &mut containers,
-            vec![container(group, spec, "trial", trial)],
-        ));
-    }
+    inherit(group, &mut metadata);
     Job {
         metadata,
-        spec: Some(JobSpec {
-            backoff_limit: Some(RETRIES_MAX),
-            active_deadline_seconds: Some(SECONDS_MAX),
-            template: PodTemplateSpec {
-                metadata: Some(ObjectMeta {
-                    labels: Some(labels(group)),
-                    ..ObjectMeta::default()
-                }),
-                spec: Some(PodSpec {
-                    restart_policy: Some("Never".to_owned()),
-                    automount_service_account_token: Some(false),
-                    enable_service_links: Some(false),
-                    image_pull_secrets: Some(shape.image_pull_secrets.clone()),
-                    node_selector: Some(shape.node_selector.clone()),
-                    tolerations: Some(shape.tolerations.clone()),
-                    priority_class_name: shape.priority_class_name.clone(),
-                    scheduler_name: shape.scheduler_name.clone(),
-                    security_context: Some(shape.security_context.clone()),
-                    init_containers: before,
-                    containers,
-                    volumes: Some(volumes(group, spec)),
-                    ..PodSpec::default()
-                }),
-            },
-            ..JobSpec::default()
-        }),
+        spec: Some(job),
         ..Job::default()
     }
 }
 
-/// Other ones than those of the members: Services select by them, and people by the `instance` alone.
-fn labels(group: &Validated) -> BTreeMap<String, String> {
-    let mut labels = group.names.labels();
-    for name in ["app.kubernetes.io/component", "app.kubernetes.io/instance"] {
-        if let Some(value) = labels.get_mut(name) {
-            value.push_str("-backup");
-        }
+fn inherit(group: &Validated, metadata: &mut ObjectMeta) {
+    add(metadata.labels.get_or_insert_default(), &group.metadata.labels);
+    add(
+        metadata.annotations.get_or_insert_default(),
+        &group.metadata.annotations,
+    );
+}
+
+/// Each retry would add another backup that cannot be restored, and retention would remove an older one that can. A pod
+/// that was evicted says nothing about the backup, and is retried.
+fn trial_is_not_retried() -> PodFailurePolicy {
+    let evicted = PodFailurePolicyRule {
+        action: "Count".to_owned(),
+        on_pod_conditions: Some(vec![PodFailurePolicyOnPodConditionsPattern {
+            type_: "DisruptionTarget".to_owned(),
+            status: "True".to_owned(),
+        }]),
+        on_exit_codes: None,
+    };
+    let failed = PodFailurePolicyRule {
+        action: "FailJob".to_owned(),
+        on_exit_codes: Some(PodFailurePolicyOnExitCodesRequirement {
+            container_name: Some(TRIAL_CONTAINER.to_owned()),
+            operator: "NotIn".to_owned(),
+            values: vec![0],
+        }),
+        on_pod_conditions: None,
+    };
+    PodFailurePolicy {
+        rules: vec![evicted, failed],
     }
-    labels
+}
+
+fn pod(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: bool) -> PodSpec {
+    let shape = &group.pod;
+    let place = archive::config(&spec.archive, &group.names);
+    let mut arguments = taking(group, spec, backup, &place);
+    if prunes {
+        arguments.push(format!("--keep-last={}", spec.keep.last));
+        arguments.extend(spec.keep.days.map(|days| format!("--keep-days={days}")));
+    }
+    let takes = container(group, spec, BACKUP_CONTAINER, arguments);
+    let (before, last) = if backup.spec.trial {
+        let trial = ["restore".to_owned(), "--trial".to_owned()].into_iter();
+        let trial = container(group, spec, TRIAL_CONTAINER, trial.chain(at(&place)).collect());
+        (Some(vec![takes]), trial)
+    } else {
+        (None, takes)
+    };
+    PodSpec {
+        restart_policy: Some("Never".to_owned()),
+        // For admission rules and cloud identities. The pod gets no token for the API server.
+        service_account_name: Some(group.names.resource.clone()),
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        image_pull_secrets: Some(shape.image_pull_secrets.clone()),
+        node_selector: Some(shape.node_selector.clone()),
+        tolerations: Some(shape.tolerations.clone()),
+        priority_class_name: shape.priority_class_name.clone(),
+        scheduler_name: shape.scheduler_name.clone(),
+        security_context: Some(shape.security_context.clone()),
+        init_containers: before,
+        containers: vec![last],
+        volumes: Some(volumes(group, spec)),
+        ..PodSpec::default()
+    }
+}
+
+/// Those of `pod.volumes` that hold configuration, such as CA certificates. Disks and shares stay with the members: the
+/// backup pod needs none, and could not start if one is attached to another node.
+fn configuration(group: &Validated) -> impl Iterator<Item = &Volume> {
+    group.pod.volumes.iter().filter(|volume| {
+        volume.config_map.is_some()
+            || volume.secret.is_some()
+            || volume.projected.is_some()
+            || volume.downward_api.is_some()
+            || volume.csi.is_some()
+    })
 }
 
 /// What the program is told to do.
@@ -102,8 +179,9 @@ fn taking(
     if !is_scheduled(backup) {
         arguments.push(format!("--name={}", backup.name_any()));
     }
-    arguments.push(format!("--keep-last={}", spec.keep.last));
-    arguments.extend(spec.keep.days.map(|days| format!("--keep-days={days}")));
+    if spec.adopt_archive {
+        arguments.push("--adopt-archive".to_owned());
+    }
     arguments
 }
 
@@ -139,12 +217,16 @@ fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<St
         .iter()
         .map(|other| mount(&other.volume.name, &other.path, false));
     let own = [mount("token", TOKEN_DIR, true), mount("tmp", "/tmp", false)];
+    let given = group.pod.volume_mounts.iter();
+    let given = given.filter(|mount| configuration(group).any(|volume| volume.name == mount.name));
+    let own_resources = spec.resources.as_ref().map(resources);
     Container {
         name: name.to_owned(),
         image: Some(group.pod.image.clone()),
         image_pull_policy: group.pod.image_pull_policy.map(str::to_owned),
         args: Some(arguments),
-        resources: Some(group.pod.resources.clone()),
+        env: Some(environment(group)),
+        resources: own_resources.or_else(|| Some(group.pod.resources.clone())),
         security_context: Some(SecurityContext {
             allow_privilege_escalation: Some(false),
             read_only_root_filesystem: Some(true),
@@ -156,7 +238,7 @@ fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<St
         }),
         // The last lines of a failed program say why.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
-        volume_mounts: Some(own.into_iter().chain(archive).collect()),
+        volume_mounts: Some(own.into_iter().chain(archive).chain(given.cloned()).collect()),
         ..Container::default()
     }
 }
@@ -181,6 +263,7 @@ fn volumes(group: &Validated, spec: &BackupSpec) -> Vec<Volume> {
     [token, tmp]
         .into_iter()
         .chain(archive.map(|mount| mount.volume))
+        .chain(configuration(group).cloned())
         .collect()
 }
 
@@ -190,29 +273,85 @@ const RETRIES_MAX: i32 = 2;
 /// How long a backup may take, in seconds. The first one of a large TFTP group brings all files.
 const SECONDS_MAX: i64 = 6 * 3600;
 
+/// For how many seconds a Job that failed stays, for its logs. The operator deletes the others when it has read their report.
+const FAILED_TTL_SECONDS: i32 = 24 * 3600;
+
 #[cfg(test)]
 mod tests {
     use operator_api::resources::KvCluster;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::validate::{Settings, validate};
 
-    #[test]
-    fn pod_that_takes_backups_is_not_mistaken_for_a_member() {
+    /// The Job of a scheduled backup with a trial, for a resource with these fields in `spec` and in `spec.backup`.
+    fn job(mut spec: Value, mut backup: Value, prunes: bool) -> Value {
+        backup["archive"] =
+            json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
+        (spec["image"], spec["backup"]) = ("agent".into(), backup);
         let resource: KvCluster = serde_json::from_value(json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster",
-            "metadata": {"name": "settings", "namespace": "lab"}, "spec": {},
+            "metadata": {"name": "settings", "namespace": "lab"}, "spec": spec,
         }))
         .unwrap();
-        let settings = Settings {
-            agent_image: Some("agent:1".to_owned()),
-            ..Settings::default()
-        };
-        let group = validate(&resource, &settings).unwrap();
-        let own = labels(&group);
-        for (name, value) in group.names.selector() {
-            assert_eq!(own[&name] == value, name == "app.kubernetes.io/name", "{name}");
+        let group = validate(&resource, &Settings::default()).unwrap();
+        let asked = json!({"of": {"kind": "KvCluster", "name": "settings"}, "trial": true});
+        let asked = scheduled_backup(
+            &group,
+            serde_json::from_value(asked).unwrap(),
+            Timestamp::UNIX_EPOCH,
+        );
+        json!(backup_job(&group, group.backup.as_ref().unwrap(), &asked, prunes))
+    }
+
+    #[test]
+    fn pod_takes_what_the_resource_gives_members_but_is_not_mistaken_for_one() {
+        let spec = json!({
+            "resources": {"requests": {"memory": "5Gi"}},
+            "inheritedMetadata": {"labels": {"cost": "7"}},
+            "pod": {
+                "labels": {"team": "racks"}, "annotations": {"mesh": "off"},
+                "env": [{"name": "HTTPS_PROXY", "value": "proxy"}],
+                "volumes": [{"name": "roots", "configMap": {"name": "r"}}, {"name": "disk", "persistentVolumeClaim": {"claimName": "d"}}],
+                "volumeMounts": [{"name": "roots", "mountPath": "/mnt/roots"}, {"name": "disk", "mountPath": "/mnt/disk"}],
+            },
+        });
+        let job = job(spec, json!({"resources": {"requests": {"memory": "1Gi"}}}), true);
+        assert_eq!(job["metadata"]["labels"]["cost"], "7");
+        let (metadata, pod) = (
+            &job["spec"]["template"]["metadata"],
+            &job["spec"]["template"]["spec"],
+        );
+        let labels = json!({
+            "app.kubernetes.io/name": "quorate", "app.kubernetes.io/managed-by": "quorate-operator",
+            "app.kubernetes.io/component": "kv-backup", "app.kubernetes.io/instance": "settings-backup",
+            "cost": "7", "team": "racks",
+        });
+        assert_eq!(
+            *metadata,
+            json!({"labels": labels, "annotations": {"mesh": "off"}})
+        );
+        assert_eq!(pod["serviceAccountName"], "settings");
+        let last = |list: &Value| list.as_array().unwrap().last().unwrap()["name"].clone();
+        assert_eq!(last(&pod["volumes"]), "mnt-roots");
+        for container in [&pod["initContainers"][0], &pod["containers"][0]] {
+            assert_eq!(last(&container["env"]), "HTTPS_PROXY");
+            assert_eq!(last(&container["volumeMounts"]), "mnt-roots");
+            assert_eq!(container["resources"]["requests"]["memory"], "1Gi");
         }
+    }
+
+    #[test]
+    fn job_prunes_and_adopts_only_when_told_and_its_hash_shows_the_change() {
+        let usual = job(json!({}), json!({}), true);
+        let other = job(json!({}), json!({"adoptArchive": true}), false);
+        let last_argument = |job: &Value| {
+            let arguments = job["spec"]["template"]["spec"]["initContainers"][0]["args"].as_array();
+            arguments.unwrap().last().unwrap().clone()
+        };
+        assert_eq!(last_argument(&usual), "--keep-last=30");
+        assert!(!usual.to_string().contains("--adopt-archive"));
+        assert_eq!(last_argument(&other), "--adopt-archive");
+        assert_ne!(usual["metadata"]["annotations"], other["metadata"]["annotations"]);
     }
 }

@@ -209,7 +209,6 @@ fn container(group: &Validated) -> Container {
             port(&name, number, client.protocol)
         })
     });
-    let operators_own = VARIABLES.map(|(name, field)| from_field(name, field));
     Container {
         name: "agent".to_owned(),
         image: Some(shape.image.clone()),
@@ -219,7 +218,7 @@ fn container(group: &Validated) -> Container {
             "--config".to_owned(),
             format!("{CONFIG_DIR}/{CONFIG_KEY}"),
         ]),
-        env: Some([operators_own.as_slice(), &shape.env].concat()),
+        env: Some(environment(group)),
         ports: Some(
             clients
                 .chain([port("peer", PEER_PORT, "TCP"), port("admin", ADMIN_PORT, "TCP")])
@@ -251,6 +250,12 @@ fn security_context(holds_addresses: bool) -> SecurityContext {
         }),
         ..SecurityContext::default()
     }
+}
+
+/// The operator's variables, then those of the resource, which may refer to them.
+pub(super) fn environment(group: &Validated) -> Vec<EnvVar> {
+    let operators_own = VARIABLES.map(|(name, field)| from_field(name, field));
+    [operators_own.as_slice(), &group.pod.env].concat()
 }
 
 fn from_field(name: &str, field: &str) -> EnvVar {

@@ -570,7 +570,7 @@ fn caches_are_never_taken_for_members() {
         check(&members, &member, &cache);
         check(&objects, &cache, &member);
         let policy = child(&members, "NetworkPolicy", "boot");
-        let peers = policy["spec"]["ingress"][1]["from"].as_array().unwrap();
+        let peers = policy["spec"]["ingress"][2]["from"].as_array().unwrap();
         let lets_in = |peer: &serde_json::Value| selects(&peer["podSelector"]["matchLabels"], &cache);
         assert!(peers.iter().any(lets_in), "{peers:?}");
         let monitored = &child(&members, "PodMonitor", "boot")["spec"]["selector"];

@@ -86,10 +86,11 @@ pub(super) async fn round<K: Group>(
         .err()
         .filter(|error| !error.is_conflict())
         .map(|error| chain(error));
-    let backups = context
-        .shared
+    let former = former(resource, memory);
+    let (shared, recorded) = (&context.shared, former.as_ref());
+    let backups = shared
         .backups
-        .look(&context.shared.client, (resource, &group))
+        .look(&shared.client, &group, &observed, recorded)
         .await;
     let facts = Report {
         group: &group,
@@ -101,7 +102,7 @@ pub(super) async fn round<K: Group>(
         problem: problem.as_deref(),
         stands_seconds: stands.as_secs(),
     };
-    let status = status::status(&facts, former(resource, memory).as_ref(), &now());
+    let status = status::status(&facts, recorded, &now());
     report(resource, context, memory, status).await?;
     let outcome = backups.and(outcome);
     outcome.map(|soonest| Some(soonest.min(pace::next_round(&plan.progress, stands))))
@@ -126,6 +127,7 @@ impl<K: Group> Work<'_, K> {
         let around = self.around(self.plan.pods, self.observed.stateful_set.as_ref());
         let children = build::children(self.group, &around);
         apply::children(client, self.group, &children, memory).await?;
+        apply::prune_network_policies(client, self.group, memory).await?;
         let slices_again = self.slices(memory).await?;
         let mut hands = Hands {
             client,

@@ -97,7 +97,8 @@ fn files_in_the_tree_are_fresh() {
 #[test]
 fn each_file_is_small_enough_for_plain_kubectl_apply() {
     for (name, text) in files().unwrap() {
-        assert!(text.len() < 100_000, "{name} has {} bytes", text.len());
+        // Client-side apply keeps a copy, as JSON, in an annotation. Annotations may have 256 KiB together.
+        assert!(text.len() < 128 * 1024, "{name} has {} bytes", text.len());
     }
 }
 
@@ -183,7 +184,10 @@ fn each_rule_accepts_and_rejects() {
     let mut asked = 0;
     for mut definition in definitions_as_written() {
         let kind = definition["spec"]["names"]["kind"].as_str().unwrap().to_owned();
-        let schema = schema(&mut definition).unwrap();
+        // Where the API server gives rules an empty optional as the old object, kube's validator gives null.
+        let text = schema(&mut definition).unwrap().to_string();
+        let text = text.replace("oldSelf.hasValue()", "oldSelf != null");
+        let schema: &Value = &serde_json::from_str(&text).unwrap();
         let object = |spec: &Value, name: Option<&str>| {
             let mut object = json!({"metadata": {"name": name.unwrap_or("boot")}, "spec": spec});
             with_defaults(schema, &mut object);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, SecretVolumeSource, Volume};
 use operator_api::config::{ArchiveConfig, ArchivedBackup};
-use operator_api::resources::{BackupArchive, FromArchive, KINDS, LocalName};
+use operator_api::resources::{BackupArchive, KINDS, LocalName, RestoreFrom};
 
 use super::Mount;
 use crate::names::{Names, SECRET_MODE};
@@ -42,7 +42,8 @@ pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
 }
 
 /// The backup with which the group `own` begins.
-pub(crate) fn backup(archive: &BackupArchive, from: &FromArchive, own: &Names) -> ArchivedBackup {
+pub(crate) fn backup(archive: &BackupArchive, restore: &RestoreFrom, own: &Names) -> ArchivedBackup {
+    let from = restore.archive.clone().unwrap_or_default();
     let of = Names {
         resource: from.name.clone().unwrap_or_else(|| own.resource.clone()),
         namespace: from.namespace.clone().unwrap_or_else(|| own.namespace.clone()),
@@ -52,7 +53,7 @@ pub(crate) fn backup(archive: &BackupArchive, from: &FromArchive, own: &Names) -
         archive: config(archive, &of),
         name: from.backup.clone(),
         before: from.before.as_ref().map(|before| before.0.to_string()),
-        optional: false,
+        optional: restore.optional,
     }
 }
 

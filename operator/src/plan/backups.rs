@@ -1,65 +1,181 @@
-//! When a group's next backup is due, and how its backups stand. Pure.
+//! When a group's next backup is due, whether it is test-restored, and how the group's backups stand. Pure.
+
+pub(crate) mod job;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use operator_api::resources::{BackupState, QuorateBackup};
+use operator_api::admin::BackupDone;
+use operator_api::resources::{BackupSpec, BackupState, BackupStatus, BackupTrial, QuorateBackup};
 
-use crate::names::SCHEDULED_LABEL;
-use crate::validate::Schedule;
+use crate::names::{GENERATION_ANNOTATION, SCHEDULED_LABEL};
+use crate::validate::{Schedule, Validated};
+
+/// What the status of a group says about its backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub standing: Option<Standing>,
+    pub last_trial: Option<BackupTrial>,
+}
 
 /// How the backups of a group stand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// The newest one that was due is in the archive. Holds its name there.
     Kept(String),
-    /// One did not happen. Holds a reason in one word, and a sentence.
+    /// One did not happen, or cannot be restored. Holds a reason in one word, and a sentence.
     Missed(&'static str, String),
 }
 
-/// Whether a backup has to be taken now. The first one is due at once.
-pub(crate) fn is_due(schedule: &Schedule, taken: &[&QuorateBackup], now: i64) -> bool {
-    let mut scheduled = taken.iter().filter(|backup| is_scheduled(backup));
-    if scheduled.clone().any(|backup| !state(backup).is_final()) {
-        return false;
-    }
-    let Some(last) = scheduled.by_ref().max_by_key(|backup| created(backup)) else {
-        return true;
-    };
-    let next = schedule.after(created(last));
-    let again = (state(last) == BackupState::Failed).then(|| completed(last).saturating_add(AGAIN_AFTER));
-    next.into_iter().chain(again).any(|due| due <= now)
+/// Why a backup makes no progress, or has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// Its pod does not start.
+    Stuck,
+    /// Its Job cannot be created.
+    Refused,
+    /// Its pod ended with an error.
+    Failed,
+    /// The archive holds backups of another group.
+    ForeignArchive,
+    /// It is in the archive, and its test restore failed.
+    TrialFailed,
 }
 
-/// How the backups stand; `None` while the first one is being taken.
-pub(crate) fn standing(schedule: &Schedule, taken: &[&QuorateBackup], now: i64) -> Option<Standing> {
+impl Reason {
+    /// As `status.reason` of a backup, and as the reason of events and of the condition `BackedUp`.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Stuck => "BackupStuck",
+            Self::Refused => "BackupRefused",
+            Self::Failed => "BackupFailed",
+            Self::ForeignArchive => "ForeignArchive",
+            Self::TrialFailed => "TrialFailed",
+        }
+    }
+
+    /// The reason in the status of a backup.
+    pub(crate) fn of(backup: &QuorateBackup) -> Option<Self> {
+        let name = backup.status.as_ref()?.reason.as_deref()?;
+        let all = [
+            Self::Stuck,
+            Self::Refused,
+            Self::Failed,
+            Self::ForeignArchive,
+            Self::TrialFailed,
+        ];
+        all.into_iter().find(|reason| reason.name() == name)
+    }
+}
+
+/// Whether the schedule asks for a backup now. The first one is due at once.
+pub(crate) fn is_due(group: &Validated, taken: &[&QuorateBackup], now: i64) -> bool {
+    let Some(schedule) = &group.backup_schedule else {
+        return false;
+    };
+    let scheduled = taken.iter().filter(|backup| is_scheduled(backup));
+    let mut open = scheduled.clone().filter(|backup| !state(backup).is_final());
+    // A stuck backup gives way to the next one: see `is_waited_for`.
+    if open.any(|backup| Reason::of(backup) != Some(Reason::Stuck)) {
+        return false;
+    }
+    let Some(last) = scheduled.max_by_key(|backup| created(backup)) else {
+        return true;
+    };
+    let has_failed = state(last) == BackupState::Failed;
+    let annotations = last.metadata.annotations.as_ref();
+    let generation = annotations.and_then(|all| all.get(GENERATION_ANNOTATION)?.parse().ok());
+    if has_failed && generation != group.generation {
+        // The change of the resource may have corrected the cause.
+        return true;
+    }
+    let is_retried = has_failed && Reason::of(last) != Some(Reason::TrialFailed);
+    let retry = is_retried.then(|| completed(last).saturating_add(RETRY_AFTER));
+    let next = schedule.after(created(last));
+    next.into_iter().chain(retry).any(|due| due <= now)
+}
+
+/// The newest test restore. Retention deletes the objects of backups, so the group's status remembers it in `recorded`.
+pub(crate) fn last_trial(taken: &[&QuorateBackup], recorded: Option<&BackupTrial>) -> Option<BackupTrial> {
+    let tried = taken
+        .iter()
+        .filter(|backup| backup.spec.trial && state(backup).is_final());
+    let trials = tried.filter_map(|backup| {
+        Some(BackupTrial {
+            backup: backup.status.as_ref()?.backup.clone()?,
+            time: backup.status.as_ref()?.completed_at.clone()?,
+            passed: state(backup) == BackupState::Done,
+        })
+    });
+    trials.chain(recorded.cloned()).max_by_key(|trial| trial.time.0)
+}
+
+/// Whether the next scheduled backup is test-restored: the first one, one in each interval, and each after a failed trial.
+pub(crate) fn is_trial_due(spec: &BackupSpec, last: Option<&BackupTrial>, now: i64) -> bool {
+    let interval = i64::from(spec.trial_interval_days) * DAY;
+    let is_due = |last: &BackupTrial| !last.passed || now - last.time.0.as_second() >= interval - TRIAL_EARLY;
+    interval > 0 && last.is_none_or(is_due)
+}
+
+/// Whether scheduled backups are test-restored, and the newest trial failed. Retention removes nothing then: the older
+/// backups may be the only ones that can be restored.
+pub(crate) fn is_trial_failing(spec: &BackupSpec, last: Option<&BackupTrial>) -> bool {
+    spec.schedule.is_some() && spec.trial_interval_days > 0 && last.is_some_and(|last| !last.passed)
+}
+
+/// How the backups stand. `None` while the first one is being taken, and without a schedule while nothing is wrong.
+pub(crate) fn standing(
+    group: &Validated,
+    taken: &[&QuorateBackup],
+    last_trial: Option<&BackupTrial>,
+    now: i64,
+) -> Option<Standing> {
     let newest = |wanted: BackupState| {
-        let such = taken.iter().filter(|backup| state(backup) == wanted);
+        let such = taken.iter().copied().filter(|backup| state(backup) == wanted);
         such.max_by_key(|backup| completed(backup))
     };
-    let (kept, failed) = (newest(BackupState::Done), newest(BackupState::Failed));
-    if let Some(failed) = failed.filter(|failed| kept.is_none_or(|kept| completed(kept) <= completed(failed)))
-    {
-        let why = failed.status.as_ref().and_then(|status| status.message.clone());
-        let why = why.unwrap_or_else(|| "nobody knows why".to_owned());
-        let name = failed.metadata.name.as_deref().unwrap_or_default();
-        return Some(Standing::Missed("BackupFailed", format!("{name} failed: {why}")));
+    let kept = newest(BackupState::Done);
+    let failed = newest(BackupState::Failed);
+    let failed = failed.filter(|failed| kept.is_none_or(|kept| completed(kept) <= completed(failed)));
+    let troubled = first(taken).filter(|backup| Reason::of(backup).is_some());
+    if let Some(backup) = troubled.or(failed) {
+        let reason = Reason::of(backup).unwrap_or(Reason::Failed);
+        let name = backup.metadata.name.as_deref().unwrap_or_default();
+        let how = if troubled.is_some() {
+            "is delayed"
+        } else {
+            "failed"
+        };
+        let why = message(backup).unwrap_or("no cause was reported");
+        return Some(Standing::Missed(reason.name(), format!("{name} {how}: {why}")));
     }
-    let since = match kept {
+    let (spec, schedule) = group.backup.as_ref().zip(group.backup_schedule.as_ref())?;
+    if let Some(trial) = last_trial.filter(|_| is_trial_failing(spec, last_trial)) {
+        let why = format!(
+            "the test restore of {} failed, and none has passed since",
+            trial.backup
+        );
+        return Some(Standing::Missed(Reason::TrialFailed.name(), why));
+    }
+    late(schedule, taken, kept, now).or_else(|| Some(Standing::Kept(kept?.status.as_ref()?.backup.clone()?)))
+}
+
+fn late(
+    schedule: &Schedule,
+    taken: &[&QuorateBackup],
+    kept: Option<&QuorateBackup>,
+    now: i64,
+) -> Option<Standing> {
+    let due = match kept {
         Some(kept) => schedule.after(created(kept))?,
         None => taken.iter().map(|backup| created(backup)).min()?,
     };
-    if now.saturating_sub(since) > LATE_AFTER {
-        let waits = taken.iter().filter(|backup| !state(backup).is_final());
-        let waits = waits
-            .filter_map(|backup| backup.status.as_ref()?.message.as_deref())
-            .next();
-        let why = waits.unwrap_or("it takes longer than expected");
-        return Some(Standing::Missed(
+    (now.saturating_sub(due) > LATE_AFTER).then(|| {
+        let why = first(taken).and_then(message);
+        let why = why.unwrap_or("it takes longer than expected");
+        Standing::Missed(
             "BackupLate",
             format!("the backup that was due is not there: {why}"),
-        ));
-    }
-    let name = kept?.status.as_ref()?.backup.clone()?;
-    Some(Standing::Kept(name))
+        )
+    })
 }
 
 /// Which of these backups is taken first. All others of the same group wait for it.
@@ -71,19 +187,35 @@ pub(crate) fn first<'a>(taken: &[&'a QuorateBackup]) -> Option<&'a QuorateBackup
     })
 }
 
-/// Objects whose backups are gone, or that only say that an older one failed.
-pub(crate) fn outdated<'a>(taken: &[&'a QuorateBackup], removed: &[String]) -> Vec<&'a QuorateBackup> {
-    let mut failed: Vec<_> = taken
+/// Whether another backup of the group waits for this one. If this one is stuck, it fails and lets the other one run.
+pub(crate) fn is_waited_for(backup: &QuorateBackup, taken: &[&QuorateBackup]) -> bool {
+    let mut others = taken
         .iter()
-        .filter(|backup| is_scheduled(backup) && state(backup) == BackupState::Failed)
-        .copied()
-        .collect();
-    failed.sort_by_key(|backup| std::cmp::Reverse(created(backup)));
-    let gone = taken.iter().copied().filter(|backup| {
+        .filter(|other| other.metadata.name != backup.metadata.name);
+    others.any(|other| state(other) == BackupState::Waiting)
+}
+
+/// Objects of scheduled backups that `done` removed from the archive, or that only say that an older backup failed.
+pub(crate) fn outdated<'a>(taken: &[&'a QuorateBackup], done: Option<&BackupDone>) -> Vec<&'a QuorateBackup> {
+    let is_removed = |backup: &&QuorateBackup| {
         let name = backup.status.as_ref().and_then(|status| status.backup.as_ref());
-        is_scheduled(backup) && name.is_some_and(|name| removed.contains(name))
-    });
-    gone.chain(failed.into_iter().skip(FAILED_KEPT)).collect()
+        // `removed` is cut to fit a termination message. Names sort by time.
+        name.zip(done).is_some_and(|(name, done)| {
+            done.removed.contains(name) || done.oldest_kept.as_ref().is_some_and(|oldest| name < oldest)
+        })
+    };
+    let scheduled = taken.iter().copied().filter(|backup| is_scheduled(backup));
+    let (mut gone, mut others): (Vec<_>, Vec<_>) = scheduled.partition(is_removed);
+    others.retain(|backup| state(backup) == BackupState::Failed);
+    others.sort_by_key(|backup| std::cmp::Reverse(created(backup)));
+    gone.extend(others.into_iter().skip(FAILED_KEPT));
+    gone
+}
+
+/// Whether a backup had ended before the resource was created. It is of a deleted group with the same name, and says
+/// nothing about this one.
+pub(crate) fn is_of_predecessor(group: &Validated, backup: &QuorateBackup) -> bool {
+    state(backup).is_final() && completed(backup) < seconds(group.created.as_ref())
 }
 
 /// Whether the operator made it by the schedule.
@@ -92,12 +224,24 @@ pub(crate) fn is_scheduled(backup: &QuorateBackup) -> bool {
     labels.is_some_and(|labels| labels.contains_key(SCHEDULED_LABEL))
 }
 
-fn state(backup: &QuorateBackup) -> BackupState {
-    backup
-        .status
-        .as_ref()
-        .map(|status| status.state)
-        .unwrap_or_default()
+/// `Waiting` until it has a status.
+pub(crate) fn state(backup: &QuorateBackup) -> BackupState {
+    let status = backup.status.as_ref();
+    status.map(|status| status.state).unwrap_or_default()
+}
+
+/// A status with a message, which is cut to the length that the CRD allows.
+pub(crate) fn status(state: BackupState, reason: Option<Reason>, message: &str) -> BackupStatus {
+    BackupStatus {
+        state,
+        reason: reason.map(|reason| reason.name().to_owned()),
+        message: Some(message.chars().take(MESSAGE_CHARS_MAX).collect()),
+        ..BackupStatus::default()
+    }
+}
+
+fn message(backup: &QuorateBackup) -> Option<&str> {
+    backup.status.as_ref()?.message.as_deref()
 }
 
 fn created(backup: &QuorateBackup) -> i64 {
@@ -105,120 +249,31 @@ fn created(backup: &QuorateBackup) -> i64 {
 }
 
 fn completed(backup: &QuorateBackup) -> i64 {
-    seconds(
-        backup
-            .status
-            .as_ref()
-            .and_then(|status| status.completed_at.as_ref()),
-    )
+    let status = backup.status.as_ref();
+    seconds(status.and_then(|status| status.completed_at.as_ref()))
 }
 
 fn seconds(time: Option<&Time>) -> i64 {
     time.map_or(0, |time| time.0.as_second())
 }
 
-/// After how many seconds a backup that failed is tried again, if its schedule does not do so sooner.
-const AGAIN_AFTER: i64 = 15 * 60;
+const DAY: i64 = 24 * 60 * 60;
 
-/// For how many seconds a backup may be overdue before somebody has to look.
+/// By how many seconds a trial may come early. A trial ends some time after its backup was due; without this, a daily
+/// schedule would miss a daily trial every other day.
+const TRIAL_EARLY: i64 = 60 * 60;
+
+/// After how many seconds a backup that failed is retried, if its schedule does not do so sooner.
+const RETRY_AFTER: i64 = 15 * 60;
+
+/// For how many seconds a backup may be overdue before `BackedUp` turns false.
 const LATE_AFTER: i64 = 60 * 60;
 
 /// How many objects that say why a backup failed stay.
 const FAILED_KEPT: usize = 3;
 
+/// The longest message that the CRD allows, in characters.
+const MESSAGE_CHARS_MAX: usize = 1024;
+
 #[cfg(test)]
-mod tests {
-    use chrono::{DateTime, Utc};
-    use serde_json::json;
-
-    use super::*;
-
-    const NOON: i64 = 1_798_804_800;
-
-    fn at(time: i64) -> String {
-        DateTime::<Utc>::from_timestamp(time, 0)
-            .unwrap()
-            .to_rfc3339_opts(chrono::SecondsFormat::Secs, true)
-    }
-
-    /// A backup by the schedule, made and ended at these times.
-    fn backup(name: &str, created: i64, state: &str, completed: i64) -> QuorateBackup {
-        serde_json::from_value(json!({
-            "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup",
-            "metadata": {"name": name, "creationTimestamp": at(created), "labels": {SCHEDULED_LABEL: "true"}},
-            "spec": {"of": {"kind": "KvCluster", "name": "settings"}},
-            "status": {"state": state, "completedAt": at(completed), "backup": format!("{name}Z"), "message": "why"},
-        }))
-        .unwrap()
-    }
-
-    #[test]
-    fn backup_is_due_at_once_then_by_its_schedule_and_soon_after_a_failure() {
-        let daily = Schedule::read("30 12 * * *").unwrap();
-        let done = backup("a", NOON, "Done", NOON + 5);
-        let failed = backup("a", NOON + 1800, "Failed", NOON + 1805);
-        let running = backup("b", NOON + 1800, "Running", 0);
-        for (taken, now, expected) in [
-            (vec![], NOON, true),
-            (vec![&done], NOON + 1799, false),
-            (vec![&done], NOON + 1800, true),
-            (vec![&done, &running], NOON + 90_000, false),
-            (vec![&failed], NOON + 1805 + AGAIN_AFTER - 1, false),
-            (vec![&failed], NOON + 1805 + AGAIN_AFTER, true),
-        ] {
-            assert_eq!(is_due(&daily, &taken, now), expected, "{taken:?} at {now}");
-        }
-    }
-
-    #[test]
-    fn backups_stand_as_the_newest_one_that_was_due() {
-        let hourly = Schedule::read("0 * * * *").unwrap();
-        let done = backup("a", NOON, "Done", NOON + 5);
-        let failed = backup("b", NOON + 3600, "Failed", NOON + 3605);
-        let later = backup("c", NOON + 4600, "Done", NOON + 4605);
-        let stuck = backup("b", NOON + 3600, "Running", 0);
-        let reason = |taken: &[&QuorateBackup], now| match standing(&hourly, taken, now) {
-            None => "none".to_owned(),
-            Some(Standing::Kept(name)) => name,
-            Some(Standing::Missed(reason, _)) => reason.to_owned(),
-        };
-        assert_eq!(reason(&[], NOON), "none");
-        assert_eq!(reason(&[&stuck], NOON + 3700), "none");
-        assert_eq!(reason(&[&stuck], NOON + 7300), "BackupLate");
-        assert_eq!(reason(&[&done], NOON + 10), "aZ");
-        assert_eq!(reason(&[&done, &stuck], NOON + 7000), "aZ");
-        assert_eq!(reason(&[&done, &stuck], NOON + 7300), "BackupLate");
-        assert_eq!(reason(&[&done, &failed], NOON + 3700), "BackupFailed");
-        assert_eq!(reason(&[&done, &failed, &later], NOON + 4700), "cZ");
-    }
-
-    #[test]
-    fn one_backup_of_a_group_is_taken_after_the_other() {
-        let (old, new) = (
-            backup("b", NOON, "Waiting", 0),
-            backup("a", NOON + 1, "Waiting", 0),
-        );
-        let running = backup("c", NOON + 2, "Running", 0);
-        let name = |taken: &[&QuorateBackup]| first(taken).and_then(|first| first.metadata.name.clone());
-        assert_eq!(name(&[&new, &old]).as_deref(), Some("b"));
-        assert_eq!(name(&[&new, &old, &running]).as_deref(), Some("c"));
-        assert_eq!(name(&[&backup("a", NOON, "Done", NOON)]), None);
-    }
-
-    #[test]
-    fn objects_go_with_their_backups_and_few_failures_stay() {
-        let done = backup("a", NOON, "Done", NOON);
-        let failed: Vec<_> = (1..=4)
-            .map(|n| backup(&n.to_string(), NOON + n, "Failed", NOON + n))
-            .collect();
-        let taken: Vec<_> = failed.iter().chain([&done]).collect();
-        let names = |removed: &[String]| {
-            let gone = outdated(&taken, removed);
-            gone.iter()
-                .filter_map(|backup| backup.metadata.name.clone())
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(names(&[]), ["1"]);
-        assert_eq!(names(&["aZ".to_owned()]), ["a", "1"]);
-    }
-}
+mod tests;

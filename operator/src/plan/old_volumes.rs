@@ -35,7 +35,13 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
         ));
     }
     let all: Vec<_> = old.iter().collect();
-    (group.agent.restore_from.is_some() && !all.is_empty()).then(|| {
+    // An optional restore is for a group without data: one that has its volumes continues with them.
+    let is_optional = group
+        .agent
+        .restore_archived
+        .as_ref()
+        .is_some_and(|from| from.optional);
+    (group.agent.restore_from.is_some() && !is_optional && !all.is_empty()).then(|| {
         format!(
             "a deleted {} {} left its volumes, and `restoreFrom` overwrites nothing: to go on with what they hold, take \
              `restoreFrom` out; to begin with the backup, delete them (kubectl delete pvc {})",
@@ -80,6 +86,10 @@ mod tests {
     #[test]
     fn group_that_was_deleted_goes_on_with_its_volumes() {
         assert_eq!(refused(json!({}), "kv"), "");
+        let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
+        let optional =
+            json!({"backup": {"archive": archive}, "restoreFrom": {"type": "Archive", "optional": true}});
+        assert_eq!(refused(optional, "kv"), "");
     }
 
     #[test]

@@ -100,7 +100,21 @@ pub(crate) fn of_status(former: Option<&GroupStatus>, status: &GroupStatus) -> V
     {
         events.push(normal(&progressing.reason, &progressing.message));
     }
+    events.extend(of_backups(former, status));
     events
+}
+
+/// Tells when backups get into trouble, and when one is in the archive again.
+fn of_backups(former: Option<&GroupStatus>, status: &GroupStatus) -> Option<Event> {
+    let was = former.and_then(|former| condition(former, "BackedUp"));
+    let now = condition(status, "BackedUp")?;
+    if now.status == "True" {
+        was.filter(|was| was.status != "True")
+            .map(|_| normal("BackedUp", &now.message))
+    } else {
+        let is_new = was.is_none_or(|was| was.message != now.message);
+        is_new.then(|| warning(&now.reason, &now.message))
+    }
 }
 
 fn condition<'a>(status: &'a GroupStatus, type_: &str) -> Option<&'a Condition> {

@@ -44,13 +44,6 @@ pub(super) fn pod_shape(spec: &GroupSpec, settings: &Settings) -> Result<PodShap
         .clone()
         .or_else(|| settings.agent_image.clone())
         .ok_or(Invalid::NoImage)?;
-    let amounts = |amounts: &BTreeMap<String, api::Quantity>| {
-        let amounts: BTreeMap<_, _> = amounts
-            .iter()
-            .map(|(name, amount)| (name.clone(), Quantity(amount.0.clone())))
-            .collect();
-        (!amounts.is_empty()).then_some(amounts)
-    };
     Ok(PodShape {
         image,
         image_pull_policy: spec.image_pull_policy.map(|policy| match policy {
@@ -65,11 +58,7 @@ pub(super) fn pod_shape(spec: &GroupSpec, settings: &Settings) -> Result<PodShap
                 name: secret.name.clone(),
             })
             .collect(),
-        resources: ResourceRequirements {
-            requests: amounts(&with_usual_requests(&spec.resources)),
-            limits: amounts(&spec.resources.limits),
-            ..ResourceRequirements::default()
-        },
+        resources: resources(&spec.resources),
         node_selector: spec.scheduling.node_selector.clone(),
         tolerations: spec.scheduling.tolerations.iter().map(toleration).collect(),
         priority_class_name: spec.scheduling.priority_class_name.clone(),
@@ -88,6 +77,22 @@ pub(super) fn pod_shape(spec: &GroupSpec, settings: &Settings) -> Result<PodShap
         },
         topology_spread: spec.scheduling.topology_spread_constraints.clone(),
     })
+}
+
+/// What a container requests and may use.
+pub(crate) fn resources(given: &api::Resources) -> ResourceRequirements {
+    let amounts = |amounts: &BTreeMap<String, api::Quantity>| {
+        let amounts: BTreeMap<_, _> = amounts
+            .iter()
+            .map(|(name, amount)| (name.clone(), Quantity(amount.0.clone())))
+            .collect();
+        (!amounts.is_empty()).then_some(amounts)
+    };
+    ResourceRequirements {
+        requests: amounts(&with_usual_requests(given)),
+        limits: amounts(&given.limits),
+        ..ResourceRequirements::default()
+    }
 }
 
 /// Adds usual requests where the resource has none: a ResourceQuota may refuse pods without requests. A limit

@@ -145,6 +145,9 @@ spec:
               backup:
                 description: Backups that happen by themselves, and where all backups of the group are kept.
                 properties:
+                  adoptArchive:
+                    description: 'Whether backups are written although the group''s folder in the archive holds those of another group, which are never removed. Default: false.'
+                    type: boolean
                   archive:
                     description: 'Where they are kept. Groups may share one place: each has a folder of its own there.'
                     properties:
@@ -251,12 +254,41 @@ spec:
                         minimum: 1
                         type: integer
                     type: object
+                  resources:
+                    description: 'What the backup pod requests and may use. Default: the same as a member.'
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          minimum: 0
+                          pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
+                          x-kubernetes-int-or-string: true
+                        description: 'What a pod may use at most, by resource: `cpu`, `memory`. Default: no limit.'
+                        maxProperties: 16
+                        type: object
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          minimum: 0
+                          pattern: ^[0-9]+(\.[0-9]{1,9})?([KMGTPE]i|[munkMGTPE])?$
+                          x-kubernetes-int-or-string: true
+                        description: 'What the scheduler reserves for each pod, by resource: `cpu`, `memory`.'
+                        maxProperties: 16
+                        type: object
+                    type: object
                   schedule:
-                    description: 'When backups are taken, as `cron` writes it, in UTC: minute, hour, day of the month, month, day of the week. The first one is taken at once. Default: only when a `QuorateBackup` asks for one.'
+                    description: 'When backups are taken, as `cron` writes it, in UTC: minute, hour, day of the month, month, day of the week. The first one is taken when the group is bootstrapped. Default: only when a `QuorateBackup` asks for one.'
                     maxLength: 100
                     minLength: 9
                     pattern: ^\s*(\S+\s+){4}\S+\s*$
                     type: string
+                  trialIntervalDays:
+                    default: 7
+                    description: 'Days between two test restores of a scheduled backup, 0 to 365. 0 turns them off. Default: 7.'
+                    format: int32
+                    maximum: 365
+                    minimum: 0
+                    type: integer
                 required:
                 - archive
                 type: object
@@ -426,7 +458,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               inheritedMetadata:
-                description: Labels and annotations of all objects that the operator makes for the resource, except its pods, volumes, Secrets and EndpointSlices. Pods and the clients' Service can have more. A change replaces no pod.
+                description: Labels and annotations of all objects that the operator makes for the resource, except the members' pods, volumes, Secrets and EndpointSlices. Pods and the clients' Service can have more. A change replaces no pod.
                 properties:
                   annotations:
                     additionalProperties:
@@ -707,6 +739,30 @@ spec:
                 minLength: 1
                 pattern: ^([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace)(,([A-Za-z0-9_:]+=)?(off|error|warn|info|debug|trace))*$
                 type: string
+              networkPolicy:
+                description: 'Which sources may connect. Default: all to the client and admin ports, only the group''s own pods to the peer port.'
+                properties:
+                  adminFrom:
+                    description: 'The same for the admin port, which has the metrics. The operator and backup pods are always admitted. Default: all sources.'
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  clientsFrom:
+                    description: 'Sources that may reach the client ports, at most 32: each is a `NetworkPolicyPeer` of Kubernetes. An empty list admits only the group''s own pods. Default: all sources.'
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  enabled:
+                    default: true
+                    description: 'Whether the operator creates NetworkPolicies. With false it deletes its own, and yours decide. Default: true.'
+                    type: boolean
+                type: object
               pod:
                 default: {}
                 description: What the members' pods have besides what the operator gives them. A change replaces the pods one by one, as an upgrade does.
@@ -964,6 +1020,9 @@ spec:
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                     type: object
+                  optional:
+                    description: 'With type `Archive`: whether the group bootstraps empty if the archive has no backup, so that one manifest serves the first day and disaster recovery. An archive that cannot be read never counts as empty. Default: false.'
+                    type: boolean
                   persistentVolumeClaim:
                     description: 'With type `PersistentVolumeClaim`: the backup''s file on a volume that every member can mount. It is mounted read-only.'
                     properties:
@@ -1018,6 +1077,8 @@ spec:
                   rule: (self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)
                 - message: '`archive` may be set with type ''Archive'' only'
                   rule: self.type == 'Archive' || !has(self.archive)
+                - message: '`optional` may be true with type ''Archive'' only'
+                  rule: self.type == 'Archive' || !has(self.optional) || !self.optional
               scheduling:
                 default:
                   spread: Required
@@ -1377,8 +1438,8 @@ spec:
               rule: '!self.hibernate || self.storage.type == ''PersistentVolume'''
             - message: '`replicas` may not fall while the group hibernates: members have to be awake to leave it'
               rule: '!oldSelf.hibernate || self.replicas >= oldSelf.replicas'
-            - message: '`restoreFrom` may be taken out, but not be added or changed: it is for a new group'
-              rule: '!has(self.restoreFrom) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
+            - message: '`restoreFrom` may be taken out, but not be added or changed unless it is `optional`: it is for a new group'
+              rule: '!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
             - message: '`backup.archive` must say where the backup is, with type ''Archive'' of `restoreFrom`'
               rule: '!has(self.restoreFrom) || self.restoreFrom.type != ''Archive'' || has(self.backup)'
           status:
@@ -1497,6 +1558,25 @@ spec:
                 required:
                 - groupId
                 - state
+                type: object
+              lastBackupTrial:
+                description: The newest test restore of a backup.
+                properties:
+                  backup:
+                    description: The backup's name in the archive.
+                    maxLength: 300
+                    type: string
+                  passed:
+                    description: Whether a group was restored from the backup, and served.
+                    type: boolean
+                  time:
+                    description: When the test ended.
+                    format: date-time
+                    type: string
+                required:
+                - backup
+                - passed
+                - time
                 type: object
               leader:
                 description: The member that leads; none while there is no leader.

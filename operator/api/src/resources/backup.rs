@@ -6,14 +6,14 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::LocalName;
+use super::{LocalName, Resources};
 
 /// Where the group's backups are kept, and when they are taken.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSpec {
     /// When backups are taken, as `cron` writes it, in UTC: minute, hour, day of the month, month, day of the week. The
-    /// first one is taken at once. Default: only when a `QuorateBackup` asks for one.
+    /// first one is taken when the group is bootstrapped. Default: only when a `QuorateBackup` asks for one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 9, max = 100), regex(pattern = r"^\s*(\S+\s+){4}\S+\s*$"))]
     pub schedule: Option<String>,
@@ -22,6 +22,17 @@ pub struct BackupSpec {
     pub keep: BackupKeep,
     /// Where they are kept. Groups may share one place: each has a folder of its own there.
     pub archive: BackupArchive,
+    /// Days between two test restores of a scheduled backup, 0 to 365. 0 turns them off. Default: 7.
+    #[serde(default = "trial_interval_days")]
+    #[schemars(range(min = 0, max = 365))]
+    pub trial_interval_days: i32,
+    /// Whether backups are written although the group's folder in the archive holds those of another group, which are never
+    /// removed. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopt_archive: bool,
+    /// What the backup pod requests and may use. Default: the same as a member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resources: Option<Resources>,
 }
 
 /// Which backups stay. The newest one always does.
@@ -130,6 +141,10 @@ pub struct VolumeArchive {
     status = "BackupStatus",
     derive = "PartialEq",
     doc = "One backup of a group.",
+    // Only new objects are checked: the operator has to write the status of older ones.
+    validation = Rule::new("self.metadata.name.size() <= 63 || oldSelf.hasValue()")
+        .optional_old_self(true)
+        .message("the name may have at most 63 characters: it names a Job"),
     printcolumn = r#"{"name":"Of","type":"string","jsonPath":".spec.of.name"}"#,
     printcolumn = r#"{"name":"State","type":"string","jsonPath":".status.state"}"#,
     printcolumn = r#"{"name":"Backup","type":"string","jsonPath":".status.backup"}"#,
@@ -189,10 +204,28 @@ pub struct BackupStatus {
     /// When it was done, or had failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
+    /// Why it is delayed or has failed, in one word: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive` or
+    /// `TrialFailed`. None while nothing is wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub reason: Option<String>,
     /// What went wrong or is waited for, in a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub message: Option<String>,
+}
+
+/// The test restore of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupTrial {
+    /// The backup's name in the archive.
+    #[schemars(length(max = 300))]
+    pub backup: String,
+    /// When the test ended.
+    pub time: Time,
+    /// Whether a group was restored from the backup, and served.
+    pub passed: bool,
 }
 
 /// How far a backup is.
@@ -228,6 +261,10 @@ impl Default for BackupKeep {
 
 const fn kept() -> i32 {
     30
+}
+
+const fn trial_interval_days() -> i32 {
+    7
 }
 
 /// The rule of all kinds whose groups can begin with a backup of an archive.

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backup::BackupSpec;
+use super::network_policy::NetworkPolicySpec;
 use super::pods::{InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodSpec};
 use super::quantity::Quantity;
 use super::scheduling::Scheduling;
@@ -70,7 +71,7 @@ pub struct GroupSpec {
     /// as an upgrade does.
     #[serde(default)]
     pub pod: PodSpec,
-    /// Labels and annotations of all objects that the operator makes for the resource, except its pods, volumes, Secrets and
+    /// Labels and annotations of all objects that the operator makes for the resource, except the members' pods, volumes, Secrets and
     /// EndpointSlices. Pods and the clients' Service can have more. A change replaces no pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_metadata: Option<InheritedMetadata>,
@@ -80,6 +81,9 @@ pub struct GroupSpec {
     /// The PodMonitor by which Prometheus finds the members, where the Prometheus operator is installed.
     #[serde(default)]
     pub pod_monitor: PodMonitorSpec,
+    /// Which sources may connect. Default: all to the client and admin ports, only the group's own pods to the peer port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_policy: Option<NetworkPolicySpec>,
     /// Mutual TLS between members.
     #[serde(default)]
     pub tls: TlsSpec,

@@ -16,7 +16,9 @@ use serde::{Deserialize, Serialize};
     validation = Rule::new("(self.type == 'PersistentVolumeClaim') == has(self.persistentVolumeClaim)")
         .message("`persistentVolumeClaim` must be set with type 'PersistentVolumeClaim', and may not be set otherwise"),
     validation = Rule::new("self.type == 'Archive' || !has(self.archive)")
-        .message("`archive` may be set with type 'Archive' only")
+        .message("`archive` may be set with type 'Archive' only"),
+    validation = Rule::new("self.type == 'Archive' || !has(self.optional) || !self.optional")
+        .message("`optional` may be true with type 'Archive' only")
 )]
 pub struct RestoreFrom {
     /// Where the backup is. `Secret` or `PersistentVolumeClaim`: in such an object of this namespace.
@@ -35,6 +37,10 @@ pub struct RestoreFrom {
     /// namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<FromArchive>,
+    /// With type `Archive`: whether the group bootstraps empty if the archive has no backup, so that one manifest serves
+    /// the first day and disaster recovery. An archive that cannot be read never counts as empty. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
 }
 
 /// Which backup of an archive.
@@ -64,9 +70,10 @@ pub struct FromArchive {
 /// The rule of kinds whose groups can begin with a backup.
 pub(crate) fn restore_from_stays() -> Rule {
     Rule::new(
-        "!has(self.restoreFrom) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)",
+        "!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || \
+         (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)",
     )
-    .message("`restoreFrom` may be taken out, but not be added or changed: it is for a new group")
+    .message("`restoreFrom` may be taken out, but not be added or changed unless it is `optional`: it is for a new group")
 }
 
 /// Where a backup is.

@@ -5,6 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupTrial;
 use crate::admin::Role;
 use crate::membership::Initialization;
 
@@ -71,6 +72,9 @@ pub struct GroupStatus {
     /// What a running upgrade does right now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_step: Option<UpgradeStep>,
+    /// The newest test restore of a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup_trial: Option<BackupTrial>,
 }
 
 /// The leader of a group.

@@ -21,6 +21,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         );
         return notes.findings;
     }
+    super::backups::check(group, &mut notes);
     if let Some(hibernated) = group.condition("Hibernated") {
         notes.good("pods", &hibernated.message);
         storage(group, &mut notes);

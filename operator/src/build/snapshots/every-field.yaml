@@ -351,6 +351,7 @@ spec:
   - ports:
     - port: 9400
       protocol: TCP
+  - ports:
     - port: 6969
       protocol: UDP
   - from:

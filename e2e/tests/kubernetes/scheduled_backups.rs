@@ -1,0 +1,178 @@
+//! Backups that go wrong say so and block no later one, and one manifest serves the first day and a disaster.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use e2e::eventually;
+use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, image};
+use e2e::program::release_program;
+use serde_json::{Value, json};
+
+const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: archive}, \
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 256Mi}}}}";
+
+/// A store of one member whose volume goes with it. After its first backup, the schedule asks for none for a long time.
+fn manifest(change: impl FnOnce(&mut Value)) -> String {
+    let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
+    let mut spec = json!({
+        "replicas": 1, "timing": "Edge", "drainSeconds": 0, "storage": {"size": "256Mi", "whenDeleted": "Delete"},
+        "backup": {"schedule": "0 0 29 2 *", "keep": {"last": 1}, "archive": archive},
+    });
+    change(&mut spec);
+    json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "saved"}, "spec": spec})
+        .to_string()
+}
+
+fn ask_for_backup(space: &Space<'_>, name: &str) {
+    let backup = json!({
+        "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup", "metadata": {"name": name},
+        "spec": {"of": {"kind": "KvCluster", "name": "saved"}},
+    });
+    space.apply(&backup.to_string()).unwrap();
+}
+
+/// Waits until a backup is in this state, and returns its status.
+fn await_state(space: &Space<'_>, name: &str, state: &str) -> Value {
+    let has_state = |backup: &Value| {
+        ensure!(backup["status"]["state"] == state, "{}", backup["status"]);
+        Ok(backup["status"].clone())
+    };
+    space
+        .await_object("quoratebackup", name, PATIENCE, has_state)
+        .unwrap()
+}
+
+/// Waits until `BackedUp` has this reason, and returns its message.
+fn await_backed_up(space: &Space<'_>, reason: &str) -> String {
+    let has_reason = |resource: &Value| {
+        let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
+        let found = conditions.find(|condition| condition["type"] == "BackedUp");
+        let found = found.context("it has no condition BackedUp")?;
+        ensure!(found["reason"] == reason, "{found}");
+        Ok(found["message"].as_str().unwrap_or_default().to_owned())
+    };
+    space
+        .await_object("kvcluster", "saved", PATIENCE, has_reason)
+        .unwrap()
+}
+
+/// Waits until no object of these kinds has this label.
+fn await_none(space: &Space<'_>, kinds: &str, label: &str) {
+    eventually(&format!("no {kinds} are left"), PATIENCE, || {
+        let left = space.kubectl(&["get", kinds, "--selector", label, "-o", "name"])?;
+        ensure!(left.trim().is_empty(), "{left}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+/// Deletes the store with its volume. The archive stays.
+fn lose_store(space: &Space<'_>) {
+    space.kubectl(&["delete", "kvcluster", "saved"]).unwrap();
+    await_none(space, "pods,pvc,secrets", "app.kubernetes.io/name=quorate");
+}
+
+#[test]
+fn one_manifest_bootstraps_and_restores_and_an_empty_group_leaves_the_archive_alone() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Space::new(&cluster, "reapplied").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    space.apply(ARCHIVE).unwrap();
+    let always = manifest(|spec| spec["restoreFrom"] = json!({"type": "Archive", "optional": true}));
+    let saved = KvCluster::apply(&space, "saved", &always).unwrap();
+    let client = ClientPod::start(&space, "client", None).unwrap();
+    await_backed_up(&space, "Kept");
+    assert_eq!(saved.get().unwrap()["status"]["lastBackupTrial"]["passed"], true);
+    client.key("saved", "colour", Some("red")).unwrap();
+    ask_for_backup(&space, "with-data");
+    await_state(&space, "with-data", "Done");
+    await_none(&space, "jobs,pods", "app.kubernetes.io/component=kv-backup");
+
+    lose_store(&space);
+    space.apply(&manifest(|_| {})).unwrap();
+    let message = await_backed_up(&space, "ForeignArchive");
+    assert!(message.contains("`backup.adoptArchive: true`"), "{message}");
+
+    lose_store(&space);
+    KvCluster::apply(&space, "saved", &always).unwrap();
+    assert_eq!(client.key("saved", "colour", None).unwrap(), "red");
+    await_backed_up(&space, "Kept");
+}
+
+#[test]
+fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Space::new(&cluster, "stuck").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    space.apply(ARCHIVE).unwrap();
+    let typo =
+        manifest(|spec| spec["backup"]["archive"]["encryptionSecretRef"] = json!({"name": "mistyped"}));
+    space.apply(&typo).unwrap();
+    run_foreign_job(&space, "before-upgrade");
+    let message = await_backed_up(&space, "BackupStuck");
+    assert!(message.contains("secret \"mistyped\" not found"), "{message}");
+    for command in ["doctor", "status"] {
+        let mut plugin = Command::new(release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap());
+        let output = plugin
+            .args(["--namespace", space.name(), command, "saved"])
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(&message),
+            "{output:?}"
+        );
+    }
+    let warnings = "--field-selector=involvedObject.kind=KvCluster,reason=BackupStuck";
+    let warnings = space.kubectl(&["get", "events", warnings]).unwrap();
+    assert!(warnings.contains("mistyped"), "{warnings}");
+
+    // The stuck backup gives way. The new one has the same mistake, until the corrected resource replaces its Job.
+    ask_for_backup(&space, "now");
+    await_state(&space, "now", "Running");
+    space.apply(&manifest(|_| {})).unwrap();
+    let done = await_state(&space, "now", "Done");
+    assert!(done["backup"].as_str().unwrap().ends_with("Z_now"), "{done}");
+    await_idle(&space);
+
+    ask_for_backup(&space, "before-upgrade");
+    assert_eq!(
+        await_state(&space, "before-upgrade", "Failed")["backup"],
+        Value::Null
+    );
+    let message = await_backed_up(&space, "BackupRefused");
+    assert!(message.contains("a Job before-upgrade exists"), "{message}");
+    space.get("job", "before-upgrade").unwrap();
+}
+
+/// Waits until the schedule has retried its backup: no further one will come.
+fn await_idle(space: &Space<'_>) {
+    eventually("a scheduled backup is done", PATIENCE, || {
+        let backups = space.list("quoratebackups", "quorate.dev/scheduled")?;
+        ensure!(
+            backups.iter().any(|backup| backup["status"]["state"] == "Done"),
+            "{backups:?}"
+        );
+        Ok(())
+    })
+    .unwrap();
+}
+
+/// Runs a Job that does nothing, and waits until it is complete.
+fn run_foreign_job(space: &Space<'_>, name: &str) {
+    let pod = json!({
+        "restartPolicy": "Never",
+        "automountServiceAccountToken": false,
+        "securityContext": {"runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": {"type": "RuntimeDefault"}},
+        "containers": [{
+            "name": "hook", "image": image("clients").unwrap(), "imagePullPolicy": "IfNotPresent",
+            "command": ["/bin/sleep", "0"],
+            "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+        }],
+    });
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": {"template": {"spec": pod}}});
+    space.apply(&job.to_string()).unwrap();
+    space.await_condition("job", name, "Complete", PATIENCE).unwrap();
+}
