@@ -144,6 +144,8 @@ pub(crate) struct Admin {
     /// The file for a backup that is sent to this member before it founds its group. `None` when it accepts
     /// none.
     pub sent_backup: Option<PathBuf>,
+    /// Reads that file as the bootstrap will.
+    pub read_backup: replication::ReadBackup,
     pub neighbourhood: Neighbourhood,
     pub metrics: Arc<Metrics>,
     /// The token that changing requests carry; without one they are refused.

@@ -23,12 +23,13 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admin::{self, Admin, Archived, Phase};
+use crate::backup;
 use crate::config::DataDir;
 use crate::group;
 use crate::kubernetes::Route;
 use crate::machine::{self, Cache, Machine};
 use crate::members;
-use crate::services::{self, Started};
+use crate::services;
 use crate::telemetry::{self, Metrics};
 use surroundings::{Start, Surroundings};
 
@@ -43,11 +44,14 @@ pub(crate) struct Args {
     config: Option<PathBuf>,
     #[command(flatten)]
     machine: machine::Options,
+    #[command(flatten)]
+    at_bootstrap: backup::AtBootstrap,
 }
 
 /// Runs the member until it is asked to stop, or cannot go on.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let (config, machine) = machine::read(args.service, args.config.as_deref(), &args.machine)?;
+    let (mut config, machine) = machine::read(args.service, args.config.as_deref(), &args.machine)?;
+    args.at_bootstrap.apply(&mut config);
     addresses::leave_root(&config)?;
     telemetry::start_logging(config.log_format, &config.log_level)?;
     match Member::start(&config, machine).await {
@@ -100,15 +104,7 @@ impl Member {
         let kind = config.service.kind();
         let metrics = Arc::new(Metrics::new(kind, &config.name)?);
         let (stop_service, stop_admin, route) = (Shutdown::new(), Shutdown::new(), Route::new(config));
-        let Started {
-            node,
-            serving,
-            client_address,
-            detail,
-            lacks,
-            files,
-            hub,
-        } = services::start(services::Member {
+        let started = services::start(services::Member {
             config,
             data_dir: data_dir.path(),
             sockets: ListenFd::from_env(),
@@ -120,12 +116,13 @@ impl Member {
         })
         .await
         .with_context(|| format!("starting the {kind} service"))?;
-        let archived = archived(config, &node);
+        let node = started.node;
+        let archived = archived(config, &node, machine.is_some());
         let surroundings = Surroundings::start(Start {
             config,
             machine,
             token: token.clone(),
-            node: (&node, &lacks),
+            node: (&node, &started.lacks),
             route,
             addresses,
             registry: metrics.registry(),
@@ -135,15 +132,16 @@ impl Member {
         let routes = admin::router(Admin {
             service: kind,
             name: config.name.clone(),
-            client_address: config.client_address.clone().unwrap_or(client_address),
+            client_address: config.client_address.clone().unwrap_or(started.client_address),
             admin_address: config.admin.advertise.clone(),
             control: Arc::new(node.clone()),
-            detail,
-            lacks,
-            files,
-            hub,
+            detail: started.detail,
+            lacks: started.lacks,
+            files: started.files,
+            hub: started.hub,
             archived,
             sent_backup: config.restore_from.clone().filter(|_| config.accepts_backup),
+            read_backup: backup::reader(config),
             neighbourhood: surroundings.neighbourhood(),
             metrics,
             token,
@@ -152,7 +150,7 @@ impl Member {
         tracing::info!(member = config.name, service = %kind, admin = %address(&listener), "the member runs");
         Ok(Self {
             node,
-            service: JoinSet::from_iter([serving]),
+            service: JoinSet::from_iter([started.serving]),
             admin: JoinSet::from_iter([admin::server::serve(listener, routes, stop_admin.clone())]),
             phase,
             stop_service,
@@ -239,9 +237,9 @@ impl Member {
 }
 
 /// Makes the node fetch a backup from an archive when it bootstraps the group, if the configuration names one.
-fn archived(config: &AgentConfig, node: &Node) -> Option<Arc<Archived>> {
+fn archived(config: &AgentConfig, node: &Node, has_seeds: bool) -> Option<Arc<Archived>> {
     let from = config.restore_archived.clone()?;
-    let archived = Arc::new(Archived::new(from, config.restore_from.clone()?));
+    let archived = Arc::new(Archived::new(from, config.restore_from.clone()?, has_seeds));
     node.fetch_backup_with(archived.clone());
     Some(archived)
 }

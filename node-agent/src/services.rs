@@ -272,7 +272,7 @@ fn node_options(config: &AgentConfig) -> NodeOptions {
         restore: config.restore_from.as_ref().map(|file| replication::RestoreFrom {
             file: file.clone(),
             service: config.service.kind().name().to_owned(),
-            read: crate::backup::read,
+            read: crate::backup::reader(config),
         }),
     }
 }

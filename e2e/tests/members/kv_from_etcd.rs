@@ -7,7 +7,7 @@ use std::process::Command;
 use e2e::etcd::{Store, programs};
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// Keys that were made, written again, removed and made anew, some of them together, some with a lease. Values are any bytes.
@@ -24,6 +24,18 @@ etcdctl put leased 1 --lease=$lease
 etcdctl put leased 2 --lease=$lease
 etcdctl del b
 etcdctl snapshot save "$1"
+"#;
+
+/// One snapshot with authentication enabled, and one after it was disabled again.
+const GUARD: &str = r#"
+set -e
+etcdctl put secret 1
+etcdctl user add root:password
+etcdctl user grant-role root root
+etcdctl auth enable
+etcdctl --user root:password snapshot save "$1"
+etcdctl --user root:password auth disable
+etcdctl snapshot save "$1.open"
 "#;
 
 /// What a command prints about the store at a port.
@@ -109,4 +121,77 @@ fn a_new_group_begins_with_an_etcds_snapshot() {
     );
     let words = printed(group.kv_port(), "bash", &["-c", &resumed]);
     assert!(words.contains("compacted"), "{words}");
+}
+
+/// Sends a request to the first member's admin port as soon as that is open, and returns the body of the response.
+fn send(group: &Group, method: &str, path: &str, body: &str) -> String {
+    let token = fs::read_to_string(group.dir().join("token")).unwrap();
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--noproxy", "*"])
+        .args(["--retry-connrefused", "--retry", "30", "--retry-delay", "1"])
+        .args(["--request", method, "--data-binary", body])
+        .args(["--oauth2-bearer", token.trim()])
+        .args(["--header", "content-type: application/json"])
+        .arg(format!("http://127.0.0.1:{}/v1/{path}", group.admin_port(0)));
+    String::from_utf8(curl.output().unwrap().stdout).unwrap()
+}
+
+#[test]
+fn snapshot_with_users_becomes_an_open_store_only_when_asked() {
+    let place = TempDir::new().unwrap();
+    let snapshot = place.path().join("snapshot.db");
+    let snapshot = snapshot.to_str().unwrap();
+    let old = Store::Etcd.start(1).unwrap();
+    printed(old.leader, "bash", &["-c", GUARD, "guard", snapshot]);
+    drop(old);
+    let mut group = Group::prepare(GroupOptions {
+        service: ServiceKind::Kv,
+        replicas: 1,
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    for how in ["--check", "--trial"] {
+        let error = group
+            .succeed(&["restore", snapshot, how])
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("authentication enabled"), "{error}");
+        group
+            .succeed(&["restore", snapshot, how, "--drop-users"])
+            .unwrap();
+    }
+    group
+        .succeed(&["restore", &format!("{snapshot}.open"), "--check"])
+        .unwrap();
+
+    // A member that is sent the snapshot, or finds it at `restoreFrom`, takes it only if it asks for tokens.
+    group.launch().unwrap();
+    group.stop().unwrap();
+    let tokens = place.path().join("tokens.json");
+    fs::write(
+        &tokens,
+        r#"{"tokens": [{"name": "app", "token": "0123456789abcdef", "access": "read"}]}"#,
+    )
+    .unwrap();
+    for has_tokens in [false, true] {
+        let data = TempDir::new().unwrap();
+        let file = data.path().join("sent");
+        fs::copy(snapshot, &file).unwrap();
+        let member = group.run_member("kv-0", |config| {
+            config["dataDir"] = json!(data.path().join("data"));
+            (config["restoreFrom"], config["acceptsBackup"]) = (json!(file), json!(true));
+            config["service"]["tokensFile"] = json!(has_tokens.then_some(&tokens));
+        });
+        let _member = member.unwrap();
+        let sent = send(&group, "PUT", "backup", &format!("@{snapshot}"));
+        let id = r#"{"groupId": "7c9e6679-7425-40de-944b-e07fc1f90ae7"}"#;
+        let bootstrapped = send(&group, "POST", "membership/initialize", id);
+        assert_eq!(sent.contains("authentication enabled"), !has_tokens, "{sent}");
+        let expected = if has_tokens {
+            "nodeId"
+        } else {
+            "authentication enabled"
+        };
+        assert!(bootstrapped.contains(expected), "{bootstrapped}");
+    }
 }

@@ -167,16 +167,27 @@ impl BackupCheck {
         self.read().map(|(header, _)| header)
     }
 
-    /// The header, and where the state begins.
+    /// What the backup says it holds, once its first bytes have passed. The checksum is not verified.
+    ///
+    /// # Errors
+    /// When the bytes so far do not begin with a whole header of this format.
+    pub fn unverified_header(&self) -> Result<BackupHeader, BackupError> {
+        self.header().map(|(header, _)| header)
+    }
+
+    /// The header of a whole backup, and where the state begins.
     fn read(&self) -> Result<(BackupHeader, u64), BackupError> {
+        if self.0.begins_with(&Backup::MARK) && !self.0.is_whole() {
+            let what = "its checksum differs, so it was changed or cut since it was written";
+            return Err(BackupError::Damaged(what.to_owned()));
+        }
+        self.header()
+    }
+
+    fn header(&self) -> Result<(BackupHeader, u64), BackupError> {
         let damaged = |what: &str| BackupError::Damaged(what.to_owned());
         if !self.0.begins_with(&Backup::MARK) {
             return Err(damaged("it does not begin with QRBACK01, so it is no backup"));
-        }
-        if !self.0.is_whole() {
-            return Err(damaged(
-                "its checksum differs, so it was changed or cut since it was written",
-            ));
         }
         let (header, state_at) = self
             .0

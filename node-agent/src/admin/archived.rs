@@ -1,32 +1,35 @@
 //! The archived backup that a group begins with. Only the member that bootstraps the group fetches it, when the admin port
 //! or the seeds tell it to.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures::future::BoxFuture;
 use operator_api::config::ArchivedBackup;
-use replication::{BackupHeader, BackupSource, Fetched};
+use replication::{BackupSource, Fetched};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Admin, Refusal};
-use crate::backup::{CONTENT, withdraw};
+use crate::backup::{Purpose, discard, withdraw};
 
 /// A backup that may have to be fetched first.
 pub(crate) struct Archived {
     from: ArchivedBackup,
     /// Where it is kept until the group exists.
     file: PathBuf,
+    /// Whether a directory that does not exist is an error, and not an empty archive. On a machine it may be a file system that
+    /// is not mounted yet. In a pod it is a folder of a mounted volume, which the first backup creates.
+    must_exist: bool,
     download: Mutex<Download>,
 }
 
 #[derive(Default)]
 struct Download {
     /// The one task that fetches the backup. It outlives the request that started it.
-    task: JoinSet<anyhow::Result<Option<BackupHeader>>>,
+    task: JoinSet<anyhow::Result<Option<String>>>,
     /// The backup is optional, and the archive has none.
     found_nothing: bool,
     /// When and why the last attempt failed.
@@ -34,10 +37,11 @@ struct Download {
 }
 
 impl Archived {
-    pub(crate) fn new(from: ArchivedBackup, file: PathBuf) -> Self {
+    pub(crate) fn new(from: ArchivedBackup, file: PathBuf, must_exist: bool) -> Self {
         Self {
             from,
             file,
+            must_exist,
             download: Mutex::default(),
         }
     }
@@ -61,8 +65,17 @@ impl Archived {
             return Err(failed(why));
         }
         if download.task.is_empty() {
+            let place = &self.from.archive.place;
+            if self.must_exist && !place.contains("://") && matches!(Path::new(place).try_exists(), Ok(false))
+            {
+                return Err(failed(&format!(
+                    "the directory {place} does not exist: mount or create it"
+                )));
+            }
             let (from, file) = (self.from.clone(), self.file.clone());
-            download.task.spawn(async move { withdraw(&from, &file).await });
+            download
+                .task
+                .spawn(async move { withdraw(&from, &file, Purpose::Restore).await });
         }
         let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
             return Err(Refusal::new(
@@ -71,8 +84,8 @@ impl Archived {
             ));
         };
         match ended.unwrap_or_else(|error| Err(error.into())) {
-            Ok(Some(BackupHeader { index, service, .. })) => {
-                tracing::info!(index, service, "the backup was fetched");
+            Ok(Some(name)) => {
+                tracing::info!(name, "the backup was fetched");
                 Ok(Fetched::Backup)
             }
             Ok(None) => {
@@ -101,8 +114,7 @@ impl BackupSource for Archived {
     }
 
     fn discard(&self) {
-        std::fs::remove_file(&self.file).ok();
-        std::fs::remove_dir_all(self.file.with_file_name(CONTENT)).ok();
+        discard(&self.file);
     }
 }
 
@@ -124,8 +136,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use operator_api::config::ArchiveConfig;
 
     use super::*;
@@ -140,7 +150,7 @@ mod tests {
             optional,
             ..ArchivedBackup::default()
         };
-        Archived::new(from, dir.join("backup"))
+        Archived::new(from, dir.join("backup"), false)
     }
 
     #[tokio::test]
@@ -160,6 +170,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let place = dir.path().join("archive");
         assert_eq!(archived(dir.path(), true).fetch().await, Ok(Fetched::Nothing));
+        let mut on_machine = archived(dir.path(), true);
+        on_machine.must_exist = true;
+        assert!(
+            on_machine
+                .fetch()
+                .await
+                .unwrap_err()
+                .contains("mount or create it")
+        );
         std::fs::write(&place, "no directory").unwrap();
         archived(dir.path(), true).fetch().await.unwrap_err();
         std::fs::remove_file(&place).unwrap();

@@ -143,12 +143,13 @@ impl Admin {
 
     async fn check_and_move(&self, aside: &Path, file: &Path) -> Result<(), Refusal> {
         let (aside, file, service) = (aside.to_owned(), file.to_owned(), self.service.name());
+        let read = self.read_backup;
         let checked = tokio::task::spawn_blocking(move || {
             let invalid = |error: replication::BackupError| {
                 Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
             };
             // It is read once more when the group is founded. Then the time counts.
-            crate::backup::read(&aside, 0)
+            read(&aside, 0)
                 .and_then(|backup| backup.header.check_service(service))
                 .map_err(invalid)?;
             std::fs::rename(&aside, &file).map_err(|error| unwritten(&file, &error))
@@ -197,6 +198,8 @@ async fn write(aside: &Path, body: &mut ByteStream) -> Result<(), Refusal> {
         }
         out.write_all(&piece).await.map_err(failed)?;
     }
+    // Only `flush` reports that the last write failed.
+    out.flush().await.map_err(failed)?;
     out.sync_all().await.map_err(failed)
 }
 

@@ -1,31 +1,30 @@
-//! An archive: the backups of one group, in a directory or in a bucket.
+//! An archive: the backups of one group and its restored successors, in a directory or in a bucket.
 //!
 //! ```text
 //! 20261221T093615.250Z.backup                  the replicated state
-//! 20261221T093615.250Z_before-upgrade.backup   the same, with a name that somebody gave it
+//! 20261221T093615.250Z_before-upgrade.backup   the same, with a name that the user gave it
 //! content/<64 hex digits>                      the bytes of a TFTP group's files, each content once, by its SHA-256
 //! content-<8 hex digits>/<64 hex digits>       the same, encrypted with the key that has this fingerprint
+//! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
+//! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```
 //!
 //! A backup of a TFTP group needs the content of its files. So the content goes first when a backup is written, and
 //! last when backups are removed.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use futures::{StreamExt, TryStreamExt};
-use jiff::Timestamp;
 use operator_api::config::ArchiveConfig;
 use tftp::state::ContentHash;
-use tokio::io::AsyncWriteExt;
-use tokio_util::io::ReaderStream;
 
-use super::bucket::Bucket;
+use super::lock::{Lock, Times};
 use super::names::Name;
-use super::pieces::Pieces;
-use super::seal::{self, Key};
+use super::pieces::{Pieces, peek};
+use super::seal::{self, Fingerprint, Key, OpenError};
+use super::storage::Storage;
 
 /// The options that name an archive.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -33,6 +32,13 @@ pub(crate) struct Options {
     /// The group's archive: a directory, or `s3://BUCKET/PREFIX`. Each group needs one of its own.
     #[arg(long, value_name = "PLACE")]
     archive: Option<String>,
+    #[command(flatten)]
+    access: Access,
+}
+
+/// The options that open an archive.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(super) struct Access {
     /// The address of a bucket's server, if it is not Amazon's: `https://minio.example:9000`.
     #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
     s3_endpoint: Option<String>,
@@ -44,6 +50,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR")]
     s3_credentials: Option<PathBuf>,
     /// A file with the key that encrypts the archive: at least 32 characters, such as `openssl rand -hex 32` prints.
+    ///
+    /// Further lines hold older keys, which only decrypt.
     #[arg(long, value_name = "FILE")]
     archive_key: Option<PathBuf>,
 }
@@ -51,189 +59,168 @@ pub(crate) struct Options {
 impl Options {
     /// The archive that was named, if any.
     pub(super) fn config(&self) -> Option<ArchiveConfig> {
-        Some(ArchiveConfig {
-            place: self.archive.clone()?,
+        Some(self.access.config(self.archive.clone()?))
+    }
+}
+
+impl Access {
+    /// The archive at `place`.
+    pub(super) fn config(&self, place: String) -> ArchiveConfig {
+        ArchiveConfig {
+            place,
             endpoint: self.s3_endpoint.clone(),
             region: self.s3_region.clone(),
             credentials_dir: self.s3_credentials.clone(),
             key_file: self.archive_key.clone(),
-        })
+        }
     }
 }
 
 /// An archive, ready to be read and written.
 #[derive(Debug)]
-pub(crate) struct Archive {
-    place: String,
-    shelf: Shelf,
-    key: Option<Key>,
+pub(super) struct Archive {
+    pub(super) storage: Arc<Storage>,
+    /// The first one encrypts, all decrypt. None if the archive is not encrypted.
+    keys: Vec<Key>,
 }
 
-#[derive(Debug)]
-enum Shelf {
-    Directory(PathBuf),
-    Bucket(Box<Bucket>),
-}
+/// Which key a file is encrypted with; `None` if it is not encrypted.
+pub(super) type KeyId = Option<Fingerprint>;
 
 impl Archive {
-    /// Asks no server, and makes no directory.
-    pub(crate) fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
-        let place = config.place.clone();
-        let key = config.key_file.as_deref().map(Key::read).transpose()?;
-        let shelf = match place.strip_prefix("s3://") {
-            Some(bucket) => Bucket::open(bucket, config).map(|bucket| Shelf::Bucket(Box::new(bucket))),
-            None if place.contains("://") => Err(anyhow::anyhow!(
-                "name a directory, or a bucket as s3://BUCKET/PREFIX"
-            )),
-            None => Ok(Shelf::Directory(PathBuf::from(&place))),
-        };
-        let shelf = shelf.with_context(|| format!("the archive {place}"))?;
-        Ok(Self { place, shelf, key })
-    }
-
-    /// The names of all backups, oldest first.
-    pub(super) async fn backups(&self) -> anyhow::Result<Vec<Name>> {
-        let files = self.list("").await?;
-        let mut names: Vec<_> = files
-            .iter()
-            .filter_map(|file| file.strip_suffix(BACKUP)?.parse::<Name>().ok())
-            .collect();
-        names.sort();
-        Ok(names)
-    }
-
-    /// The newest backup that has this name, and was taken at that time or before.
-    pub(super) async fn find(&self, name: Option<&str>, before: Option<Timestamp>) -> anyhow::Result<Name> {
-        let mut all = self.backups().await?;
-        ensure!(!all.is_empty(), "the archive {} has no backup", self.place);
-        all.retain(|one| {
-            name.is_none_or(|name| one.is_meant(name)) && before.is_none_or(|before| one.taken() <= before)
-        });
-        all.pop().with_context(|| {
-            let of_name = name.map_or_else(String::new, |name| format!(" `{name}`"));
-            let of_time = before.map_or_else(String::new, |before| format!(" of {before} or before"));
-            format!("the archive {} has no backup{of_name}{of_time}", self.place)
+    /// Sends no request, and creates no directory.
+    pub(super) fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
+        let keys = config.key_file.as_deref().map(Key::read_all).transpose()?;
+        Ok(Self {
+            storage: Arc::new(Storage::open(config)?),
+            keys: keys.unwrap_or_default(),
         })
     }
 
-    pub(super) async fn backup(&self, name: &Name) -> anyhow::Result<Pieces> {
-        self.read(&format!("{name}{BACKUP}")).await
+    pub(super) fn place(&self) -> &str {
+        &self.storage.place
+    }
+
+    /// The key of what is written now.
+    pub(super) fn key(&self) -> KeyId {
+        self.keys.first().map(Key::fingerprint)
+    }
+
+    /// All keys that this process has.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
+        self.keys.iter().map(Key::fingerprint)
+    }
+
+    /// Runs `write` while no other process writes to the archive.
+    pub(super) async fn locked<T>(
+        &self,
+        write: impl AsyncFnOnce(&Lock) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let lock = Lock::take(Arc::clone(&self.storage), Times::USUAL).await?;
+        self.storage.remove_partials("", |file| file.ends_with(BACKUP));
+        for key in self.keys().map(Some).chain([None]) {
+            self.storage.remove_partials(&folder(key), |_| true);
+        }
+        let written = write(&lock).await;
+        lock.release().await;
+        written
+    }
+
+    /// The names of all backups, in no order.
+    pub(super) async fn backups(&self) -> anyhow::Result<Vec<Name>> {
+        let files = self.storage.list("").await?;
+        let names = files
+            .iter()
+            .filter_map(|file| file.strip_suffix(BACKUP)?.parse().ok());
+        Ok(names.collect())
+    }
+
+    /// A backup to restore. With a key it must be encrypted: without that rule, write access to the archive would be enough
+    /// to plant a backup.
+    pub(super) async fn backup(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
+        let (key, pieces) = self.inspect(name).await?;
+        ensure!(
+            key.is_some() || self.keys.is_empty(),
+            "the backup {name} is not encrypted, although the archive has a key: if it is older than the key, restore it \
+             without one"
+        );
+        Ok((key, pieces))
+    }
+
+    /// A backup, whether it is encrypted or not. Backups that are not encrypted begin with another mark, so the first bytes
+    /// tell. An error may be an [`OpenError`].
+    pub(super) async fn inspect(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
+        let file = format!("{name}{BACKUP}");
+        let pieces = self.storage.read(&file).await?;
+        let opened = async {
+            let (head, pieces) = peek(pieces, seal::MAGIC.len()).await.map_err(OpenError::Read)?;
+            if !head.starts_with(seal::MAGIC) {
+                return Ok::<_, OpenError>((None, pieces));
+            }
+            let (key, pieces) = seal::open(&self.keys, &file, pieces).await?;
+            Ok((Some(key), pieces))
+        };
+        opened.await.with_context(|| self.storage.reading(&file))
     }
 
     pub(super) async fn put_backup(&self, name: &Name, pieces: Pieces) -> anyhow::Result<()> {
-        self.write(&format!("{name}{BACKUP}"), pieces).await
+        let file = format!("{name}{BACKUP}");
+        self.storage.write(&file, self.sealed(&file, pieces)).await
     }
 
-    pub(super) async fn remove_backup(&self, name: &Name) -> anyhow::Result<()> {
-        self.remove(&format!("{name}{BACKUP}")).await
+    pub(super) async fn remove_backup(&self, lock: &Lock, name: &Name) -> anyhow::Result<()> {
+        lock.confirm().await?;
+        self.storage.remove(&format!("{name}{BACKUP}")).await
     }
 
-    /// The content that is there, and can be read with this archive's key.
-    pub(super) async fn contents(&self) -> anyhow::Result<BTreeSet<ContentHash>> {
-        let files = self.list(&self.folder()).await?;
+    /// The content that is stored under a key.
+    pub(super) async fn contents(&self, key: KeyId) -> anyhow::Result<BTreeSet<ContentHash>> {
+        let files = self.storage.list(&folder(key)).await?;
         Ok(files.iter().filter_map(|file| file.parse().ok()).collect())
     }
 
-    pub(super) async fn content(&self, hash: ContentHash) -> anyhow::Result<Pieces> {
-        self.read(&format!("{}/{hash}", self.folder())).await
+    /// Content of a backup that has this key. The key decides about decryption, because a file may begin with any bytes.
+    pub(super) async fn content(&self, key: KeyId, hash: ContentHash) -> anyhow::Result<Pieces> {
+        let file = format!("{}/{hash}", folder(key));
+        let pieces = self.storage.read(&file).await?;
+        if key.is_none() {
+            return Ok(pieces);
+        }
+        let opened = seal::open(&self.keys, &hash.to_string(), pieces).await;
+        Ok(opened.with_context(|| self.storage.reading(&file))?.1)
     }
 
     pub(super) async fn put_content(&self, hash: ContentHash, pieces: Pieces) -> anyhow::Result<()> {
-        self.write(&format!("{}/{hash}", self.folder()), pieces).await
-    }
-
-    pub(super) async fn remove_content(&self, hash: ContentHash) -> anyhow::Result<()> {
-        self.remove(&format!("{}/{hash}", self.folder())).await
-    }
-
-    /// Content that was encrypted with another key cannot be used again.
-    fn folder(&self) -> String {
-        match &self.key {
-            None => CONTENT.to_owned(),
-            Some(key) => format!("{CONTENT}-{}", key.fingerprint()),
-        }
-    }
-
-    async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
-        let listed = match &self.shelf {
-            Shelf::Bucket(bucket) => bucket.list(folder).await,
-            Shelf::Directory(dir) => list(&dir.join(folder)),
-        };
-        listed.with_context(|| format!("listing the archive {}", self.place))
-    }
-
-    async fn read(&self, name: &str) -> anyhow::Result<Pieces> {
-        let pieces = async {
-            let pieces = match &self.shelf {
-                Shelf::Bucket(bucket) => bucket.get(name).await?,
-                Shelf::Directory(dir) => {
-                    ReaderStream::with_capacity(tokio::fs::File::open(dir.join(name)).await?, READ_BYTES)
-                        .boxed()
-                }
-            };
-            seal::open(self.key.as_ref(), pieces).await
-        };
-        pieces
+        let file = format!("{}/{hash}", folder(self.key()));
+        self.storage
+            .write(&file, self.sealed(&hash.to_string(), pieces))
             .await
-            .with_context(|| format!("reading {name} of the archive {}", self.place))
     }
 
-    async fn write(&self, name: &str, pieces: Pieces) -> anyhow::Result<()> {
-        let pieces = match &self.key {
-            Some(key) => seal::seal(key, pieces),
+    pub(super) async fn remove_content(
+        &self,
+        lock: &Lock,
+        key: KeyId,
+        hash: ContentHash,
+    ) -> anyhow::Result<()> {
+        lock.confirm().await?;
+        self.storage.remove(&format!("{}/{hash}", folder(key))).await
+    }
+
+    fn sealed(&self, file: &str, pieces: Pieces) -> Pieces {
+        match self.keys.first() {
+            Some(key) => seal::seal(key, file, pieces),
             None => pieces,
-        };
-        let written = match &self.shelf {
-            Shelf::Bucket(bucket) => bucket.put(name, pieces).await,
-            Shelf::Directory(dir) => write_file(&dir.join(name), pieces).await,
-        };
-        written.with_context(|| format!("writing {name} into the archive {}", self.place))
-    }
-
-    async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        let removed = match &self.shelf {
-            Shelf::Bucket(bucket) => bucket.remove(name).await,
-            Shelf::Directory(dir) => std::fs::remove_file(dir.join(name)).map_err(Into::into),
-        };
-        removed.with_context(|| format!("removing {name} from the archive {}", self.place))
-    }
-}
-
-/// The files of a directory. One that does not exist has none.
-fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
-    let entries = match std::fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let names = entries.map(|entry| Ok(entry?.file_name().into_string().ok()));
-    Ok(names
-        .collect::<io::Result<Vec<_>>>()?
-        .into_iter()
-        .flatten()
-        .collect())
-}
-
-/// Writes a file that only its owner may read: a backup has everybody's secrets. It gets its name when it is whole.
-pub(super) async fn write_file(file: &Path, mut pieces: Pieces) -> anyhow::Result<()> {
-    let aside = file.with_added_extension("partial");
-    if let Some(dir) = file.parent() {
-        tokio::fs::create_dir_all(dir).await?;
-    }
-    let written = async {
-        let mut options = tokio::fs::OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let mut out = options.open(&aside).await?;
-        while let Some(piece) = pieces.try_next().await? {
-            out.write_all(&piece).await?;
         }
-        out.sync_all().await?;
-        tokio::fs::rename(&aside, file).await
-    };
-    let written = written.await;
-    if written.is_err() {
-        tokio::fs::remove_file(&aside).await.ok();
     }
-    Ok(written?)
+}
+
+/// Each key has a folder of its own, so that a backup never needs more than one key.
+fn folder(key: KeyId) -> String {
+    match key {
+        None => CONTENT.to_owned(),
+        Some(key) => format!("{CONTENT}-{key}"),
+    }
 }
 
 /// How the files of backups end.
@@ -241,6 +228,3 @@ const BACKUP: &str = ".backup";
 
 /// The folder with the content of files. A group that begins with a backup looks for it beside the backup.
 pub(crate) const CONTENT: &str = "content";
-
-/// How much of a file is read at once.
-const READ_BYTES: usize = 256 << 10;

@@ -13,8 +13,17 @@ use uuid::Uuid;
 /// What the header of such a backup calls the member that wrote it.
 pub(super) const MEMBER: &str = "etcd";
 
+/// What happens to a snapshot of an etcd with authentication enabled. Its users cannot be imported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Users {
+    /// The snapshot is refused, because the new store would be open.
+    Refuse,
+    /// The keys are imported without the users.
+    Drop,
+}
+
 /// Reads a file that `etcdctl snapshot save` wrote, or the database of a member that is stopped. Its index is etcd's revision.
-pub(super) fn read(file: &Path, now_ms: u64) -> anyhow::Result<Backup> {
+pub(super) fn read(file: &Path, now_ms: u64, users: Users) -> anyhow::Result<Backup> {
     let snapshot = match Snapshot::read(File::open(file)?) {
         Err(Error::NotBolt) => anyhow::bail!(
             "it is neither a backup that `quorate-agent backup` wrote, nor a snapshot of etcd, as `etcdctl snapshot save` \
@@ -22,6 +31,15 @@ pub(super) fn read(file: &Path, now_ms: u64) -> anyhow::Result<Backup> {
         ),
         snapshot => snapshot?,
     };
+    if snapshot.auth_enabled {
+        anyhow::ensure!(
+            users == Users::Drop,
+            "it is a snapshot of an etcd with authentication enabled. Its users and roles cannot be imported, so every \
+             client could read and write every key. Give the new store tokens (docs/kv.md, \"Access\"), or accept an open \
+             store with `quorate-agent restore FILE --drop-users`"
+        );
+        tracing::warn!("etcd's users and roles are not imported: its clients need this store's tokens");
+    }
     let leases = snapshot.leases.iter().map(|lease| {
         let ttl_ms = u64::try_from(lease.ttl.as_millis()).unwrap_or(u64::MAX);
         (lease.id.cast_unsigned(), ttl_ms)

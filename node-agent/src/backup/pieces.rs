@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use replication::{BackupCheck, BackupHeader};
+use uuid::Uuid;
 
 /// Bytes that come piece by piece. An error says that the rest will not come.
 pub(super) type Pieces = BoxStream<'static, io::Result<Bytes>>;
@@ -44,6 +45,23 @@ pub(super) async fn whole(mut pieces: Pieces, bytes_max: usize) -> io::Result<By
     Ok(all.freeze())
 }
 
+/// Reads a stream to its end, for the error that it may end with.
+pub(super) async fn drain(pieces: Pieces) -> io::Result<()> {
+    pieces.try_for_each(|_| std::future::ready(Ok(()))).await
+}
+
+/// At least the first `length` bytes of a stream, or all if it is shorter; and the whole stream.
+pub(super) async fn peek(pieces: Pieces, length: usize) -> io::Result<(Bytes, Pieces)> {
+    let (mut pieces, mut head) = (pieces.fuse(), BytesMut::new());
+    while head.len() < length
+        && let Some(piece) = pieces.try_next().await?
+    {
+        head.extend_from_slice(&piece);
+    }
+    let head = head.freeze();
+    Ok((head.clone(), of(head).chain(pieces).boxed()))
+}
+
 /// A stream of bytes that are in memory.
 pub(super) fn of(bytes: Bytes) -> Pieces {
     stream::iter([Ok(bytes)]).boxed()
@@ -60,16 +78,22 @@ impl Seen {
     }
 }
 
-/// The same bytes. If they are not those of a whole backup, they end with an error.
-pub(super) fn checked(pieces: Pieces) -> (Pieces, Seen) {
+/// The same bytes. If they are not those of a whole backup of `group`, they end with an error.
+pub(super) fn checked(pieces: Pieces, group: Uuid) -> (Pieces, Seen) {
     let seen = Seen::default();
     let state = Some((pieces, BackupCheck::default(), 0, seen.clone()));
-    let pieces = stream::try_unfold(state, |state| async {
+    let pieces = stream::try_unfold(state, move |state| async move {
         let Some((mut pieces, mut check, length, seen)) = state else {
             return Ok(None);
         };
         let Some(piece) = pieces.try_next().await? else {
             let header = check.end().map_err(io::Error::other)?;
+            if header.group_id != group {
+                let found = header.group_id;
+                return Err(io::Error::other(format!(
+                    "the state is that of the group {found}, not of {group}"
+                )));
+            }
             seen.0.set((header, length)).ok();
             return Ok(None);
         };

@@ -52,6 +52,8 @@ pub struct Snapshot<R> {
     /// Whether the file ends with a SHA-256, which was right. Files from a member's data directory have none, nor
     /// has a snapshot that was cut exactly there: then damaged values go unnoticed.
     pub has_sum: bool,
+    /// Whether clients had to authenticate (`etcdctl auth enable`). Users and roles are not read.
+    pub auth_enabled: bool,
     /// All leases by id, also those without keys.
     pub leases: Vec<Lease>,
     /// The keys that exist at `revision`.
@@ -71,6 +73,7 @@ impl<R: Read + Seek> Snapshot<R> {
         let has_sum = check_sum(&mut file, &meta)?;
         let mut database = Database::new(file, meta);
         let compacted = compacted(&mut database)?;
+        let auth_enabled = auth_enabled(&mut database)?;
         let leases = leases(&mut database)?;
         let (last, records) = last_records(&mut database)?;
         Ok(Self {
@@ -78,6 +81,7 @@ impl<R: Read + Seek> Snapshot<R> {
             revision: last.max(compacted).max(1),
             compacted,
             has_sum,
+            auth_enabled,
             leases,
             keys: Keys {
                 file: database.into_file(),
@@ -174,6 +178,20 @@ fn compacted(database: &mut Database<impl Read + Seek>) -> Result<u64, Error> {
         Ok(())
     })?;
     Ok(compacted)
+}
+
+/// etcd stores the byte 1 under `authEnabled` while authentication is on, and 0 after it was turned off.
+fn auth_enabled(database: &mut Database<impl Read + Seek>) -> Result<bool, Error> {
+    let bucket = match database.bucket("auth") {
+        Err(Error::NotEtcd { .. }) => return Ok(false),
+        bucket => bucket?,
+    };
+    let mut is_enabled = false;
+    database.each(bucket, |entry| {
+        is_enabled |= entry.key == "authEnabled" && entry.value[..] == [1];
+        Ok(())
+    })?;
+    Ok(is_enabled)
 }
 
 fn leases(database: &mut Database<impl Read + Seek>) -> Result<Vec<Lease>, Error> {

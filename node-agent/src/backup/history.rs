@@ -1,0 +1,361 @@
+//! The backups of an archive in the order in which they were taken, and what follows from it: which group may write,
+//! which backup is restored, and which ones retention removes. Pure.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail, ensure};
+use jiff::{Timestamp, ToSpan};
+use replication::{BackupHeader, same_lineage};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::archive::KeyId;
+use super::names::Name;
+
+/// Where a backup comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Origin {
+    pub(super) service: String,
+    pub(super) group_id: Uuid,
+    /// The last log index that the backup holds.
+    pub(super) index: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) key: KeyId,
+}
+
+/// Why a backup's origin is not known.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unreadable {
+    #[error("it is encrypted with a key that was not given")]
+    OtherKey,
+    #[error("{0}")]
+    Damaged(String),
+    /// The storage failed, so the next attempt may succeed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// One backup of an archive.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) name: Name,
+    pub(super) origin: Result<Origin, Unreadable>,
+}
+
+/// All backups of an archive, oldest first.
+#[derive(Debug)]
+pub(super) struct History(Vec<Entry>);
+
+/// Which backups stay when a new one was taken. So do the new one, those with a name, and those of other groups.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
+pub(super) struct Keep {
+    /// Keep this many backups at most, and remove the oldest ones. Those with a --name stay.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) keep_last: Option<u32>,
+    /// Remove backups that are older than this many days, but not the newest one. Those with a --name stay.
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36500))]
+    pub(super) keep_days: Option<u32>,
+}
+
+impl Origin {
+    pub(super) fn new(header: &BackupHeader, key: KeyId) -> Self {
+        Self {
+            service: header.service.clone(),
+            group_id: header.group_id,
+            index: header.index,
+            key,
+        }
+    }
+
+    /// Whether the group began with a backup, and not empty. Its log then starts at the time in microseconds.
+    pub(super) const fn is_restored(&self) -> bool {
+        self.index >= RESTORED_INDEX_MIN
+    }
+}
+
+impl Entry {
+    /// Whether the backup is known to be of this group's lineage.
+    pub(super) fn is_of(&self, group: Uuid) -> bool {
+        self.origin
+            .as_ref()
+            .is_ok_and(|origin| same_lineage(origin.group_id, group))
+    }
+}
+
+impl History {
+    /// Orders backups by the time in their names, except where the log proves a clock wrong: a backup is never newer than one
+    /// of the same group with a higher log index. One that is dated after `now` is also compared with the group's successors.
+    pub(super) fn new(mut entries: Vec<Entry>, now: Timestamp) -> Self {
+        let index = |entry: &Entry| entry.origin.as_ref().map_or(0, |origin| origin.index);
+        entries.sort_by_cached_key(|entry| Reverse((index(entry), entry.name.clone())));
+        // By group, the earliest time among the backups with a higher index.
+        let mut earliest = BTreeMap::<Uuid, Timestamp>::new();
+        let mut times = BTreeMap::new();
+        for Entry { name, origin } in &entries {
+            let mut time = name.taken();
+            if let Ok(Origin { group_id, .. }) = origin {
+                let bounds = earliest.iter().filter(|(other, _)| {
+                    *other == group_id || (name.taken() > now && same_lineage(**other, *group_id))
+                });
+                time = bounds.map(|(_, bound)| *bound).fold(time, Timestamp::min);
+                earliest.insert(*group_id, time);
+            }
+            times.insert(name.clone(), time);
+        }
+        entries.sort_by_cached_key(|entry| (times[&entry.name], index(entry), entry.name.clone()));
+        Self(entries)
+    }
+
+    pub(super) fn entries(&self) -> &[Entry] {
+        &self.0
+    }
+
+    /// Refuses `group` if the archive is another group's. A lineage that has a backup here may go on: it was the first, it
+    /// adopted the archive, or it wrote here before archives were guarded.
+    pub(super) fn admit(&self, group: Uuid, place: &str) -> anyhow::Result<()> {
+        if self.0.iter().any(|entry| entry.is_of(group)) {
+            return Ok(());
+        }
+        for Entry { name, origin } in self.0.iter().rev() {
+            match origin {
+                Ok(Origin { group_id, .. }) => bail!(
+                    "the archive {place} holds backups of another group ({group_id}; the newest is {name}), and this group \
+                     ({group}) did not begin with one of them: restore one, use another archive, or add --adopt-archive"
+                ),
+                Err(Unreadable::OtherKey) => bail!(
+                    "the archive {place} holds backups of another group, or of this one with another key (the newest is \
+                     {name}): add that key as a further line of the key file, use another archive, or add --adopt-archive"
+                ),
+                Err(Unreadable::Failed(why)) => {
+                    bail!("finding out which group wrote the backup {name}: {why}")
+                }
+                Err(Unreadable::Damaged(_)) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The backups that have this name and were taken at that time or before; at least one.
+    pub(super) fn matching(
+        mut self,
+        name: Option<&str>,
+        before: Option<Timestamp>,
+        place: &str,
+    ) -> anyhow::Result<Self> {
+        ensure!(!self.0.is_empty(), "the archive {place} has no backup");
+        self.0.retain(|entry| {
+            name.is_none_or(|name| entry.name.is_meant(name))
+                && before.is_none_or(|before| entry.name.taken() <= before)
+        });
+        let of_name = name.map_or_else(String::new, |name| format!(" `{}`", name.escape_debug()));
+        let of_time = before.map_or_else(String::new, |before| format!(" of {before} or before"));
+        ensure!(
+            !self.0.is_empty(),
+            "the archive {place} has no backup{of_name}{of_time}"
+        );
+        Ok(self)
+    }
+
+    pub(super) fn newest(&self) -> anyhow::Result<&Name> {
+        Ok(&self.0.last().context("there is no backup")?.name)
+    }
+
+    /// Fails if the newest backup may not be the one that the user wants: its group began empty, beside the backups of another.
+    /// That is how an archive looks after a lost group was bootstrapped again by mistake.
+    pub(super) fn expect_one_choice(&self) -> anyhow::Result<()> {
+        let Some(Entry {
+            name: newest,
+            origin: Ok(origin),
+        }) = self.0.last()
+        else {
+            return Ok(());
+        };
+        if origin.is_restored() {
+            return Ok(());
+        }
+        let others = self.0.iter().rev().filter(|entry| !entry.is_of(origin.group_id));
+        for Entry { name, origin: other } in others {
+            match other {
+                Ok(other) => bail!(
+                    "the newest backup, {newest}, is of the group {}, which began empty; {name} is the newest of the earlier \
+                     group {}: name the backup to restore",
+                    origin.group_id,
+                    other.group_id
+                ),
+                Err(Unreadable::Failed(why)) => {
+                    bail!(
+                        "the backup {name} may be of another group ({why}): retry, or name the backup to restore"
+                    )
+                }
+                Err(Unreadable::OtherKey | Unreadable::Damaged(_)) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The backups of the lineage of `group` that have no given name, oldest first.
+    pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &Name> {
+        let own = self.0.iter().filter(move |entry| entry.is_of(group));
+        own.map(|entry| &entry.name).filter(|name| !name.is_given())
+    }
+
+    /// The backups that retention removes after `group` took the backup `new`, oldest first.
+    pub(super) fn expired(&self, keep: Keep, group: Uuid, new: &Name) -> Vec<Name> {
+        let mut newest_first: Vec<_> = self.scheduled(group).rev().collect();
+        // Whatever the clock says, the new one is the newest.
+        newest_first.sort_by_key(|name| *name != new);
+        let last = keep.keep_last.map_or(usize::MAX, |last| last as usize);
+        let oldest = keep.keep_days.and_then(|days| {
+            let hours = i64::from(days) * 24;
+            new.taken().checked_sub(hours.hours()).ok()
+        });
+        let is_old = |name: &Name| oldest.is_some_and(|oldest| name.taken() < oldest);
+        // Without a leader, the new one may come from a member that is behind. It does not replace backups that hold more.
+        let of_group = self.0.iter().filter_map(|entry| {
+            let origin = entry.origin.as_ref().ok()?;
+            (origin.group_id == group).then_some((&entry.name, origin.index))
+        });
+        let indexes: BTreeMap<_, _> = of_group.collect();
+        let holds_more = |name: &Name| indexes.contains_key(new) && indexes.get(name) > indexes.get(new);
+        let gone = newest_first.into_iter().enumerate().skip(1).rev();
+        gone.filter(|(newer, name)| (*newer >= last || is_old(name)) && !holds_more(name))
+            .map(|(_, name)| name.clone())
+            .collect()
+    }
+}
+
+/// September 2001 in microseconds. A group that began empty would need 30 years at a million entries a second to get there.
+const RESTORED_INDEX_MIN: u64 = 1_000_000_000_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOST: Uuid = Uuid::from_u128(1);
+    const SUCCESSOR: Uuid = Uuid::from_u128(1 << 64 | 1);
+    const OTHER: Uuid = Uuid::from_u128(2);
+    const RESTORED: u64 = 1_800_000_000_000_000;
+
+    /// The name of a backup from its day, with `_NAME` if it has one.
+    fn name(day: &str) -> Name {
+        format!("{}T000000.000Z{}", &day[..8], &day[8..]).parse().unwrap()
+    }
+
+    fn history(all: &[(&str, Uuid, u64)]) -> History {
+        let entries = all.iter().map(|(day, group_id, index)| Entry {
+            name: name(day),
+            origin: Ok(Origin {
+                service: "kv".to_owned(),
+                group_id: *group_id,
+                index: *index,
+                key: None,
+            }),
+        });
+        History::new(entries.collect(), name("20261231").taken())
+    }
+
+    fn expired(history: &History, keep: (Option<u32>, Option<u32>), new: &str) -> Vec<String> {
+        let keep = Keep {
+            keep_last: keep.0,
+            keep_days: keep.1,
+        };
+        let gone = history.expired(keep, LOST, &name(new));
+        gone.iter().map(|name| name.to_string()[..8].to_owned()).collect()
+    }
+
+    #[test]
+    fn oldest_ones_go_and_the_newest_named_and_foreign_ones_stay() {
+        let all = history(&[
+            ("20261130", OTHER, 1),
+            ("20261201", LOST, 1),
+            ("20261202_before", LOST, 2),
+            ("20261219", LOST, 3),
+            ("20261220", SUCCESSOR, RESTORED),
+            ("20261221", SUCCESSOR, RESTORED),
+        ]);
+        let gone = |last, days| expired(&all, (last, days), "20261221");
+        assert_eq!(gone(None, None), [""; 0]);
+        assert_eq!(gone(Some(3), None), ["20261201"]);
+        assert_eq!(gone(Some(1), None), ["20261201", "20261219", "20261220"]);
+        assert_eq!(gone(None, Some(2)), ["20261201"]);
+        assert_eq!(gone(Some(3), Some(1)), ["20261201", "20261219"]);
+        // The newest one may be the only one that there will ever be.
+        assert_eq!(expired(&all, (None, Some(1)), "20280101_late").len(), 3);
+    }
+
+    #[test]
+    fn wrong_clock_neither_removes_the_new_backup_nor_makes_an_old_one_the_newest() {
+        for (all, new, gone) in [
+            (
+                [("20990101", LOST, 5), ("20261221", LOST, 6)],
+                "20261221",
+                "20990101",
+            ),
+            (
+                [("20261221", LOST, 5), ("19700101", LOST, 6)],
+                "19700101",
+                "20261221",
+            ),
+            (
+                [("20990101", LOST, 5), ("20261221", SUCCESSOR, RESTORED)],
+                "20261221",
+                "20990101",
+            ),
+        ] {
+            assert_eq!(expired(&history(&all), (Some(1), None), new), [gone]);
+            assert_eq!(history(&all).newest().unwrap(), &name(new));
+        }
+        let idle = history(&[("20990101", LOST, 5), ("20261221", LOST, 5)]);
+        assert_eq!(expired(&idle, (Some(1), None), "20261221"), ["20990101"]);
+        // A restored copy has higher indexes than the original, which goes on.
+        let copied = history(&[("20261220", SUCCESSOR, RESTORED), ("20261221", LOST, 6)]);
+        assert_eq!(copied.newest().unwrap(), &name("20261221"));
+    }
+
+    #[test]
+    fn backup_from_a_member_that_is_behind_replaces_none_that_holds_more() {
+        let all = history(&[
+            ("20261219", LOST, 4),
+            ("20261220", LOST, 9),
+            ("20261221", LOST, 5),
+        ]);
+        assert_eq!(expired(&all, (Some(1), None), "20261221"), ["20261219"]);
+        assert_eq!(all.newest().unwrap(), &name("20261220"));
+    }
+
+    #[test]
+    fn only_a_lineage_with_a_backup_here_may_write() {
+        history(&[]).admit(OTHER, "a").unwrap();
+        let mut all = history(&[("20261201", LOST, 5)]);
+        all.admit(SUCCESSOR, "a").unwrap();
+        let refused = |all: &History| all.admit(OTHER, "a").unwrap_err().to_string();
+        assert!(refused(&all).contains("holds backups of another group"));
+        all.0[0].origin = Err(Unreadable::OtherKey);
+        assert!(refused(&all).contains("holds backups of another group"));
+        all.0[0].origin = Err(Unreadable::Failed("timed out".to_owned()));
+        assert!(refused(&all).contains("timed out"));
+        let shared = history(&[("20261201", LOST, 5), ("20261202", OTHER, RESTORED)]);
+        shared.admit(OTHER, "a").unwrap();
+    }
+
+    #[test]
+    fn backup_of_a_group_that_began_empty_beside_another_must_be_named() {
+        let with = |index| history(&[("20261201", LOST, 5), ("20261202", OTHER, index)]);
+        let error = with(7).expect_one_choice().unwrap_err().to_string();
+        assert!(
+            error.contains("20261201T000000.000Z is the newest of the earlier group"),
+            "{error}"
+        );
+        // Earlier versions gave a restored group an unrelated UUID.
+        with(RESTORED).expect_one_choice().unwrap();
+        let named = with(7).matching(Some("20261202T000000.000Z"), None, "a");
+        named.unwrap().expect_one_choice().unwrap();
+        let earlier = with(7)
+            .matching(None, Some(name("20261201").taken()), "a")
+            .unwrap();
+        earlier.expect_one_choice().unwrap();
+        assert_eq!(earlier.newest().unwrap(), &name("20261201"));
+    }
+}

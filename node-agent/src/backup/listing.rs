@@ -1,0 +1,62 @@
+//! `quorate-agent backup --list`: the backups of an archive, and the groups that wrote them.
+
+use std::io::Write;
+
+use replication::same_lineage;
+use serde_json::{Value, json};
+
+use super::history::{Entry, History};
+
+/// Prints the names, oldest first. The headings go to standard error, because scripts read one name from each line.
+pub(super) fn print(history: &History) -> std::io::Result<()> {
+    let mut last = String::new();
+    for entry in history.entries() {
+        let heading = heading(history, entry);
+        if heading != last {
+            writeln!(std::io::stderr(), "# {heading}")?;
+            last = heading;
+        }
+        writeln!(std::io::stdout(), "{}", entry.name)?;
+    }
+    Ok(())
+}
+
+/// Prints one line of JSON for each backup, oldest first.
+pub(super) fn print_json(history: &History) -> anyhow::Result<()> {
+    for Entry { name, origin } in history.entries() {
+        let mut line = match origin {
+            Ok(origin) => serde_json::to_value(origin)?,
+            Err(why) => json!({"unreadable": why.to_string()}),
+        };
+        line["name"] = Value::from(name.to_string());
+        writeln!(std::io::stdout(), "{line}")?;
+    }
+    Ok(())
+}
+
+fn heading(history: &History, entry: &Entry) -> String {
+    let origin = match &entry.origin {
+        Ok(origin) => origin,
+        Err(why) => return format!("unreadable: {why}"),
+    };
+    let all = history
+        .entries()
+        .iter()
+        .filter_map(|entry| entry.origin.as_ref().ok());
+    let mut earlier = all
+        .map(|other| other.group_id)
+        .take_while(|other| *other != origin.group_id);
+    let began = match earlier.find(|other| same_lineage(*other, origin.group_id)) {
+        Some(first) => format!(", a successor of {first}"),
+        None if origin.is_restored() => ", which began with a backup".to_owned(),
+        None => String::new(),
+    };
+    let key = origin
+        .key
+        .map_or_else(|| "not encrypted".to_owned(), |key| format!("key {key}"));
+    format!(
+        "{} group {}{began}; {key}",
+        origin.service.escape_debug(),
+        origin.group_id
+    )
+}
