@@ -7,7 +7,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -17,6 +17,8 @@ use rustix::fs::OFlags;
 use rustix::process::{Pid, test_kill_process};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::small_file::{self, Flush};
 
 /// What `<dir>/group.json` holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -292,21 +294,9 @@ fn read_owned(path: &Path) -> anyhow::Result<(Vec<u8>, u32)> {
 
 fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
     let writing = || format!("writing {}", path.display());
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(format!(".{}.new", std::process::id()));
-    let aside = PathBuf::from(aside);
     let mut bytes = serde_json::to_vec_pretty(value).with_context(writing)?;
     bytes.push(b'\n');
-    // A file that a killed process of the same id left behind would make `create_new` fail.
-    fs::remove_file(&aside).ok();
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&aside)
-        .with_context(writing)?;
-    file.write_all(&bytes).with_context(writing)?;
-    fs::rename(&aside, path).with_context(writing)
+    small_file::replace(path, &bytes, Flush::No).with_context(writing)
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod service;
 mod signals;
 mod supervisor;
 
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -119,7 +120,14 @@ async fn run_in(directory: &Arc<Directory>, args: &Args, signals: &mut Signals) 
     for driver in drivers {
         groups.spawn(driver.start()?.run(order.clone()));
     }
-    group::announce(directory.path())?;
+    if let Err(error) = group::announce(directory.path()) {
+        // The disk may be full. The groups do not need the pointer file.
+        writeln!(
+            std::io::stderr(),
+            "other commands need --dir to find this group: {error:#}"
+        )
+        .ok();
+    }
     let mut outcome = Ok(());
     loop {
         tokio::select! {

@@ -18,6 +18,7 @@ mod neighbours;
 mod outbound;
 mod run;
 mod services;
+mod small_file;
 mod status;
 mod table;
 mod target;

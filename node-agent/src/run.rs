@@ -98,6 +98,7 @@ impl Member {
         // Signals are caught before anything else, so that none is lost during the start.
         let mut stop = StopRequests::new(config.exit_with_stdin)?;
         let addresses = addresses::checked(config)?;
+        await_space(config, &mut stop).await?;
         let data_dir = take_data_dir(config, &mut stop).await?;
         let token = token(config, machine.as_ref())?;
         let listener = admin::server::bind(config.admin.listen).await?;
@@ -251,6 +252,21 @@ fn token(config: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Opti
     file.map(group::read_token).transpose().context("field tokenFile")
 }
 
+/// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.
+async fn await_space(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::Result<()> {
+    let lacking = || replication::no_space_for_first_start(&config.data_dir, config.cache.is_some());
+    if let Some(why) = lacking() {
+        tracing::warn!(member = config.name, why, "the member starts once there is space");
+    }
+    while lacking().is_some() {
+        tokio::select! {
+            () = tokio::time::sleep(SPACE_LOOK_INTERVAL) => {}
+            reason = stop.requested() => bail!("asked to stop ({reason}) before it began"),
+        }
+    }
+    Ok(())
+}
+
 /// Locks the data directory. In a pod this waits for up to [`PREDECESSOR_ENDS`]: when a pod is deleted by
 /// force, Kubernetes forgets it before its processes have ended, so that the member's predecessor may still
 /// hand its work over. Exiting instead would cost a restart, with the kubelet's pause before it.
@@ -362,6 +378,9 @@ const PREDECESSOR_ENDS: Duration = Duration::from_secs(45);
 
 /// How often to try the lock again: nothing tells when it becomes free.
 const LOCK_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a member that waits for disk space checks it.
+const SPACE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A transfer takes as long as an election without its timeout. When it stalls, the node itself falls back to
 /// an election.

@@ -8,6 +8,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, UdpSocket};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -15,10 +16,13 @@ use e2e::clock::PATIENCE;
 use e2e::data::{MIB, random_bytes};
 use e2e::disk::Disk;
 use e2e::group::{detail, pid};
+use e2e::machines::Machines;
+use e2e::namespace::isolated;
 use e2e::process::signal;
 use e2e::wire::{Packet, decode, request};
 use e2e::{Client, Group, GroupOptions, eventually};
 use operator_api::MemberStatus;
+use operator_api::config::ServiceKind;
 use rustix::process::Signal;
 
 /// How long a stock client may take for a file of some mebibytes.
@@ -187,6 +191,66 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
         for status in group.statuses().iter().flatten() {
             ensure!(detail(status)?.alarm.is_none(), "{:?}", detail(status)?.alarm);
         }
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn store_that_outgrows_its_disk_runs_on_and_starts_again() {
+    let mut group = Group::prepare(GroupOptions {
+        service: ServiceKind::Kv,
+        replicas: 1,
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let disk = Disk::small(&group.member_dir("kv-0")).unwrap();
+    group.launch().unwrap();
+    let before = pids(&group);
+    let value = group.scratch().join("value");
+    fs::write(&value, "v".repeat(1_000_000)).unwrap();
+    let put = |number: usize| {
+        let url = format!("http://127.0.0.1:{}/v1/kv/k{number}", group.kv_port());
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "-T"]);
+        curl.arg(&value).arg(url).output().unwrap().stdout
+    };
+    // The disk has 64 MiB, and a snapshot needs as much room again as the values.
+    assert!((0..100).any(|number| put(number) == b"507"));
+    let member = group.leader().unwrap();
+    says_what_to_do(&group, &member);
+    assert_eq!(pids(&group), before, "the process was restarted");
+    group.stop().unwrap();
+    disk.fill().unwrap();
+    group.launch().unwrap();
+    says_what_to_do(&group, &member);
+    let first = group.succeed(&["kv", "get", "k0", "--blocking"]).unwrap();
+    assert_eq!(first.len(), 1_000_000);
+}
+
+#[test]
+fn machine_starts_with_a_full_disk() {
+    isolated("full_disk::machine_starts_with_a_full_disk", || {
+        let place = tempfile::tempdir()?;
+        let mut machines = Machines::connect(1, place.path())?;
+        let disk = Disk::small(&machines.disk(1))?;
+        let secret = machines.secret_file()?.display().to_string();
+        let line = ["run", "tftp", "--seeds", "10.0.0.1", "--secret-file", &secret];
+        disk.fill()?;
+        machines.start(1, &line)?;
+        eventually("the new member waits for space", PATIENCE, || {
+            let log = fs::read_to_string(place.path().join("m1.log"))?;
+            ensure!(log.contains("starts once there is space"), "{log}");
+            Ok(())
+        })?;
+        disk.free()?;
+        machines.put(machines.leader(&[1], 1)?, "image", b"content")?;
+        machines.kill(1);
+        disk.fill()?;
+        machines.start(1, &line)?;
+        eventually("the file", PATIENCE, || machines.serves(1, "image", b"content"))?;
+        let alarm = detail(&machines.status(1)?)?.alarm.clone();
+        ensure!(alarm.is_some_and(|alarm| alarm.contains("is full")));
         Ok(())
     })
     .unwrap();

@@ -38,6 +38,7 @@ use crate::raft::network::reason;
 use crate::raft::peers::dial;
 use crate::raft::proto::bootstrap_client::BootstrapClient;
 use crate::raft::proto::{Introduction, Place};
+use crate::space::no_space_to_join;
 use crate::{MembershipError, NodeId};
 pub(crate) use founding::Founding;
 use next::{Next, next};
@@ -138,6 +139,10 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
 
 /// One round: introductions, and the step that follows from the answers. An error says what is waited for.
 async fn round(member: &Arc<Member>, seeds: &Seeds) -> Result<(), String> {
+    // Otherwise each round would have the leader admit a member that cannot join.
+    if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
+        return Err(why);
+    }
     let own = introduction(member, seeds);
     let others = seeds.0.iter().filter(|seed| **seed != own.peer_address);
     let answers = others.map(|seed| async {

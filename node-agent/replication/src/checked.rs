@@ -181,6 +181,30 @@ impl<W: Write> Write for Watched<W> {
     }
 }
 
+/// A writer that keeps its last error. Serialisers replace it with one of their own, which hides that the disk is full.
+struct KeepsError<'a> {
+    to: &'a mut dyn Write,
+    error: Option<io::Error>,
+}
+
+impl KeepsError<'_> {
+    fn keep(&mut self, error: io::Error) -> io::Error {
+        let kind = error.kind();
+        self.error = Some(error);
+        kind.into()
+    }
+}
+
+impl Write for KeepsError<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.to.write(bytes).map_err(|error| self.keep(error))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush().map_err(|error| self.keep(error))
+    }
+}
+
 /// A file that is synced again and again while it grows: see [`SYNC_BYTES`].
 #[derive(Debug)]
 pub(crate) struct Steady {
@@ -231,7 +255,8 @@ impl Content<'_> {
         to.write_all(&crc.to_le_bytes())?;
         to.write_all(&header_length.to_le_bytes())?;
         to.write_all(self.header)?;
-        (self.state)(to)
+        let mut to = KeepsError { to, error: None };
+        (self.state)(&mut to).map_err(|error| to.error.unwrap_or(error))
     }
 
     /// The checksum, and the length of the whole in bytes.
@@ -260,6 +285,22 @@ impl Content<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_disk_is_reported_whatever_the_serialiser_makes_of_it() {
+        let state: Frozen = Box::new(|to| {
+            let written = postcard::to_io(&"x".repeat(2 * PART_BYTES), to);
+            written.map(drop).map_err(io::Error::other)
+        });
+        let content = Content {
+            mark: b"QRTEST01",
+            header: b"",
+            state: &state,
+        };
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        let error = content.write_file(full).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
+    }
 
     #[test]
     fn parts_of_any_length_tell_the_same() {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::bootstrap::Founding;
-use crate::{Durability, NodeId};
+use crate::{Durability, NodeId, is_disk_full};
 
 /// A member's place in a group. A node id is never used twice: an empty disk gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +72,11 @@ impl DataDir {
     /// Directory of the write-ahead log.
     pub(crate) fn log(&self) -> PathBuf {
         self.path.join("log")
+    }
+
+    /// Whether a member has stored its identity in the directory at `path`.
+    pub(crate) fn has_identity(path: &Path) -> bool {
+        path.join("identity.json").exists()
     }
 
     /// Reads the stored identity; none on an empty disk.
@@ -143,27 +148,25 @@ impl DataDir {
         }))
     }
 
-    /// Records in `boot.json` that a run begins (`clean` is false), or has ended with
-    /// everything synced (true).
+    /// Records in `boot.json` that a run begins (`clean` is false), or has ended with everything synced (true).
+    ///
+    /// On a full disk, only the beginning of a run with relaxed durability fails.
     pub(crate) fn mark(&self, durability: Durability, clean: bool) -> io::Result<()> {
+        let is_strict = durability == Durability::Strict;
+        let boot = Boot {
+            boot_id: current_boot_id(),
+            durability: if is_strict { "strict" } else { "relaxed" }.to_owned(),
+            clean,
+        };
         let stored = self.read::<Boot>("boot.json").ok().flatten();
-        // `boot.json` does not matter for a log that is always synced, and a full disk may have no room to
-        // write it.
-        if durability == Durability::Strict && stored.is_some_and(|stored| stored.durability == "strict") {
+        if stored.is_some_and(|stored| stored == boot || (is_strict && stored.durability == "strict")) {
             return Ok(());
         }
-        let durability = match durability {
-            Durability::Strict => "strict",
-            Durability::Relaxed => "relaxed",
-        };
-        self.write(
-            "boot.json",
-            &Boot {
-                boot_id: current_boot_id(),
-                durability: durability.to_owned(),
-                clean,
-            },
-        )
+        match self.write("boot.json", &boot) {
+            // Without the file the log is trusted, too. An outdated one would cost the member its data after a reboot.
+            Err(error) if is_disk_full(&error) && (is_strict || clean) => self.forget("boot.json"),
+            written => written,
+        }
     }
 
     fn read<T: for<'de> Deserialize<'de>>(&self, name: &str) -> io::Result<Option<T>> {
@@ -246,6 +249,23 @@ mod tests {
             data.write("boot.json", &boot).unwrap();
             assert_eq!(data.log_may_be_short().unwrap(), short, "{boot:?}");
         }
+    }
+
+    #[test]
+    fn a_clean_stop_on_a_full_disk_leaves_a_trusted_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDir::open(directory.path()).unwrap();
+        let running = Boot {
+            boot_id: "other".into(),
+            durability: "relaxed".into(),
+            clean: false,
+        };
+        data.write("boot.json", &running).unwrap();
+        std::os::unix::fs::symlink("/dev/full", directory.path().join("boot.json.tmp")).unwrap();
+        assert!(is_disk_full(&data.mark(Durability::Relaxed, false).unwrap_err()));
+        assert!(data.log_may_be_short().unwrap());
+        data.mark(Durability::Relaxed, true).unwrap();
+        assert!(!data.log_may_be_short().unwrap());
     }
 
     #[test]

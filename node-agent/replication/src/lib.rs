@@ -29,6 +29,7 @@ mod recent;
 mod replica;
 #[cfg(simulation)]
 pub mod simulation;
+mod space;
 mod status;
 mod succession;
 #[cfg(test)]
@@ -76,6 +77,7 @@ pub use replica::Replica;
 // The simulated machine has the same items as the real one, and takes its place.
 #[cfg(simulation)]
 use simulation as platform;
+pub use space::{is_disk_full, no_space_for_first_start};
 pub use succession::Succession;
 pub use text::{read_text, unmarked};
 pub use wal::Durability;

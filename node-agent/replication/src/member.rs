@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +38,7 @@ use crate::raft::server::PeerServer;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::{Machine, StateMachine};
 use crate::raft::types::{MemberNode, TypeConfig};
+use crate::space::DiskSpace;
 use crate::status::Readiness;
 use crate::succession::Past;
 use crate::timers::{Timers, config, timers};
@@ -49,10 +49,6 @@ use crate::{Answerer, Health, Leadership, NodeId, NodeOptions, StartError, Told,
 
 /// Messages outside the log that wait for this member's service; further ones are dropped.
 const TOLD_QUEUE_MAX: usize = 4096;
-/// Bytes that must stay free on the disk beside a snapshot that is received.
-const SPACE_MARGIN_BYTES: u64 = 16 << 20;
-/// With less free space the disk counts as full: neither another log segment nor a useful snapshot fits.
-const SPACE_ALARM_BYTES: u64 = 8 << 20;
 
 /// A member that has joined its group.
 #[derive(Clone)]
@@ -71,9 +67,7 @@ pub(crate) struct Running {
     pub(crate) rhythm: Rhythm,
     /// The promise that this member made in its last run and that may still bind it.
     pub(crate) promise: Promise,
-    platform: Platform,
-    /// The member's data directory.
-    directory: Arc<Path>,
+    pub(crate) space: DiskSpace,
 }
 
 impl Running {
@@ -92,26 +86,6 @@ impl Running {
     pub(crate) fn leader_silent_for(&self) -> Duration {
         let heard = self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
         heard.elapsed()
-    }
-
-    /// Refuses a snapshot that would not fit beside the old one.
-    pub(crate) fn check_space_for(&self, bytes: usize) -> Result<(), tonic::Status> {
-        if self.free_bytes() < bytes as u64 + SPACE_MARGIN_BYTES {
-            return Err(tonic::Status::resource_exhausted(
-                "the disk of this member is full",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Whether a person should free disk space. The log may still have room in segments that it prepared; the
-    /// rest of the member has none.
-    pub(crate) fn lacks_space(&self) -> bool {
-        self.wal.space() != wal::Space::Ok || self.free_bytes() < SPACE_ALARM_BYTES
-    }
-
-    fn free_bytes(&self) -> u64 {
-        self.platform.free_bytes(&self.directory)
     }
 
     /// How many members vote.
@@ -308,9 +282,6 @@ impl Member {
         let Some(wal) = self.open_log(&stored).await? else {
             return Ok(());
         };
-        self.data
-            .mark(self.options.durability, false)
-            .map_err(start_error("cannot write boot.json"))?;
         let identity = stored.identity;
         let committed_at_start = wal.committed().map_or(0, |position| position.index);
         let peers = Peers::new(
@@ -327,6 +298,12 @@ impl Member {
         snapshots
             .clear()
             .map_err(start_error("cannot clear the data directory"))?;
+        let space = DiskSpace::new(
+            wal.clone(),
+            snapshots.clone(),
+            self.platform.clone(),
+            self.data.path(),
+        );
         let state_machine = StateMachine::new(self.applied.clone(), snapshots);
         let config = Arc::new(config(self.options.timing, &identity.group_id)?);
         let promise = Promise::of_former_run();
@@ -354,8 +331,7 @@ impl Member {
             heard_leader: Arc::new(Mutex::new(Instant::now())),
             rhythm,
             promise,
-            platform: self.platform.clone(),
-            directory: self.data.path().into(),
+            space,
         };
         self.spawn_elections(&running, timers);
         if stored.founding {

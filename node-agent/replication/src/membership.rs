@@ -21,6 +21,7 @@ use crate::raft::codec;
 use crate::raft::log_store::stored;
 use crate::raft::snapshot::{SnapshotFile, View};
 use crate::raft::types::{MemberNode, TypeConfig};
+use crate::space::no_space_to_join;
 use crate::timers::timers;
 use crate::{Leadership, MembershipError, NodeId};
 
@@ -93,6 +94,9 @@ pub(crate) async fn begin(member: &Arc<Member>, stored: Stored, snapshot: Option
         return Err(MembershipError::Invalid("a node id is at least 1".to_owned()));
     }
     let failed = |error: String| MembershipError::Invalid(format!("this member cannot join: {error}"));
+    if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
+        return Err(failed(why));
+    }
     if let Some(snapshot) = snapshot {
         // The snapshot goes before the identity: if this fails in between, the next start clears what
         // has no identity.

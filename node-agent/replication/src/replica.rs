@@ -95,15 +95,14 @@ impl<S: State> Replica<S> {
             .member
             .running()
             .ok_or(ProposeError::NotLeader { leader: None })?;
-        if running.wal.space() == wal::Space::Full {
-            return Err(ProposeError::StorageFull);
-        }
         let command = postcard::to_allocvec(&command).expect("a command in memory always serialises");
         debug_assert!(
             command.len() <= COMMAND_BYTES_MAX,
             "a command of {} bytes",
             command.len()
         );
+        let reserved = running.space.reserve_command(command.len());
+        let _reserved = reserved.ok_or(ProposeError::StorageFull)?;
         let proposal = Proposal::new(self.unix_ms().min(latest_ms), &command);
         match running.raft.client_write(proposal).await {
             Ok(response) => {

@@ -12,6 +12,7 @@ use crate::line::{as_cache, is_cache};
 use crate::member::Member;
 use crate::raft::peers::Peers;
 use crate::raft::types::TypeConfig;
+use crate::space::no_space_to_join;
 use crate::timers::timers;
 use crate::tls::Certificates;
 use crate::{MemberInfo, NodeId, NodeStatus, Role, Succession};
@@ -64,7 +65,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let peer_certificates = certificates.map(Certificates::digest);
     let Some(running) = member.running() else {
         return NodeStatus {
-            alarm,
+            alarm: no_space_to_join(&member.platform, member.data.path()).or(alarm),
             peer_certificates,
             ..NodeStatus::default()
         };
@@ -72,12 +73,6 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let metrics = running.raft.metrics();
     let metrics = metrics.borrow_watched();
     let index = |id: Option<crate::raft::types::LogId>| id.map_or(0, |id| id.index);
-    let full = running.lacks_space().then(|| {
-        format!(
-            "the disk under {} is full: free some space",
-            member.data.path().display()
-        )
-    });
     let patience =
         ELECTIONS_WITHOUT_LEADER * Duration::from_millis(timers(member.options.timing).election_max);
     let leader = metrics.current_leader.filter(|leader| {
@@ -112,7 +107,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
             && applied_index >= commit_index
             && membership.voter_ids().any(|voter| voter == own_id),
         members: members(&metrics, &running.peers),
-        alarm: full.or(alarm),
+        alarm: running.space.alarm().or(alarm),
         peer_certificates,
         succession: succession(member, &metrics),
     };

@@ -11,7 +11,7 @@ use crate::identity::{DataDir, Stored};
 use crate::member::Member;
 use crate::platform::blocking;
 use crate::raft::snapshot::SnapshotFile;
-use crate::{NodeId, StartError};
+use crate::{Durability, NodeId, StartError, is_disk_full};
 
 /// Makes a [`StartError`] of an I/O error; `what` says what was being done.
 pub(crate) fn start_error(what: &str) -> impl Fn(io::Error) -> StartError + '_ {
@@ -87,8 +87,9 @@ impl Member {
     /// Opens the log of an identity; none when it is corrupt or lacks its beginning, and then the identity is
     /// given up.
     pub(crate) async fn open_log(&self, stored: &Stored) -> Result<Option<Wal>, StartError> {
+        let durability = self.durability_of_this_run()?;
         let options = wal::Options {
-            durability: self.options.durability,
+            durability,
             ..wal::Options::default()
         };
         let distrust = match self.platform.open_log(self.data.log(), options).await {
@@ -98,7 +99,12 @@ impl Member {
                     .lacks_beginning(recovered.purged.map(|purged| purged.index))
                     .await?
                 {
-                    None => return Ok(Some(wal)),
+                    None => {
+                        // Opening has synced what an earlier run with relaxed durability left.
+                        let marked = self.data.mark(durability, false);
+                        marked.map_err(start_error("cannot write boot.json"))?;
+                        return Ok(Some(wal));
+                    }
                     Some(why) => why,
                 }
             }
@@ -108,6 +114,21 @@ impl Member {
         };
         self.give_up(stored.identity.node_id, &distrust)?;
         Ok(None)
+    }
+
+    /// The configured durability, unless the disk has no room for the note in `boot.json` that relaxed durability needs.
+    fn durability_of_this_run(&self) -> Result<Durability, StartError> {
+        if self.options.durability == Durability::Strict {
+            return Ok(Durability::Strict);
+        }
+        match self.data.mark(Durability::Relaxed, false) {
+            Ok(()) => Ok(Durability::Relaxed),
+            Err(error) if is_disk_full(&error) => {
+                warn!(%error, "boot.json cannot be written: this member uses strict durability until its next start");
+                Ok(Durability::Strict)
+            }
+            Err(error) => Err(start_error("cannot write boot.json")(error)),
+        }
     }
 
     /// Says what is missing if snapshot and log do not give the whole state; none if they do. The log holds

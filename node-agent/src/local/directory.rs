@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::group::{GroupDescription, MemberAddress};
+use crate::small_file::{self, Flush};
 
 /// The directory, locked by this process.
 #[derive(Debug)]
@@ -139,21 +140,10 @@ pub(super) fn write_durably<T: Serialize>(path: &Path, value: &T) -> anyhow::Res
     write_file(path, &serde_json::to_vec_pretty(value)?)
 }
 
-/// Writes another file, syncs it, renames it, and syncs the directory. After a power cut either the old or
-/// the new content is there.
+/// Writes a line of text so that it survives a power failure.
 fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let write = || {
-        let aside = path.with_extension("new");
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(&aside)?;
-        file.write_all(bytes)?;
-        file.write_all(b"\n")?;
-        file.sync_all()?;
-        fs::rename(&aside, path)?;
-        path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-    };
-    write().with_context(|| format!("writing {}", path.display()))
+    small_file::replace(path, &[bytes, b"\n"].concat(), Flush::Yes)
+        .with_context(|| format!("writing {}", path.display()))
 }
 
 pub(super) fn remove_dir(dir: &Path) -> anyhow::Result<()> {

@@ -5,9 +5,7 @@
 //! one, and the certificates need no end: a new one would need the same secret, and a machine whose clock is wrong would be
 //! shut out.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
@@ -16,7 +14,10 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
-use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+
+use crate::small_file::{self, Flush};
 
 /// The group's secret, ready to make keys from (HKDF, RFC 5869).
 pub(super) struct Secret(Prk);
@@ -40,6 +41,19 @@ impl Files {
             certificate: file("certificate.pem"),
             key: file("key.pem"),
         }
+    }
+
+    /// Whether the files hold this CA (PEM), and a certificate with the key that belongs to it.
+    fn has_certificate_of(&self, authority: &str) -> bool {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        let key = KeyPair::from_pem(&read(&self.key));
+        let certificate = CertificateDer::from_pem_slice(read(&self.certificate).as_bytes());
+        let (Ok(key), Ok(certificate)) = (key, certificate) else {
+            return false;
+        };
+        let public = key.public_key_raw();
+        read(&self.authority).trim() == authority.trim()
+            && certificate.windows(public.len()).any(|bytes| bytes == public)
     }
 
     pub(super) fn peer_tls(&self) -> PeerTls {
@@ -112,22 +126,20 @@ impl Secret {
         Ok([trusted, shown, own.serialize_pem()])
     }
 
-    /// Writes the keys, and a new certificate for this member.
+    /// Writes the keys and this member's certificate, unless they are there: a member must start on a full disk.
     pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
         let made = self.certificates();
         let [authority, certificate, key] =
             made.map_err(|error| anyhow!("making the member's certificate: {error}"))?;
-        let contents = [
-            (&files.token, hex::encode(self.key("token"))),
-            (&files.password_key, hex::encode(self.key("passwords"))),
-            (&files.authority, authority),
-            (&files.certificate, certificate),
-            (&files.key, key),
-        ];
-        for (path, text) in contents {
-            write(path, &text).with_context(|| format!("writing {}", path.display()))?;
+        write(&files.token, &hex::encode(self.key("token")))?;
+        write(&files.password_key, &hex::encode(self.key("passwords")))?;
+        if files.has_certificate_of(&authority) {
+            return Ok(());
         }
-        Ok(())
+        write(&files.key, &key)?;
+        write(&files.certificate, &certificate)?;
+        // The CA goes last: it tells the next start which secret the certificate was made from.
+        write(&files.authority, &authority)
     }
 }
 
@@ -138,22 +150,11 @@ fn without_end(mut certificate: CertificateParams) -> CertificateParams {
     certificate
 }
 
-/// Writes a file that only this user can read. It is renamed to its place, so that no reader sees half of it.
-fn write(path: &Path, text: &str) -> std::io::Result<()> {
-    if let Some(dir) = path.parent() {
-        fs::create_dir_all(dir)?;
-    }
-    let aside = path.with_extension("new");
-    let mut options = OpenOptions::new();
-    let mut file: File = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&aside)?;
-    file.write_all(text.as_bytes())?;
-    file.write_all(b"\n")?;
-    fs::rename(&aside, path)
+/// Writes a line into a file that only this user can read.
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+    made.and_then(|()| small_file::replace(path, format!("{text}\n").as_bytes(), Flush::Yes))
+        .with_context(|| format!("writing {}", path.display()))
 }
 
 /// The name that every member's certificate carries.
@@ -200,6 +201,22 @@ mod tests {
             one.key("token"),
             secret(&GOOD.to_uppercase()).unwrap().key("token")
         );
+    }
+
+    #[test]
+    fn certificate_is_replaced_only_when_it_is_damaged_or_of_another_secret() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Files::in_dir(dir.path());
+        let start = |text: &str| {
+            secret(text).unwrap().write(&files).unwrap();
+            fs::read(&files.certificate).unwrap()
+        };
+        let first = start(GOOD);
+        assert_eq!(start(GOOD), first);
+        fs::write(&files.key, KeyPair::generate().unwrap().serialize_pem()).unwrap();
+        let second = start(GOOD);
+        assert_ne!(second, first);
+        assert_ne!(start(&GOOD.to_uppercase()), second);
     }
 
     #[test]

@@ -74,13 +74,9 @@ impl PeerServer {
     }
 }
 
-/// A member whose disk is full takes no more entries, so that its log never fails in the middle; the leader
-/// tries again until there is space.
-fn refuse_without_space(running: &Running, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
-    if !request.entries.is_empty() && running.wal.space() == wal::Space::Full {
-        return Err(Status::resource_exhausted("the disk of this member is full"));
-    }
-    Ok(())
+/// The leader tries again until there is space.
+fn disk_full() -> Status {
+    Status::resource_exhausted("the disk of this member is full")
 }
 
 /// Hands entries or a heartbeat to Raft. A heartbeat is answered as soon as this member follows its leader. Raft itself would
@@ -163,7 +159,10 @@ impl peer_server::Peer for PeerServer {
         running.rhythm.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request.into_inner())?;
         running.hear_committed(&request);
-        refuse_without_space(running, &request)?;
+        let _reserved = running
+            .space
+            .reserve_entries(&request.entries)
+            .ok_or_else(disk_full)?;
         let conflict = request.prev_log_id;
         let appended: Appended = match append(running, request).await.map_err(stopped)? {
             AppendEntriesResponse::Success => Ok(None),
@@ -185,17 +184,22 @@ impl peer_server::Peer for PeerServer {
     ) -> Reply<Self::AppendStreamStream> {
         let (running, _) = self.accept(&request)?;
         let checked = running.clone();
+        // One for each request until its reply. Raft bounds their number.
+        let (reserve, reserved) = std::sync::mpsc::channel();
         // A request that cannot be read, or has no space, ends the stream: the leader begins a new one.
         let requests = futures::stream::unfold(request.into_inner(), move |mut requests| {
-            let checked = checked.clone();
+            let (checked, reserve) = (checked.clone(), reserve.clone());
             async move {
                 let request = AppendEntriesRequest::try_from(requests.message().await.ok()??).ok()?;
                 checked.hear_leader();
-                refuse_without_space(&checked, &request).ok()?;
+                reserve
+                    .send(checked.space.reserve_entries(&request.entries)?)
+                    .ok()?;
                 Some((request, requests))
             }
         });
         let replies = running.raft.stream_append(requests);
+        let replies = replies.inspect(move |_| drop(reserved.try_recv()));
         let replies = replies.map(|reply| reply.map(proto::AppendReply::from).map_err(stopped));
         Ok(with_capabilities(running, Box::pin(replies)))
     }
@@ -244,7 +248,9 @@ impl peer_server::Peer for PeerServer {
                     "the snapshot is larger than this member takes",
                 ));
             }
-            running.check_space_for(part.bytes.len())?;
+            if !running.space.has_room_for(part.bytes.len() as u64) {
+                return Err(disk_full());
+            }
             arriving = store(arriving, part.bytes).await?;
             next = parts.message().await?;
         }

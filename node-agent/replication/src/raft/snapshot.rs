@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use tracing::info;
 use crate::checked::{Check, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, Steady};
 use crate::raft::codec;
 use crate::raft::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership};
-use crate::{Frozen, NodeId};
+use crate::{Frozen, NodeId, is_disk_full};
 
 const MAGIC: &[u8; 8] = b"QRSNAP01";
 const PREFIX_BYTES: usize = 16;
@@ -230,6 +230,7 @@ pub(crate) struct SnapshotFile {
     directory: Arc<Path>,
     /// Held by whoever replaces the file.
     turn: Arc<Mutex<()>>,
+    lacks_space: Arc<AtomicBool>,
 }
 
 impl SnapshotFile {
@@ -237,6 +238,7 @@ impl SnapshotFile {
         Self {
             directory: directory.into(),
             turn: Arc::default(),
+            lacks_space: Arc::default(),
         }
     }
 
@@ -299,9 +301,17 @@ impl SnapshotFile {
 
     /// Stores a snapshot, unless the present one is newer.
     pub(crate) fn write(&self, view: &View) -> io::Result<SnapshotData> {
-        let data = self.write_aside(view)?;
-        self.place(&data)?;
-        Ok(data)
+        let written = self
+            .write_aside(view)
+            .and_then(|data| self.place(&data).map(|()| data));
+        let is_full = written.as_ref().is_err_and(is_disk_full);
+        self.lacks_space.store(is_full, Ordering::Relaxed);
+        written
+    }
+
+    /// Whether the last [`SnapshotFile::write`] failed because the disk was full.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.lacks_space.load(Ordering::Relaxed)
     }
 
     fn write_aside(&self, view: &View) -> io::Result<SnapshotData> {

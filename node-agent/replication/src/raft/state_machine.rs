@@ -15,10 +15,12 @@ use crate::platform::blocking;
 use crate::raft::codec;
 use crate::raft::snapshot::{SnapshotData, SnapshotFile, TakeOver, View};
 use crate::raft::types::{EntryPayload, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::{Frozen, LogTime, RestoreError, State, StateBytes, Words};
+use crate::{Frozen, LogTime, RestoreError, State, StateBytes, Words, is_disk_full};
 
-/// How long the builder waits before it tries again to write a snapshot for which there was no space.
+/// How long the builder waits before it retries a snapshot for which there was no space. The pause doubles up to the
+/// maximum, because each attempt fills the disk for a moment.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
+const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(16);
 
 /// How often an entry tries to get the state without a pause. A reader that holds it for longer than that,
 /// such as a backup, may hold it for long.
@@ -287,6 +289,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let mut pause = SNAPSHOT_RETRY;
         loop {
             let (applied, file) = (self.applied.clone(), self.file.clone());
             let view = self.view.take();
@@ -300,9 +303,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                     });
                 }
                 // A full disk is no reason to stop a member: the log is still whole, and space may come back.
-                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                Err(error) if is_disk_full(&error) => {
                     warn!(%error, "no space for a snapshot; trying again");
-                    tokio::time::sleep(SNAPSHOT_RETRY).await;
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(SNAPSHOT_RETRY_MAX);
                 }
                 Err(error) => return Err(error),
             }

@@ -93,7 +93,7 @@ mod wal;
 mod writer;
 
 pub use types::{
-    Done, Durability, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered,
+    Done, Durability, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered, Room,
     Space, Stats, Vote,
 };
 pub use wal::Wal;

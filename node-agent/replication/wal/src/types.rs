@@ -127,6 +127,15 @@ pub enum Space {
     Full,
 }
 
+/// Bytes of further records that fit into the blocks that the log has already.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Room {
+    /// For entries of any kind.
+    pub entries: u64,
+    /// For ordinary proposals. It is less, so that the entries of some hundred elections fit after them.
+    pub commands: u64,
+}
+
 /// Counters since the log was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {

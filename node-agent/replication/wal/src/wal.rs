@@ -15,10 +15,11 @@ use crate::index::{Place, Source};
 use crate::preparer::Preparer;
 use crate::record::{self, RECORD_HEAD, entry_bytes};
 use crate::recovery;
+use crate::segment::SEGMENT_HEAD;
 use crate::shared::{Op, Request, Shared, State, failure, storage_full};
 use crate::types::{
-    Done, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered, Space, Stats,
-    Vote,
+    Done, ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, QUEUE_BYTES_MAX, Recovered, Room, Space,
+    Stats, Vote,
 };
 use crate::writer::Writer;
 
@@ -344,6 +345,25 @@ impl Wal {
             Space::Low
         } else {
             Space::Full
+        }
+    }
+
+    /// How much the log can take even if the disk is full.
+    #[must_use]
+    pub fn room(&self) -> Room {
+        let shared = &self.handle.shared;
+        let state = shared.lock();
+        let room = match (state.stalled, &state.prepared) {
+            (true, _) => 0,
+            (false, Some(_)) => state
+                .room
+                .max(shared.options.segment_bytes_checked() - SEGMENT_HEAD),
+            (false, None) => state.room,
+        };
+        let entries = room.saturating_sub(state.queued_bytes + shared.reserve() + BATCH_SLACK);
+        Room {
+            entries,
+            commands: entries.saturating_sub(shared.reserve()),
         }
     }
 

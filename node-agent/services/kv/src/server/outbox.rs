@@ -389,7 +389,7 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
         let outcome = match disk.take() {
             None => Err(shared.held().failed.clone().unwrap_or_default()),
             Some(mut taken) => {
-                let anew = match shared.anew(clears, taken.is_long()) {
+                let anew = match shared.anew(clears, taken.wants_rewrite()) {
                     // The new file leaves out what was merged. After a restart alone, this member shows that
                     // only if its log says that it is committed: so the log is synced first.
                     Some(all) if replica.keep_applied().await.is_ok() => Some(all),
@@ -426,9 +426,9 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
 
 impl Shared {
     /// The records of a new file, if it is time to begin one: all remembered writes.
-    fn anew(&self, clears: bool, is_long: bool) -> Option<Vec<Stored>> {
+    fn anew(&self, clears: bool, wants_rewrite: bool) -> Option<Vec<Stored>> {
         let held = self.held();
-        let is_due = is_long || (clears && held.writes.is_empty());
+        let is_due = wants_rewrite || (clears && held.writes.is_empty());
         is_due.then(|| {
             let writes = held.writes.iter().cloned().map(Stored::from);
             std::iter::once(Stored::Last(held.writes.last()))

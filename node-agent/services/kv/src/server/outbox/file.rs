@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use replication::is_disk_full;
 use tracing::error;
 
 use crate::outbox::{self, Recovered, Stored};
@@ -16,6 +17,8 @@ pub(super) struct Disk {
     path: PathBuf,
     file: File,
     length: u64,
+    /// The file is empty, torn or damaged, and the disk had no room to replace it. Nothing may be appended.
+    needs_rewrite: bool,
 }
 
 /// A write to the file that failed.
@@ -46,27 +49,37 @@ impl Disk {
             path: path.to_owned(),
             file,
             length: bytes.len() as u64,
+            needs_rewrite: recovered.good_bytes < bytes.len() || bytes.is_empty(),
         };
         if recovered.is_damaged {
             let aside = path.with_extension("damaged");
             error!(aside = %aside.display(), "the outbox is damaged: what could be read is used, the file is kept aside");
-            fs::write(&aside, &bytes)?;
+            match fs::write(&aside, &bytes) {
+                // A second name needs no space, and a damaged file is only ever replaced by a rename.
+                Err(error) if is_disk_full(&error) => {
+                    fs::remove_file(&aside).ok();
+                    fs::hard_link(path, &aside).ok();
+                }
+                written => written?,
+            }
         }
-        if recovered.good_bytes < bytes.len() || bytes.is_empty() {
+        if disk.needs_rewrite {
             let writes = recovered.writes.iter().cloned().map(Stored::from);
             let all: Vec<_> = std::iter::once(Stored::Last(recovered.last))
                 .chain(writes)
                 .collect();
-            disk.begin(&all).map_err(|broken| match broken {
-                Broken::Once(error) | Broken::ForGood(error) => error,
-            })?;
+            match disk.begin(&all) {
+                Ok(()) => {}
+                Err(Broken::Once(error)) if is_disk_full(&error) => {}
+                Err(Broken::Once(error) | Broken::ForGood(error)) => return Err(error),
+            }
         }
         Ok((disk, recovered))
     }
 
     /// Whether it is time to begin the file anew.
-    pub(super) fn is_long(&self) -> bool {
-        self.length > FILE_BYTES_MAX
+    pub(super) fn wants_rewrite(&self) -> bool {
+        self.needs_rewrite || self.length > FILE_BYTES_MAX
     }
 
     /// Begins the file anew: writes it beside the old one, syncs it, renames it, and syncs the directory.
@@ -87,6 +100,7 @@ impl Disk {
             synced.map_err(Broken::ForGood)?;
         }
         self.file = file;
+        self.needs_rewrite = false;
         self.length = bytes.len() as u64;
         Ok(())
     }
@@ -95,6 +109,9 @@ impl Disk {
     pub(super) fn append(&mut self, records: &[Stored]) -> Result<(), Broken> {
         if records.is_empty() {
             return Ok(());
+        }
+        if self.needs_rewrite {
+            return Err(Broken::Once(io::ErrorKind::StorageFull.into()));
         }
         let bytes = outbox::encode(records, false);
         let at_end = self.file.seek(SeekFrom::Start(self.length));
@@ -113,6 +130,22 @@ impl Disk {
 mod tests {
     use super::*;
     use crate::state::{Owner, Policy, Remembered};
+
+    #[test]
+    fn torn_file_opens_on_a_full_disk_and_is_rewritten_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("outbox");
+        let torn = [outbox::encode(&[Stored::Last(7)], true), vec![9, 0, 0]].concat();
+        fs::write(&path, torn).unwrap();
+        std::os::unix::fs::symlink("/dev/full", path.with_extension("new")).unwrap();
+        let (mut disk, recovered) = Disk::open(&path).unwrap();
+        assert_eq!(recovered.last, 7);
+        assert!(disk.wants_rewrite() && disk.append(&[Stored::Last(8)]).is_err());
+        fs::remove_file(path.with_extension("new")).unwrap();
+        disk.begin(&[Stored::Last(8)]).unwrap();
+        disk.append(&[Stored::Last(9)]).unwrap();
+        assert_eq!(Disk::open(&path).unwrap().1.last, 9);
+    }
 
     #[test]
     fn records_are_found_again_and_a_torn_tail_is_cut() {
