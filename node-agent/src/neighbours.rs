@@ -18,6 +18,7 @@ use replication::{Node, NodeId, NodeStatus, Role};
 use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 /// What this member hears of the others. It is empty until they gossip. Clones share it.
 #[derive(Clone)]
@@ -115,7 +116,18 @@ impl Neighbourhood {
             gossip.say(facts(&status, &config));
             let view = gossip.view();
             for member in view.members.iter().filter(|member| member.state.is_alive()) {
-                let address = member.address.ip();
+                let (address, facts) = (member.address.ip(), &member.facts);
+                let group = facts
+                    .group_id
+                    .as_ref()
+                    .and_then(|group| Uuid::parse_str(group).ok());
+                if group != status.group_id {
+                    // Others may still pass on what this machine said before it lost its disk.
+                    if let Some(group) = group.filter(|_| facts.peer_address != config.peer.advertise) {
+                        node.sees_group(group, facts.peer_address.clone());
+                    }
+                    continue;
+                }
                 // The addresses that follow the leader lead to another member soon.
                 if let Some(id) = member.facts.node_id
                     && !config.leader_addresses().any(|following| following == address)

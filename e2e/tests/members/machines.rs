@@ -84,6 +84,24 @@ fn the_same_line_on_each_machine_makes_a_group() {
 }
 
 #[test]
+fn lone_seed_that_lost_its_disk_joins_the_group_that_calls_it() {
+    let name = "machines::lone_seed_that_lost_its_disk_joins_the_group_that_calls_it";
+    isolated(name, || {
+        let place = tempfile::tempdir().context("making a directory")?;
+        let mut machines = Machines::connect(3, place.path())?;
+        let secret = machines.secret_file()?.display().to_string();
+        let line = ["run", "tftp", "--seeds", "10.0.0.1", "--secret-file", &secret];
+        (1..=3).try_for_each(|number| machines.start(number, &line))?;
+        machines.put(machines.leader(&[1, 2, 3], 3)?, "image", b"content")?;
+        machines.kill(1);
+        std::fs::remove_dir_all(machines.disk(1).join("tftp"))?;
+        machines.start(1, &line)?;
+        machines.serves(machines.leader(&[1, 2, 3], 3)?, "image", b"content")
+    })
+    .unwrap();
+}
+
+#[test]
 fn address_follows_the_leader_however_it_is_lost() {
     let name = "machines::address_follows_the_leader_however_it_is_lost";
     on_three(name, &["--address", "10.0.0.100/24"], |machines, line| {

@@ -11,6 +11,8 @@
 //! still store another one: without it, nothing came of the former. A seed that has begun refuses. A machine that has lost
 //! its disk has no founding either. It gets a new place, since its former node id may have voted.
 //!
+//! Seeds that have all lost their disks look like those of a new group. `sightings.rs` tells them that theirs exists.
+//!
 //! All founders begin with the same snapshot, in which all of them vote. No write is ever acknowledged by the first seed
 //! alone.
 //!
@@ -19,8 +21,10 @@
 mod founding;
 mod next;
 mod server;
+mod sightings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -32,7 +36,7 @@ use uuid::Uuid;
 
 use crate::identity::{Identity, Stored};
 use crate::line::is_cache;
-use crate::member::Member;
+use crate::member::{Member, Running};
 use crate::membership::become_member;
 use crate::raft::network::reason;
 use crate::raft::peers::dial;
@@ -43,6 +47,7 @@ use crate::{MembershipError, NodeId};
 pub(crate) use founding::Founding;
 use next::{Next, next};
 pub(crate) use server::BootstrapServer;
+use sightings::{Sightings, call_seeds};
 
 /// The pause between two rounds of introductions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -90,12 +95,16 @@ pub(crate) struct Bootstrap {
     seeds: Seeds,
     /// Why the member is in no group yet.
     waiting: Mutex<Option<String>>,
+    pub(crate) sightings: Sightings,
 }
 
 impl Bootstrap {
-    /// Why the member is in no group yet; none once it is.
-    pub(crate) fn waiting(&self) -> Option<String> {
-        self.held().clone()
+    /// Why the member is in no group yet, or that members of another group than its own call it.
+    pub(crate) fn alarm(&self, group: Option<Uuid>) -> Option<String> {
+        match group {
+            None => self.held().clone(),
+            Some(group) => self.sightings.other_group(group),
+        }
     }
 
     fn held(&self) -> std::sync::MutexGuard<'_, Option<String>> {
@@ -118,12 +127,19 @@ pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
 }
 
 async fn rounds(member: &Arc<Member>, seeds: Seeds) {
-    let bootstrap = member.bootstrap.get_or_init(|| Bootstrap {
-        seeds,
-        waiting: Mutex::new(None),
+    let bootstrap = member.bootstrap.get_or_init(|| {
+        let calling = call_seeds(member.clone(), seeds.clone());
+        member
+            .tasks
+            .spawn(member.stop.clone().run_until_cancelled_owned(calling));
+        Bootstrap {
+            seeds,
+            waiting: Mutex::new(None),
+            sightings: Sightings::new(),
+        }
     });
     while member.running().is_none() {
-        if let Err(why) = round(member, &bootstrap.seeds).await {
+        if let Err(why) = round(member, bootstrap).await {
             let mut waiting = bootstrap.held();
             if waiting.as_ref() != Some(&why) {
                 info!(why, "this member is in no group yet");
@@ -134,24 +150,31 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
         }
         sleep(ROUND_PAUSE).await;
     }
-    *bootstrap.held() = None;
 }
 
 /// One round: introductions, and the step that follows from the answers. An error says what is waited for.
-async fn round(member: &Arc<Member>, seeds: &Seeds) -> Result<(), String> {
+async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String> {
     // Otherwise each round would have the leader admit a member that cannot join.
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
         return Err(why);
     }
-    let own = introduction(member, seeds);
-    let others = seeds.0.iter().filter(|seed| **seed != own.peer_address);
-    let answers = others.map(|seed| async {
-        let call = async |mut client: Client| client.introduce(own.clone()).await;
-        (seed.clone(), call_seed(member, seed, call).await)
-    });
-    let answers: BTreeMap<_, _> = join_all(answers).await.into_iter().collect();
+    let own = introduction(member, &bootstrap.seeds);
+    let mut answers = introduce(member, &own, bootstrap.seeds.0.clone()).await;
+    let is_member = |answer: &Result<Introduction, String>| {
+        let answer = answer.as_ref();
+        answer.is_ok_and(|other| !other.group.is_empty() && other.service == own.service)
+    };
+    if !answers.values().any(is_member) {
+        let sighted = bootstrap.sightings.recent().into_keys().collect();
+        let sighted = introduce(member, &own, sighted).await;
+        answers.extend(sighted.into_iter().filter(|(_, answer)| is_member(answer)));
+    }
     let stored = member.data.founding().map_err(|error| error.to_string())?;
-    match next(&own, stored.as_ref().map(|founding| founding.group_id), &answers) {
+    let step = next(&own, stored.as_ref().map(|founding| founding.group_id), &answers);
+    if step == Next::Found {
+        bootstrap.sightings.allow_bootstrap()?;
+    }
+    match step {
         Next::Wait(why) => Err(why),
         Next::Join { at, group } => join(member, own, at, group).await,
         Next::Begin { group } => founding::begin(member, group).await,
@@ -165,6 +188,29 @@ async fn round(member: &Arc<Member>, seeds: &Seeds) -> Result<(), String> {
                 .filter_map(|(seed, answer)| Some((seed, answer.ok()?)));
             founding::found(member, own, others.collect()).await
         }
+    }
+}
+
+/// Introduces this member at these addresses, except its own. Returns the responses, or why there was none.
+async fn introduce(
+    member: &Member,
+    own: &Introduction,
+    addresses: Vec<String>,
+) -> BTreeMap<String, Result<Introduction, String>> {
+    let others = addresses.iter().filter(|address| **address != own.peer_address);
+    let answers = others.map(|address| async {
+        let call = async |mut client: Client| client.introduce(own.clone()).await;
+        (address.clone(), call_seed(member, address, call).await)
+    });
+    join_all(answers).await.into_iter().collect()
+}
+
+/// Notes a Raft call that names a group which this member is not in. The caller's peer port is taken to be the same as this
+/// member's; where it is not, gossip tells the right one.
+pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<SocketAddr>) {
+    if let (Some(bootstrap), Ok(group), Some(from)) = (member.bootstrap.get(), Uuid::parse_str(group), from) {
+        let address = SocketAddr::new(from.ip().to_canonical(), member.options.peer_listen.port());
+        bootstrap.sightings.note(group, address.to_string());
     }
 }
 
@@ -263,10 +309,11 @@ async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -
         .bootstrap
         .get()
         .map_or(&[][..], |bootstrap| bootstrap.seeds.addresses());
-    for seed in seeds
-        .iter()
-        .filter(|seed| **seed != member.options.peer_advertise)
-    {
+    // All seeds may have been replaced by other machines.
+    let members = member.running().map(Running::peer_addresses).unwrap_or_default();
+    let mut others: BTreeSet<&String> = seeds.iter().chain(&members).collect();
+    others.remove(&member.options.peer_advertise);
+    for seed in others {
         let verdict = ask(seed).await;
         if verdict.removed || (!verdict.leader.is_empty() && ask(&verdict.leader).await.removed) {
             return true;

@@ -95,6 +95,14 @@ impl Running {
         metrics.membership_config.membership().voter_ids().count()
     }
 
+    /// `host:port` of the peer ports of all members, as the effective membership records them.
+    pub(crate) fn peer_addresses(&self) -> Vec<String> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let nodes = metrics.membership_config.membership().nodes();
+        nodes.map(|(_, node)| node.peer_address.clone()).collect()
+    }
+
     /// The addresses of `id`, as the effective membership records them.
     pub(crate) fn node(&self, id: NodeId) -> Option<MemberNode> {
         self.raft

@@ -185,6 +185,14 @@ impl Node {
         }
     }
 
+    /// Notes that a member of `group` has its peer port at `address` (`host:port`). For the next 15 seconds,
+    /// [`Node::find_group`] bootstraps no group, and asks there if no seed is in one.
+    pub fn sees_group(&self, group: Uuid, address: String) {
+        if let Some(bootstrap) = self.member.bootstrap.get() {
+            bootstrap.sightings.note(group, address);
+        }
+    }
+
     /// Ends this member ([`Node::failed`]) when its group has removed it while it was off. It is a new member from its next
     /// start on. Call it after [`Node::find_group`]; it resolves only then, or when the member stops.
     pub async fn end_when_removed(&self) {

@@ -61,7 +61,8 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         .clone();
     let certificates = member.certificates.as_ref();
     let alarm = alarm.or_else(|| certificates?.alarm());
-    let alarm = alarm.or_else(|| member.bootstrap.get()?.waiting());
+    let group = member.running().map(|running| running.identity.group_id);
+    let alarm = alarm.or_else(|| member.bootstrap.get()?.alarm(group));
     let peer_certificates = certificates.map(Certificates::digest);
     let Some(running) = member.running() else {
         return NodeStatus {

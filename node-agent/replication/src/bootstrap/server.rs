@@ -9,6 +9,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tonic::{Request, Response, Status};
 use tracing::info;
+use uuid::Uuid;
 
 use super::founding::invalid;
 use super::{Bootstrap, Founding, introduction};
@@ -46,11 +47,14 @@ fn refused(error: MembershipError) -> Status {
 
 #[tonic::async_trait]
 impl bootstrap_server::Bootstrap for BootstrapServer {
-    async fn introduce(&self, _: Request<Introduction>) -> Result<Response<Introduction>, Status> {
-        Ok(Response::new(introduction(
-            &self.member,
-            &self.bootstrap()?.seeds,
-        )))
+    async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
+        let (bootstrap, caller) = (self.bootstrap()?, request.into_inner());
+        if caller.service == self.member.service
+            && let Ok(group) = Uuid::parse_str(&caller.group)
+        {
+            bootstrap.sightings.note(group, caller.peer_address);
+        }
+        Ok(Response::new(introduction(&self.member, &bootstrap.seeds)))
     }
 
     async fn prepare(&self, request: Request<proto::Founding>) -> Result<Response<proto::Empty>, Status> {
@@ -67,6 +71,8 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
                 "it is to begin with a backup, which only the first seed can, {first}: restore the backup there"
             )));
         }
+        let allowed = self.bootstrap()?.sightings.allow_bootstrap();
+        allowed.map_err(Status::failed_precondition)?;
         let stored = take(&self.member, |member| async move {
             if let Some(running) = member.running() {
                 let group = running.identity.group_id;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::bootstrap::note_foreign_call;
 use crate::member::{Member, Running};
 use crate::membership::promote;
 use crate::platform::blocking;
@@ -42,10 +43,6 @@ impl PeerServer {
 
     /// The running member and the caller's id, when the call is meant for this member of this group.
     fn accept<T>(&self, request: &Request<T>) -> Result<(&Running, NodeId), Status> {
-        let running = self
-            .member
-            .running()
-            .ok_or_else(|| Status::failed_precondition("this member has not joined a group yet"))?;
         let text = |key: &str| {
             request
                 .metadata()
@@ -53,8 +50,16 @@ impl PeerServer {
                 .and_then(|value| value.to_str().ok())
                 .unwrap_or_default()
         };
+        let note_foreign = || note_foreign_call(&self.member, text(GROUP), request.remote_addr());
+        let Some(running) = self.member.running() else {
+            note_foreign();
+            return Err(Status::failed_precondition(
+                "this member has not joined a group yet",
+            ));
+        };
         let identity = &running.identity;
         if text(GROUP) != identity.group_id.to_string() {
+            note_foreign();
             return Err(Status::permission_denied("the call is for another group"));
         }
         if text(TO) != identity.node_id.to_string() {

@@ -166,6 +166,24 @@ async fn member_that_lost_its_disk_gets_a_new_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reinstalled_seed_that_is_no_member_any_more_joins_its_group() {
+    let mut machines = Machines::new(2, 1);
+    machines.start(0).await;
+    machines.start(1).await;
+    machines.vote(2).await;
+    machines.group.propose("kept").await;
+    let [seed, heir] = [0, 1].map(|number| machines.group.members[&number].replica.id());
+    let group = &machines.group;
+    group.step(async |leader| leader.transfer(Some(heir)).await).await;
+    group.step(async |leader| leader.remove(seed).await).await;
+    machines.stop(0).await;
+    std::fs::remove_dir_all(&machines.options[0].data_dir).unwrap();
+    machines.start(0).await;
+    machines.vote(2).await;
+    machines.group.everyone_has("kept").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn member_that_was_removed_while_it_was_off_comes_back_as_a_new_one() {
     let mut machines = Machines::new(3, 3);
     for number in 0..3 {
