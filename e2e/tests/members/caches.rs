@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use e2e::clock::PATIENCE;
 use e2e::data::{MIB, random_bytes};
 use e2e::eventually;
+use e2e::group::detail;
 use e2e::line::Quality;
 use e2e::machines::Machines;
 use e2e::namespace::isolated;
@@ -79,6 +80,49 @@ fn cache_serves_while_its_line_is_cut() {
             let files = machines.run(CACHE, &["files", "ls"])?;
             ensure!(files.contains("image"), "{files}");
             Ok(())
+        })
+    })
+    .unwrap();
+}
+
+#[test]
+fn cache_keeps_its_files_for_a_member_in_no_group_and_for_an_empty_group() {
+    let name = "caches::cache_keeps_its_files_for_a_member_in_no_group_and_for_an_empty_group";
+    isolated(name, || {
+        let place = tempfile::tempdir().context("making a directory")?;
+        let mut machines = Machines::connect(2, place.path())?;
+        let secret = machines.secret_file()?.display().to_string();
+        let line = |seeds| ["run", "tftp", "--seeds", seeds, "--secret-file", &secret];
+        let cache = [&line("10.0.0.1")[..], &["--role", "cache"]].concat();
+        machines.start(1, &line("10.0.0.1"))?;
+        machines.put(machines.leader(&[1], 1)?, "old", b"old")?;
+        machines.start(2, &cache)?;
+        eventually("the file", PATIENCE, || machines.serves(2, "old", b"old"))?;
+        let says = |machines: &Machines, part: &str| {
+            eventually(part, PATIENCE, || {
+                let detail = machines.status(2)?.detail.context("no detail")?;
+                let said = format!("{:?} {}", detail.alarm, detail.service_detail);
+                ensure!(said.contains(part), "{said}");
+                machines.serves(2, "old", b"old")
+            })
+        };
+
+        machines.kill(1);
+        machines.kill(2);
+        std::fs::remove_dir_all(machines.disk(1).join("tftp"))?;
+        // The second seed does not exist, so the member stays without a group.
+        machines.start(1, &line("10.0.0.1,10.0.0.9"))?;
+        eventually("the member's start", PATIENCE, || machines.status(1))?;
+        machines.start(2, &cache)?;
+        says(&machines, "not up to date")?;
+        machines.kill(1);
+        machines.start(1, &line("10.0.0.1"))?;
+        says(&machines, "lead to an empty group")?;
+
+        machines.put(machines.leader(&[1], 1)?, "new", b"new")?;
+        eventually("the files of the new group", PATIENCE, || {
+            ensure!(detail(&machines.status(2)?)?.alarm.is_none());
+            machines.serves(2, "new", b"new")
         })
     })
     .unwrap();

@@ -209,3 +209,41 @@ fn cache_answers_and_remembers_while_its_line_is_cut() {
     )
     .unwrap();
 }
+
+#[test]
+fn cache_keeps_its_keys_for_an_empty_group() {
+    isolated("kv_caches::cache_keeps_its_keys_for_an_empty_group", || {
+        let place = tempfile::tempdir().context("making a directory")?;
+        let mut machines = Machines::connect(CACHE, place.path())?;
+        let secret = machines.secret_file()?.display().to_string();
+        let member = ["run", "kv", "--seeds", "10.0.0.1", "--secret-file", &secret];
+        let put = |value| {
+            eventually("a write", PATIENCE, || {
+                change(&["-X", "PUT", "-d", value], "kv/key")
+            })
+        };
+        let cache_has = |value| holds(CACHE, "kv/key?consistent=false", 200, value);
+        machines.start(1, &member)?;
+        put("old")?;
+        machines.start(CACHE, &[&member[..], &["--role", "cache"]].concat())?;
+        let revision = ask(1, &[], "kv/key")?.1["revision"].clone();
+        eventually("the first copy", PATIENCE, || has_copied(&revision))?;
+
+        machines.kill(1);
+        std::fs::remove_dir_all(machines.disk(1).join("kv"))?;
+        machines.start(1, &member)?;
+        eventually("the alarm", PATIENCE, || {
+            let status = Admin::new()?.status_at(&format!("{}:9411", address(CACHE)))?;
+            let alarm = status
+                .detail
+                .and_then(|detail| detail.alarm)
+                .context("no alarm")?;
+            ensure!(alarm.contains("lead to an empty group"), "{alarm}");
+            Ok(())
+        })?;
+        cache_has("old")?;
+        put("new")?;
+        eventually("the key of the new group", PATIENCE, || cache_has("new"))
+    })
+    .unwrap();
+}

@@ -49,6 +49,7 @@ struct Boot {
 /// identity.json   group UUID and node id        log/       the write-ahead log
 /// boot.json       machine boot, clean or not    snapshot   the newest snapshot
 /// service.json    whose state it is
+/// followed.json   the group that an edge cache follows
 /// founding.json   a group that this member is about to found with others; gone once it exists
 /// ```
 #[derive(Debug, Clone)]
@@ -101,6 +102,15 @@ impl DataDir {
 
     pub(crate) fn set_service(&self, service: &str) -> io::Result<()> {
         self.write("service.json", &service)
+    }
+
+    /// The group that an edge cache follows; none before a member has named it.
+    pub(crate) fn followed_group(&self) -> io::Result<Option<Uuid>> {
+        self.read("followed.json")
+    }
+
+    pub(crate) fn set_followed_group(&self, group: Uuid) -> io::Result<()> {
+        self.write("followed.json", &group)
     }
 
     /// The founding that this member has agreed to; none if it did not, or has begun.

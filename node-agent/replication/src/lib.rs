@@ -14,6 +14,7 @@ mod clock;
 mod compaction;
 mod followed;
 mod founding;
+mod freshness;
 mod guests;
 mod health;
 mod identity;

@@ -16,18 +16,19 @@ use futures::StreamExt as _;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Channel;
+use tracing::warn;
 use uuid::Uuid;
 
 use crate::bootstrap::plain;
 use crate::founding::found;
-use crate::identity::Identity;
+use crate::identity::{DataDir, Identity};
 use crate::member::Member;
 use crate::raft::network::reason;
 use crate::raft::peers::{MESSAGE_BYTES_MAX, dial_far};
 use crate::raft::proto::bootstrap_client::BootstrapClient;
 use crate::raft::proto::{Introduction, Question};
 use crate::tls::Certificates;
-use crate::{AskError, Guest, NodeId, NodeStatus, ReplyStream, Role, Seeds, StartError};
+use crate::{AskError, Guest, Health, NodeId, NodeStatus, ReplyStream, Role, Seeds, StartError};
 
 /// How long a member may take to begin its answer: the connection and its handshake, with some lost packets.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
@@ -35,6 +36,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(20);
 /// The first half of the UUID of every cache's own group ("cache" in ASCII, and the version 8 of RFC 9562 §5.8). By it, a
 /// data directory is known to be a cache's.
 const CACHE: u64 = 0x6361_6368_6500_8000;
+
+/// The part of the health report that says that the seeds lead to an unrelated group.
+const FOLLOWED: &str = "followed group";
 
 /// The line of one cache. Clones share their connections.
 #[derive(Clone)]
@@ -54,6 +58,10 @@ struct Shared {
     at: AtomicUsize,
     /// Open connections, by seed and lane.
     channels: Mutex<BTreeMap<Place, Channel>>,
+    data: DataDir,
+    health: Health,
+    /// The group whose files or keys the cache holds, if it is known.
+    followed: Mutex<Option<Uuid>>,
 }
 
 /// A seed and a lane.
@@ -137,6 +145,9 @@ impl Line {
             certificates: member.certificates.clone(),
             window,
             at: AtomicUsize::new(first),
+            data: member.data.clone(),
+            health: member.health.clone(),
+            followed: Mutex::new(member.data.followed_group().unwrap_or_default()),
             channels: Mutex::default(),
         }))
     }
@@ -215,6 +226,9 @@ impl Line {
             certificates: certificates.clone(),
             window: *window,
             at: AtomicUsize::new(0),
+            data: self.0.data.clone(),
+            health: self.0.health.clone(),
+            followed: Mutex::default(),
             channels: Mutex::default(),
         }))
     }
@@ -223,6 +237,39 @@ impl Line {
     pub fn turn(&self) {
         let next = (self.0.at.load(Ordering::Relaxed) + 1) % self.0.seeds.len();
         self.0.at.store(next, Ordering::Relaxed);
+    }
+
+    /// The group that was last given to [`Line::accept_group`], also in an earlier run.
+    #[must_use]
+    pub fn followed_group(&self) -> Option<Uuid> {
+        *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the cache takes files or keys from `group`, which older members do not name. Ends the alarm of
+    /// [`Line::refuse_empty_group`].
+    pub fn accept_group(&self, group: Option<Uuid>) {
+        self.0.health.well(FOLLOWED);
+        let former = self.followed_group();
+        let Some(group) = group.filter(|group| Some(*group) != former) else {
+            return;
+        };
+        if let Some(former) = former {
+            warn!(%former, %group, "the seeds are in another group: this cache follows that one now");
+        }
+        *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
+        if let Err(error) = self.0.data.set_followed_group(group) {
+            warn!(%error, "followed.json was not written");
+        }
+    }
+
+    /// Raises the alarm that the seeds lead to an unrelated, empty group, and asks another member next. Returns the alarm.
+    #[must_use]
+    pub fn refuse_empty_group(&self) -> String {
+        let alarm = "the seeds lead to an empty group that is not the one that this cache has copied: the cache keeps \
+                     what it has until that group holds something for it";
+        self.0.health.trouble(FOLLOWED, alarm);
+        self.turn();
+        alarm.to_owned()
     }
 
     /// Asks the member at a seed who it is.

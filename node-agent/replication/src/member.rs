@@ -21,6 +21,7 @@ use crate::backup::{BackupSource, Keeper};
 use crate::bootstrap::{Bootstrap, BootstrapServer};
 use crate::catch_up::CatchUp;
 use crate::compaction::Compaction;
+use crate::freshness::Freshness;
 use crate::guests::Guests;
 use crate::identity::{DataDir, Identity, Stored};
 use crate::membership;
@@ -61,6 +62,7 @@ pub(crate) struct Running {
     /// The last index that was known to be committed when the log was opened.
     pub(crate) committed_at_start: u64,
     catch_up: CatchUp,
+    freshness: Arc<Mutex<Freshness>>,
     /// When a leader last called this member.
     heard_leader: Arc<Mutex<Instant>>,
     /// How regularly heartbeats come.
@@ -78,8 +80,27 @@ impl Running {
 
     /// Notes up to where a leader has committed the log, as a heartbeat says it.
     pub(crate) fn hear_committed(&self, heartbeat: &AppendEntriesRequest<TypeConfig>) {
-        let term = || self.raft.metrics().borrow_watched().current_term;
-        self.catch_up.hear(heartbeat, term);
+        let (term, applied) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (
+                metrics.current_term,
+                metrics.last_applied.map_or(0, |id| id.index),
+            )
+        };
+        self.catch_up.hear(heartbeat, || term);
+        // A new leader knows the group's commit index only once it has committed an entry of its own.
+        if let Some(committed) = heartbeat.leader_commit
+            && committed.leader_id == heartbeat.vote.leader_id
+            && committed.leader_id.term >= term
+        {
+            self.freshness().hear(committed.index, applied, Instant::now());
+        }
+    }
+
+    /// Whether this member, as a follower, has applied what was committed a moment ago.
+    pub(crate) fn freshness(&self) -> MutexGuard<'_, Freshness> {
+        self.freshness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// For how long no leader has called this member.
@@ -336,6 +357,7 @@ impl Member {
             wal,
             committed_at_start,
             catch_up: self.catch_up.clone(),
+            freshness: Arc::default(),
             heard_leader: Arc::new(Mutex::new(Instant::now())),
             rhythm,
             promise,

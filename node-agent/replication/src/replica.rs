@@ -214,6 +214,14 @@ impl<S: State> Replica<S> {
         status(&self.member).leader.is_some()
     }
 
+    /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds ago.
+    /// Only such a member may tell an edge cache what the group holds.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
+        self.member.lease.is_valid() || self.member.running().is_some_and(follows)
+    }
+
     /// Whether this member has joined and has applied all that it knew to be committed when it started.
     #[must_use]
     pub fn has_recovered(&self) -> bool {

@@ -136,6 +136,23 @@ impl Copying {
         }
     }
 
+    /// Asks `group` for its first keys that this cache would hold.
+    #[must_use]
+    pub fn first_keys(&self, group: u128) -> Follow {
+        Follow {
+            group,
+            prefixes: self.prefixes.clone(),
+            held_to: None,
+            seen: 0,
+            member: self.member,
+            merged: 0,
+            wanted: Wanted::Keys {
+                from: "".into(),
+                known: 0,
+            },
+        }
+    }
+
     /// Begins to walk through all keys. The copy has those before `known_to`, and reaches those before `border`.
     fn begin(&self, revision: u64, group: u128, border: Option<Key>, known_to: Option<Key>) -> Mirrored {
         let walk = Walk {

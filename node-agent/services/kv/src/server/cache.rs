@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::StreamExt as _;
-use replication::{AskError, Leadership, Line, NodeId, Replica, ReplyStream};
+use replication::{AskError, Leadership, Line, NodeId, Replica, ReplyStream, same_lineage};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
+use uuid::Uuid;
 
 use super::deadline::now;
 use crate::peer::{self, Copying, Question, Reply, Step, Taken, Told};
@@ -55,6 +56,8 @@ struct Heard {
     at: Option<Instant>,
     /// Since when there is no news of the group, and why.
     trouble: Option<(Instant, String)>,
+    /// Whether the seeds lead to an unrelated group that the cache does not follow yet.
+    doubts_group: bool,
 }
 
 impl std::fmt::Debug for Cache {
@@ -160,6 +163,7 @@ impl Cache {
             })?;
             let told: Told =
                 peer::decode(&reply).map_err(|error| format!("an answer does not decode: {error}"))?;
+            self.check_group(replica, copying, &told).await?;
             self.note_news();
             has_heard = true;
             let Taken { part, goes_on } = replica.local(|state| copying.take(state, told));
@@ -178,6 +182,38 @@ impl Cache {
             true => Ok(()),
             false => Err("the answer ended early".to_owned()),
         }
+    }
+
+    /// Fails if `told` would empty this cache for a group that has no keys for it and is no successor of the one it has copied.
+    async fn check_group(
+        &self,
+        replica: &Replica<KvState>,
+        copying: &Copying,
+        told: &Told,
+    ) -> Result<(), String> {
+        let (known, has_keys) = replica.local(|state| {
+            let known = state.extent().map_or(0, |extent| extent.group);
+            (Uuid::from_u128(known), state.range_from(b"").next().is_some())
+        });
+        let group = match told {
+            Told::Group(group) => Uuid::from_u128(*group),
+            _ => known,
+        };
+        if has_keys && !same_lineage(known, group) {
+            self.heard().doubts_group = true;
+            let question = peer::encode(&Question::Follow(copying.first_keys(group.as_u128())));
+            let asked = self.0.line.ask(FOLLOWING, question, None).await;
+            let first = asked.map_err(|error| in_words(&error))?.next().await;
+            let first = first
+                .ok_or("the answer ended early")?
+                .map_err(|error| in_words(&error))?;
+            if !matches!(peer::decode(&first), Ok(Told::Keys { keys, .. }) if !keys.is_empty()) {
+                return Err(self.0.line.refuse_empty_group());
+            }
+        }
+        self.heard().doubts_group = false;
+        self.0.line.accept_group(Some(group));
+        Ok(())
     }
 
     /// Waits for as long as so many bytes may take. Meanwhile the member waits, too, once what may be under way is full.
@@ -225,7 +261,13 @@ impl Cache {
         member: NodeId,
         remembered: Vec<(Owner, Remembered)>,
     ) -> Option<Outcome> {
-        match self.ask_any(&Question::Merge { member, remembered }).await {
+        // The queued writes would make an unrelated, empty group look like one that is in use.
+        let doubts_group = self.heard().doubts_group;
+        let reply = match doubts_group {
+            true => None,
+            false => self.ask_any(&Question::Merge { member, remembered }).await,
+        };
+        match reply {
             Some(Reply::Ordered(mut outcomes)) => outcomes.pop(),
             _ => {
                 sleep(RETRY_AFTER).await;

@@ -26,6 +26,9 @@ const BURST: Duration = Duration::from_millis(50);
 /// How often a member looks whether it still hears its leader while a cache waits for news.
 const LEADER_LOOK: Duration = Duration::from_secs(5);
 
+/// Why a member that is new, behind or cut off tells a cache nothing.
+const OUTDATED: &str = "the member is not up to date with a leader";
+
 /// The way for the parts of an answer.
 pub(super) type Parts = mpsc::Sender<Result<Bytes, AskError>>;
 
@@ -107,6 +110,10 @@ impl Context {
                 refuse("this member is in no group yet").await;
                 return;
             }
+            _ if !self.replica.is_caught_up() => {
+                refuse(OUTDATED).await;
+                return;
+            }
             group if group != question.group => {
                 send(&Told::Group(group)).await;
                 return;
@@ -131,8 +138,8 @@ impl Context {
                 Next::Wait => {}
             }
             // A member that is cut off would call what it has the newest.
-            if !self.replica.is_current() {
-                refuse("the member hears no leader").await;
+            if !self.replica.is_caught_up() {
+                refuse(OUTDATED).await;
                 return;
             }
             tokio::select! {

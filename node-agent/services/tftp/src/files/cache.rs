@@ -22,12 +22,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use replication::{AskError, Leadership, ProposeError, ReplyStream};
+use replication::{AskError, Leadership, ProposeError, ReplyStream, same_lineage};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use super::list::{self, List, Part};
-use super::peer::{Answer, Request, decode_answer, encode_request};
+use super::peer::{Answer, Request, decode_answer, decode_listed, encode_request};
 use super::{FilesOf, Group, lock, with_causes};
 use crate::content::{BlobWriter, ContentError};
 use crate::path::FilePath;
@@ -79,6 +80,17 @@ pub trait Line: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send;
     /// Asks another member from now on.
     fn turn(&self);
+    /// The group that was last given to [`Line::accept_group`], also in an earlier run.
+    fn followed_group(&self) -> Option<Uuid> {
+        None
+    }
+    /// Notes that the cache takes its list from this group; older members do not name theirs.
+    fn accept_group(&self, _group: Option<Uuid>) {}
+    /// Reports that the cache does not take the empty list of an unrelated group. Returns the reason in a sentence.
+    fn refuse_empty_group(&self) -> String {
+        self.turn();
+        "the members are in an unrelated, empty group".to_owned()
+    }
 }
 
 impl Line for replication::Line {
@@ -92,6 +104,15 @@ impl Line for replication::Line {
     }
     fn turn(&self) {
         Self::turn(self);
+    }
+    fn followed_group(&self) -> Option<Uuid> {
+        Self::followed_group(self)
+    }
+    fn accept_group(&self, group: Option<Uuid>) {
+        Self::accept_group(self, group);
+    }
+    fn refuse_empty_group(&self) -> String {
+        Self::refuse_empty_group(self)
     }
 }
 
@@ -287,23 +308,20 @@ impl<G: Group, L: Line> Cache<G, L> {
             // The next question tells the group that nothing is lacking any more.
             () = self.inner.complete.notified() => return Ok(()),
         };
-        let index = match first {
-            Some(Ok(message)) => match decode_answer(&message)? {
-                Answer::Listed { index } => index,
-                other => return Err(format!("unexpected answer {other:?}")),
-            },
+        let (index, group) = match first {
+            Some(Ok(message)) => decode_listed(&message)?,
             Some(Err(error)) => {
                 self.inner.line.turn();
                 return Err(error.to_string());
             }
             None => return Err("the answer ended early".to_owned()),
         };
-        self.note_news();
         if self.is_behind(index) {
             sleep(RETRY_AFTER).await;
             return Ok(());
         }
-        let mut heard = Ok(());
+        let is_doubted = !list.is_empty() && self.is_unrelated(index, group);
+        let (mut heard, mut has_files) = (Ok(()), false);
         while let Some(message) = replies.next().await {
             let part = message.map_err(|error| error.to_string());
             let part = part.and_then(|part| {
@@ -311,7 +329,10 @@ impl<G: Group, L: Line> Cache<G, L> {
                     .map_err(|error| format!("a list does not decode: {error}"))
             });
             match part {
-                Ok(part) => list::replace(&mut list, part, parts),
+                Ok(part) => {
+                    has_files |= !part.files.is_empty();
+                    list::replace(&mut list, part, parts);
+                }
                 // What has come counts. The next question asks for the rest.
                 Err(why) => {
                     heard = Err(why);
@@ -319,6 +340,21 @@ impl<G: Group, L: Line> Cache<G, L> {
                 }
             }
         }
+        if is_doubted && !has_files {
+            heard.clone()?;
+            if list.is_empty() {
+                return Err(self.inner.line.refuse_empty_group());
+            }
+        }
+        self.take_list(list, index, group);
+        lock(&self.inner.held).has_list |= heard.is_ok();
+        heard
+    }
+
+    /// Takes the list of `group` as of its log index `index`.
+    fn take_list(&self, list: List, index: u64, group: Option<Uuid>) {
+        self.note_news();
+        self.inner.line.accept_group(group);
         self.inner.list.send_if_modified(|known| {
             let is_new = **known != list;
             if is_new {
@@ -326,19 +362,25 @@ impl<G: Group, L: Line> Cache<G, L> {
             }
             is_new
         });
-        lock(&self.inner.held).has_list |= heard.is_ok();
-        heard
+        let mut held = lock(&self.inner.held);
+        (held.index, held.is_behind) = (index, false);
+    }
+
+    /// Whether a list comes from another group than the one that this cache has copied, and not from its successor. Where
+    /// either group is unknown, a log index that went back says so.
+    fn is_unrelated(&self, index: u64, group: Option<Uuid>) -> bool {
+        match (self.inner.line.followed_group(), group) {
+            (Some(followed), Some(group)) => !same_lineage(followed, group),
+            _ => index < lock(&self.inner.held).index.max(1),
+        }
     }
 
     /// Whether this answer is older than the one before, since another member gave it. If the next one is, too, it counts:
     /// then the group was founded anew.
     fn is_behind(&self, index: u64) -> bool {
         let mut held = lock(&self.inner.held);
-        held.is_behind = index < held.index && !held.is_behind;
-        if !held.is_behind {
-            held.index = index;
-        }
-        held.is_behind
+        let is_older = index < held.index;
+        !std::mem::replace(&mut held.is_behind, is_older) && is_older
     }
 
     fn note_trouble(&self, why: &str) {

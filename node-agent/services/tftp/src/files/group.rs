@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use replication::{AskError, Leadership, NodeId, Peer, ProposeError, Replica, ReplyStream};
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::state::{Command, Outcome, TftpState};
 
@@ -18,8 +19,12 @@ pub trait Group: Clone + Send + Sync + 'static {
     fn is_quorum(&self, ids: &BTreeSet<NodeId>) -> bool;
     /// Who leads, as this member knows it.
     fn leadership(&self) -> watch::Receiver<Leadership>;
-    /// Whether this member leads, or has heard its leader lately.
+    /// Whether this member's state is as new as the group's, but for a few seconds.
     fn is_current(&self) -> bool;
+    /// UUID of the group, if it is known.
+    fn uuid(&self) -> Option<Uuid> {
+        None
+    }
     /// Changes whenever entries were applied here.
     fn applied(&self) -> watch::Receiver<u64>;
     /// This member's own state, maybe old.
@@ -45,7 +50,10 @@ impl Group for Replica<TftpState> {
         Self::leadership(self)
     }
     fn is_current(&self) -> bool {
-        Self::is_current(self)
+        self.is_caught_up()
+    }
+    fn uuid(&self) -> Option<Uuid> {
+        Some(Uuid::from_u128(self.group())).filter(|group| !group.is_nil())
     }
     fn applied(&self) -> watch::Receiver<u64> {
         Self::applied(self)

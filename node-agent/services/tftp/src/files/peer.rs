@@ -5,6 +5,7 @@
 //! request   | version u8 = 1 | postcard Request |
 //! answer    one message postcard Answer, then to a Fetch the bytes from `offset` on, in messages of any size;
 //!           to a List a message for each part that differs, postcard Part
+//! Listed    | postcard Answer | UUID of the group, 16 bytes; older members send none, older caches ignore it |
 //! ```
 //! While a peer works on a `Hold` or an `Enter` it sends `Working` now and then, so that silence means that it is gone.
 
@@ -17,6 +18,7 @@ use futures::{FutureExt, StreamExt, stream};
 use replication::{Answerer, AskError, Leadership, NodeId, ReplyStream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::handed::{Declined, Handed};
 use super::list::{self, List, Listed};
@@ -151,6 +153,24 @@ pub(super) fn encode_answer(answer: &Answer) -> Bytes {
         .into()
 }
 
+fn encode_listed(index: u64, group: Option<Uuid>) -> Bytes {
+    let group = group.as_ref().map_or(&[][..], |group| &group.as_bytes()[..]);
+    [&encode_answer(&Answer::Listed { index })[..], group]
+        .concat()
+        .into()
+}
+
+/// The log index and the group in the first message of the response to a `List`.
+pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), String> {
+    match postcard::take_from_bytes(message) {
+        Ok((Answer::Listed { index }, rest)) => {
+            Ok((index, rest.first_chunk().copied().map(Uuid::from_bytes)))
+        }
+        Ok((other, _)) => Err(format!("unexpected answer {other:?}")),
+        Err(error) => Err(format!("answer does not decode: {error}")),
+    }
+}
+
 /// The next message of an answer; silence and the end of the stream are errors.
 pub(super) async fn next_message(replies: &mut ReplyStream) -> Result<Bytes, String> {
     match timeout(SILENCE_MAX, replies.next()).await {
@@ -249,7 +269,16 @@ impl<G: Group> FilesOf<G> {
         let files_changed = || group.local(TftpState::files_changed);
         let mut applied = group.applied();
         let mut wait = pin!(sleep(LIST_WAIT));
+        // A member that is new, behind or cut off would have the cache remove files that the group has.
+        let outdated = || {
+            vec![Err(AskError(
+                "the member is not up to date with a leader".to_owned(),
+            ))]
+        };
         loop {
+            if !group.is_current() {
+                return outdated();
+            }
             let (index, seen) = (*applied.borrow_and_update(), files_changed());
             let parts = list::differing(&self.listed(prefixes), known);
             if !parts.is_empty() || wait.is_elapsed() {
@@ -257,13 +286,12 @@ impl<G: Group> FilesOf<G> {
                     let part = postcard::to_stdvec(part);
                     part.map(Bytes::from).map_err(|error| AskError(error.to_string()))
                 });
-                let head = Ok(encode_answer(&Answer::Listed { index }));
+                let head = Ok(encode_listed(index, group.uuid()));
                 return std::iter::once(head).chain(parts).collect();
             }
             while files_changed() == seen && !wait.is_elapsed() {
-                // A member that is cut off would call an old list the present one.
                 if !group.is_current() {
-                    return vec![Err(AskError("the member hears no leader".to_owned()))];
+                    return outdated();
                 }
                 tokio::select! {
                     changed = applied.changed() => match changed {

@@ -1,0 +1,62 @@
+//! Tells whether a follower's state is as new as its leader's. Hearing the leader is not enough: the follower may be a new
+//! member that has nothing yet, or have a full disk.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A follower is current while it has applied everything that was committed this long ago. It outlasts an election.
+const LAG_MAX: Duration = Duration::from_secs(3);
+
+/// Compares the applied index with the commit indexes that heartbeats bring.
+#[derive(Debug, Default)]
+pub(crate) struct Freshness {
+    /// A commit index that is not applied yet, and when it came.
+    awaited: Option<(u64, Instant)>,
+    /// Everything that was committed at this time is applied.
+    complete_at: Option<Instant>,
+}
+
+impl Freshness {
+    /// Notes the commit index of a heartbeat.
+    pub(crate) fn hear(&mut self, committed: u64, applied: u64, now: Instant) {
+        match self.awaited {
+            Some((index, _)) if applied < index => return,
+            Some((_, came)) => self.complete_at = Some(came),
+            None => {}
+        }
+        self.awaited = (applied < committed).then_some((committed, now));
+        if self.awaited.is_none() {
+            self.complete_at = Some(now);
+        }
+    }
+
+    pub(crate) fn is_current(&self, now: Instant) -> bool {
+        self.complete_at
+            .is_some_and(|at| now.duration_since(at) < LAG_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_follower_is_current_and_an_empty_or_stuck_one_is_not() {
+        let (mut freshness, start) = (Freshness::default(), Instant::now());
+        for (second, committed, applied, is_current) in [
+            (0, 100, 0, false),
+            (1, 110, 50, false),
+            (2, 120, 115, true),
+            (3, 130, 125, true),
+            (4, 140, 135, true),
+            (7, 150, 135, false),
+            (9, 160, 145, false),
+            (10, 160, 160, true),
+        ] {
+            let now = start + Duration::from_secs(second);
+            freshness.hear(committed, applied, now);
+            assert_eq!(freshness.is_current(now), is_current, "at {second} s");
+        }
+    }
+}
