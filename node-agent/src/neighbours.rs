@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use gossip::{Facts, Gossip, Lifecycle, Options, Secret, State, View};
+use gossip::{Facts, Gossip, Lifecycle, Member, Options, Secret, State, View};
 use operator_api::AgentConfig;
 use operator_api::admin::{Neighbour, Neighbours, Phi};
 use prometheus::core::{Collector, Desc};
@@ -115,26 +115,7 @@ impl Neighbourhood {
             let status = node.status();
             gossip.say(facts(&status, &config));
             let view = gossip.view();
-            for member in view.members.iter().filter(|member| member.state.is_alive()) {
-                let (address, facts) = (member.address.ip(), &member.facts);
-                let group = facts
-                    .group_id
-                    .as_ref()
-                    .and_then(|group| Uuid::parse_str(group).ok());
-                if group != status.group_id {
-                    // Others may still pass on what this machine said before it lost its disk.
-                    if let Some(group) = group.filter(|_| facts.peer_address != config.peer.advertise) {
-                        node.sees_group(group, facts.peer_address.clone());
-                    }
-                    continue;
-                }
-                // The addresses that follow the leader lead to another member soon.
-                if let Some(id) = member.facts.node_id
-                    && !config.leader_addresses().any(|following| following == address)
-                {
-                    node.is_at(id, address);
-                }
-            }
+            tell_node(&node, &status, &view, &config).await;
             let silent = silent(&view, &status);
             self.silent.send_if_modified(|known| {
                 let is_new = *known != silent;
@@ -190,6 +171,48 @@ impl Neighbourhood {
     }
 }
 
+/// Tells the node where the members of its group are, and which other groups there are.
+async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &AgentConfig) {
+    // Others may still pass on what this machine said before it lost its disk.
+    let is_other = |member: &&Member| member.facts.peer_address != config.peer.advertise;
+    for member in living(view).filter(is_other) {
+        let (address, facts) = (member.address.ip(), &member.facts);
+        let group = facts
+            .group_id
+            .as_ref()
+            .and_then(|group| Uuid::parse_str(group).ok());
+        let (Some(group), Some(id)) = (group, facts.node_id) else {
+            continue;
+        };
+        if Some(group) != status.group_id {
+            node.sees_group(group, facts.peer_address.clone());
+        } else if Some(id) == status.node_id {
+            if member.state == State::Up {
+                node.sees_twin(&facts.peer_address).await;
+            }
+        // A virtual IP leads to another member soon.
+        } else if twin(view, member).is_none()
+            && !config.leader_addresses().any(|virtual_ip| virtual_ip == address)
+        {
+            node.is_at(id, address);
+        }
+    }
+}
+
+fn living(view: &View) -> impl Iterator<Item = &Member> {
+    view.members.iter().filter(|member| member.state.is_alive())
+}
+
+/// Another living process that has the same node id in the same group.
+fn twin<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
+    let own = &member.facts;
+    living(view).find(|Member { facts, .. }| {
+        own.node_id.is_some()
+            && (facts.node_id, &facts.group_id) == (own.node_id, &own.group_id)
+            && facts.peer_address != own.peer_address
+    })
+}
+
 /// The address at which the others reach this member's port for peers.
 async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
     let host = &config.peer.advertise;
@@ -207,8 +230,7 @@ async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
 }
 
 fn leader(view: &View) -> Option<NodeId> {
-    let living = view.members.iter().filter(|member| member.state.is_alive());
-    let leaders = living.filter(|member| member.facts.role == LEADER);
+    let leaders = living(view).filter(|member| member.facts.role == LEADER);
     leaders.max_by_key(|member| member.facts.term)?.facts.node_id
 }
 
@@ -272,6 +294,15 @@ fn shown(view: &View) -> Neighbours {
             places.join(", "),
             conflict.name
         )
+    }));
+    troubles.extend(living(view).filter_map(|member| {
+        let (one, other) = (&member.facts, &twin(view, member)?.facts);
+        let (id, first, second) = (one.node_id?, &one.peer_address, &other.peer_address);
+        (first < second).then(|| {
+            format!(
+                "{first} and {second} both run as node {id}: one has a copy of the other's data directory"
+            )
+        })
     }));
     let strangers: BTreeSet<_> = view.strangers.iter().map(ToString::to_string).collect();
     troubles.extend(
@@ -341,7 +372,7 @@ const LEAVE_MAX: Duration = Duration::from_millis(500);
 mod tests {
     use std::time::Duration;
 
-    use gossip::{Member, Silence};
+    use gossip::Silence;
 
     use super::*;
 
@@ -369,6 +400,32 @@ mod tests {
             serde_json::to_string(&shown(&view)).unwrap(),
             r#"{"members":[{"name":"a","address":"127.0.0.1:7401","state":"up","phi":0.0,"silentMs":1500},{"name":"b","address":"127.0.0.1:7401","state":"suspected","phi":9.13,"silentMs":1500}],"agreed":false,"troubles":["a does not hear c, though c hears a","127.0.0.2 has another secret than this machine"]}"#
         );
+    }
+
+    #[test]
+    fn two_processes_with_one_node_id_are_named() {
+        let member = |host: &str, id| Member {
+            name: host.to_owned(),
+            facts: Facts {
+                node_id: Some(id),
+                peer_address: format!("{host}:7401"),
+                ..Facts::default()
+            },
+            address: "127.0.0.1:7401".parse().unwrap(),
+            state: State::Up,
+            phi: 0.0,
+            silent_for: Duration::ZERO,
+        };
+        let mut view = View {
+            members: vec![member("a", 1), member("b", 2), member("c", 1)],
+            ..View::default()
+        };
+        assert_eq!(
+            shown(&view).troubles,
+            ["a:7401 and c:7401 both run as node 1: one has a copy of the other's data directory"]
+        );
+        view.members[0].state = State::Suspected;
+        assert!(shown(&view).troubles.is_empty());
     }
 
     #[test]

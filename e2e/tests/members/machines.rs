@@ -258,3 +258,49 @@ fn members_are_found_at_their_new_addresses() {
     })
     .unwrap();
 }
+
+#[test]
+fn of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_is_rebuilt() {
+    let name =
+        "machines::of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_is_rebuilt";
+    isolated(name, || {
+        let place = tempfile::tempdir().context("making a directory")?;
+        let mut machines = Machines::connect(4, place.path())?;
+        let secret = machines.secret_file()?.display().to_string();
+        let seeds = seeds(1..=3);
+        let line = ["run", "tftp", "--seeds", &seeds, "--secret-file", &secret];
+        (1..=3).try_for_each(|number| machines.start(number, &line))?;
+        machines.put(machines.leader(&[1, 2, 3], 3)?, "image", b"content")?;
+        let id = machines.status(3)?.node_id;
+        machines.kill(3);
+        let mut copy = std::process::Command::new("cp");
+        ensure!(
+            copy.arg("-a")
+                .arg(machines.disk(3).join("tftp"))
+                .arg(machines.disk(4))
+                .status()?
+                .success()
+        );
+        machines.start(4, &line)?;
+        eventually("the move is recorded", PATIENCE, || {
+            let members = machines.status(4)?.detail.context("no detail")?.members;
+            ensure!(
+                members.iter().any(|member| member.name == address(4)),
+                "{members:?}"
+            );
+            Ok(())
+        })?;
+
+        machines.start(3, &line)?;
+        eventually("the outdated one ends", PATIENCE, || {
+            ensure!(!machines.agent(3)?.is_alive(), "it still runs");
+            Ok(())
+        })?;
+        // As systemd does.
+        machines.start(3, &line)?;
+        let leader = machines.leader(&[1, 2, 3, 4], 4)?;
+        ensure!(machines.status(4)?.node_id == id && machines.status(3)?.node_id > id);
+        machines.serves(leader, "image", b"content")
+    })
+    .unwrap();
+}

@@ -35,6 +35,7 @@ mod kv_without_quorum;
 mod machines;
 mod membership_under_load;
 mod pause;
+mod rolled_back;
 mod silent_gap;
 mod stored_data;
 mod tftp_devices;

@@ -173,6 +173,7 @@ async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String
     let step = next(&own, stored.as_ref().map(|founding| founding.group_id), &answers);
     if step == Next::Found {
         bootstrap.sightings.allow_bootstrap()?;
+        member.may_enter(None)?;
     }
     match step {
         Next::Wait(why) => Err(why),
@@ -232,6 +233,7 @@ fn introduction(member: &Member, seeds: &Seeds) -> Introduction {
 
 /// Asks the leader of `group` for a place, beginning with the member at `seed`, and takes it.
 async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid) -> Result<(), String> {
+    member.may_enter(Some(group))?;
     let ask = async |seed: &str| {
         let call = async |mut client: Client| client.join(own.clone()).await;
         call_seed(member, seed, call)

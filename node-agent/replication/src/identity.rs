@@ -43,12 +43,16 @@ struct Boot {
     clean: bool,
 }
 
+/// Prefix of the names of the files that mark a data directory as being in quarantine.
+pub(crate) const QUARANTINE: &str = "quarantine.";
+
 /// The data directory of one member.
 ///
 /// ```text
 /// identity.json   group UUID and node id        log/       the write-ahead log
 /// boot.json       machine boot, clean or not    snapshot   the newest snapshot
 /// service.json    whose state it is
+/// quarantine.*    the identity must not be used; see `quarantine.rs`
 /// followed.json   the group that an edge cache follows
 /// founding.json   a group that this member is about to found with others; gone once it exists
 /// ```
@@ -129,6 +133,17 @@ impl DataDir {
         self.forget("founding.json")
     }
 
+    /// Whether the directory has a file with this name.
+    pub(crate) fn has_mark(&self, name: &str) -> bool {
+        self.path.join(name).exists()
+    }
+
+    /// Creates an empty file, and syncs the directory.
+    pub(crate) fn set_mark(&self, name: &str) -> io::Result<()> {
+        File::create(self.path.join(name))?;
+        File::open(&self.path)?.sync_all()
+    }
+
     fn forget(&self, name: &str) -> io::Result<()> {
         match fs::remove_file(self.path.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -143,6 +158,15 @@ impl DataDir {
     pub(crate) fn give_up(&self) -> io::Result<()> {
         for file in ["identity.json", "boot.json", "service.json", "snapshot"] {
             self.forget(file)?;
+        }
+        for entry in fs::read_dir(&self.path)? {
+            if let Some(mark) = entry?
+                .file_name()
+                .to_str()
+                .filter(|name| name.starts_with(QUARANTINE))
+            {
+                self.forget(mark)?;
+            }
         }
         match fs::remove_dir_all(self.log()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

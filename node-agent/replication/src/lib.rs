@@ -25,6 +25,7 @@ mod membership;
 mod node;
 #[cfg(not(simulation))]
 mod platform;
+mod quarantine;
 mod raft;
 mod recent;
 mod replica;

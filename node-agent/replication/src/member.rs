@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Server;
 use tracing::{info, warn};
+use uuid::Uuid;
 use wal::Wal;
 
 use crate::backup::{BackupSource, Keeper};
@@ -26,6 +27,7 @@ use crate::guests::Guests;
 use crate::identity::{DataDir, Identity, Stored};
 use crate::membership;
 use crate::platform::{Platform, RaftRuntime, TcpListener};
+use crate::quarantine::watch_for_original;
 use crate::raft::capabilities::Capabilities;
 use crate::raft::elections::{self, Rhythm};
 use crate::raft::incoming;
@@ -63,6 +65,8 @@ pub(crate) struct Running {
     pub(crate) committed_at_start: u64,
     catch_up: CatchUp,
     freshness: Arc<Mutex<Freshness>>,
+    /// Whether this member has led in this run, or a heartbeat has shown that its log has what it acknowledged.
+    pub(crate) is_log_confirmed: watch::Sender<bool>,
     /// When a leader last called this member.
     heard_leader: Arc<Mutex<Instant>>,
     /// How regularly heartbeats come.
@@ -101,6 +105,12 @@ impl Running {
     /// Whether this member, as a follower, has applied what was committed a moment ago.
     pub(crate) fn freshness(&self) -> MutexGuard<'_, Freshness> {
         self.freshness.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets [`Running::is_log_confirmed`]. Returns whether that is new.
+    pub(crate) fn confirm_log(&self) -> bool {
+        let confirm = |is_confirmed: &mut bool| !std::mem::replace(is_confirmed, true);
+        self.is_log_confirmed.send_if_modified(confirm)
     }
 
     /// For how long no leader has called this member.
@@ -158,6 +168,8 @@ pub(crate) struct Member {
     pub(crate) changed: watch::Sender<()>,
     pub(crate) failure: watch::Sender<Option<String>>,
     pub(crate) alarm: Mutex<Option<String>>,
+    /// The alarm of a member that has left quarantine, until it is ready.
+    pub(crate) rebuilding: Mutex<Option<String>>,
     /// Faults that the service reported.
     pub(crate) health: Health,
     pub(crate) stop: CancellationToken,
@@ -168,6 +180,8 @@ pub(crate) struct Member {
     pub(crate) bootstrap: OnceLock<Bootstrap>,
     /// The caches that ask this member.
     pub(crate) guests: Guests,
+    /// Tells this run from every other process, also from one with a copy of its data directory.
+    pub(crate) process_id: Uuid,
     running: OnceLock<Running>,
     answerer: OnceLock<Answerer>,
     keeper: OnceLock<Arc<dyn Keeper>>,
@@ -215,12 +229,14 @@ impl Member {
             changed: watch::channel(()).0,
             failure: watch::channel(None).0,
             alarm: Mutex::new(None),
+            rebuilding: Mutex::new(None),
             health: Health::default(),
             stop,
             tasks,
             step: Arc::default(),
             bootstrap: OnceLock::new(),
             guests: Guests::default(),
+            process_id: Uuid::new_v4(),
             running: OnceLock::new(),
             answerer: OnceLock::new(),
             keeper: OnceLock::new(),
@@ -327,12 +343,7 @@ impl Member {
         snapshots
             .clear()
             .map_err(start_error("cannot clear the data directory"))?;
-        let space = DiskSpace::new(
-            wal.clone(),
-            snapshots.clone(),
-            self.platform.clone(),
-            self.data.path(),
-        );
+        let space = DiskSpace::new(self, wal.clone(), snapshots.clone());
         let state_machine = StateMachine::new(self.applied.clone(), snapshots);
         let config = Arc::new(config(self.options.timing, &identity.group_id)?);
         let promise = Promise::of_former_run();
@@ -348,6 +359,7 @@ impl Member {
             .to_others(&raft)
             .await
             .map_err(|error| StartError(format!("Raft did not start: {error}")))?;
+        self.refuse_copy(identity, &raft).await?;
         let rhythm = Rhythm::new(&timers);
         let running = Running {
             identity,
@@ -358,6 +370,7 @@ impl Member {
             committed_at_start,
             catch_up: self.catch_up.clone(),
             freshness: Arc::default(),
+            is_log_confirmed: watch::Sender::new(false),
             heard_leader: Arc::new(Mutex::new(Instant::now())),
             rhythm,
             promise,
@@ -374,6 +387,25 @@ impl Member {
             .set(running)
             .map_err(|_| StartError("the member runs already".to_owned()))?;
         self.changed.send_replace(());
+        Ok(())
+    }
+
+    /// Stops Raft before it stands for election or responds to a peer, if the data directory is a copy.
+    async fn refuse_copy(
+        &self,
+        identity: Identity,
+        raft: &Raft<TypeConfig, StateMachine>,
+    ) -> Result<(), StartError> {
+        let recorded = raft.with_raft_state(move |state| {
+            let own = state.membership_state.effective().get_node(&identity.node_id);
+            own.map(|node| node.peer_address.clone())
+        });
+        if let Ok(Some(recorded)) = recorded.await
+            && let Some(reason) = self.yield_to_original(identity, &recorded).await
+        {
+            raft.shutdown().await.ok();
+            return Err(StartError(reason));
+        }
         Ok(())
     }
 
@@ -437,6 +469,9 @@ impl Member {
             self.stop.clone(),
         );
         self.tasks.spawn_on(follow, &self.runtime);
+        let original = watch_for_original(self.clone(), running.clone());
+        let original = self.stop.clone().run_until_cancelled_owned(original);
+        self.tasks.spawn_on(original, &self.runtime);
         let finish = finish_changes(self.clone(), running.clone());
         let finish = self.stop.clone().run_until_cancelled_owned(finish);
         self.tasks.spawn_on(finish, &self.runtime);

@@ -97,6 +97,17 @@ pub(crate) async fn begin(member: &Arc<Member>, stored: Stored, snapshot: Option
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
         return Err(failed(why));
     }
+    let joined = (!stored.founding).then_some(stored.identity.group_id);
+    member.may_enter(joined).map_err(failed)?;
+    member.begin_rebuilding();
+    match member.quarantined() {
+        Some(kept) if kept == stored.identity => {
+            return Err(failed("its node id is in quarantine".to_owned()));
+        }
+        // A quorum has committed the new node id, so the group has everything without this disk.
+        Some(_) => member.data.give_up().map_err(|error| failed(error.to_string()))?,
+        None => {}
+    }
     if let Some(snapshot) = snapshot {
         // The snapshot goes before the identity: if this fails in between, the next start clears what
         // has no identity.

@@ -193,6 +193,13 @@ impl Node {
         }
     }
 
+    /// Tells this member that a process with its identity is ready at `address` (`host:port` of its peer port). If that is so
+    /// and no leader calls this member, it ends ([`Node::failed`]), and is rebuilt as a new member from its next start on.
+    /// Takes up to 2 s.
+    pub async fn sees_twin(&self, address: &str) {
+        self.member.yield_to_successor(address).await;
+    }
+
     /// Ends this member ([`Node::failed`]) when its group has removed it while it was off. It is a new member from its next
     /// start on. Call it after [`Node::find_group`]; it resolves only then, or when the member stops.
     pub async fn end_when_removed(&self) {

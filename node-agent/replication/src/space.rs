@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use wal::Wal;
 
 use crate::identity::DataDir;
+use crate::member::Member;
 use crate::platform::Platform;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::types::{Entry, EntryPayload};
@@ -82,12 +83,12 @@ impl Drop for Reservation {
 }
 
 impl DiskSpace {
-    pub(crate) fn new(wal: Wal, snapshots: SnapshotFile, platform: Platform, directory: &Path) -> Self {
+    pub(crate) fn new(member: &Member, wal: Wal, snapshots: SnapshotFile) -> Self {
         Self {
             wal,
             snapshots,
-            platform,
-            directory: directory.into(),
+            platform: member.platform.clone(),
+            directory: member.data.path().into(),
             reserved: Arc::default(),
         }
     }

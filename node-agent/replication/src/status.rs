@@ -54,16 +54,8 @@ impl Readiness {
 }
 
 pub(crate) fn status(member: &Member) -> NodeStatus {
-    let alarm = member
-        .alarm
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone();
-    let certificates = member.certificates.as_ref();
-    let alarm = alarm.or_else(|| certificates?.alarm());
-    let group = member.running().map(|running| running.identity.group_id);
-    let alarm = alarm.or_else(|| member.bootstrap.get()?.alarm(group));
-    let peer_certificates = certificates.map(Certificates::digest);
+    let alarm = alarm(member);
+    let peer_certificates = member.certificates.as_ref().map(Certificates::digest);
     let Some(running) = member.running() else {
         return NodeStatus {
             alarm: no_space_to_join(&member.platform, member.data.path()).or(alarm),
@@ -89,7 +81,14 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let commit_index = index(metrics.local_committed);
     let membership = metrics.membership_config.membership();
     let own_id = running.identity.node_id;
-    let has_leader = leader.is_some() && membership.get_node(&own_id).is_some();
+    if metrics.state == ServerState::Leader {
+        running.confirm_log();
+    }
+    // A started member names the leader of its last run, but its disk may have been rolled back since.
+    let has_leader =
+        leader.is_some() && *running.is_log_confirmed.borrow() && membership.get_node(&own_id).is_some();
+    let ready = member.readiness.look(has_leader, applied_index, commit_index);
+    let alarm = alarm.or(member.rebuilding_alarm(ready));
     let status = NodeStatus {
         group_id: Some(running.identity.group_id),
         node_id: Some(running.identity.node_id),
@@ -102,7 +101,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         snapshot_index: index(metrics.snapshot),
         leader,
         serving: member.lease.is_valid(),
-        ready: member.readiness.look(has_leader, applied_index, commit_index),
+        ready,
         cut_off: leader.is_none()
             && running.leader_silent_for() >= patience
             && applied_index >= commit_index
@@ -116,6 +115,27 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         return as_cache(status);
     }
     status
+}
+
+/// What needs the administrator, apart from disk space.
+fn alarm(member: &Member) -> Option<String> {
+    let own = member
+        .alarm
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone();
+    let own = own.or_else(|| member.certificates.as_ref()?.alarm());
+    let group = member.running().map(|running| running.identity.group_id);
+    match (
+        own,
+        member
+            .bootstrap
+            .get()
+            .and_then(|bootstrap| bootstrap.alarm(group)),
+    ) {
+        (Some(own), Some(of_group)) => Some(format!("{own}; {of_group}")),
+        (own, of_group) => own.or(of_group),
+    }
 }
 
 const fn role(state: ServerState) -> Role {

@@ -53,7 +53,8 @@ impl Member {
         StartError(format!("Raft did not start: {error}{other}"))
     }
 
-    /// The stored identity, if there is one and its log can be trusted. Else the data directory is cleared.
+    /// The stored identity, if there is one and its log can be trusted. Else the data directory is cleared, unless
+    /// it is in quarantine.
     pub(crate) async fn usable_identity(&self) -> Result<Option<Stored>, StartError> {
         let Some(stored) = self
             .data
@@ -69,6 +70,10 @@ impl Member {
         self.data
             .forget_founding()
             .map_err(start_error("cannot remove founding.json"))?;
+        if let Some(alarm) = self.quarantine_alarm(stored.identity) {
+            self.set_alarm(alarm);
+            return Ok(None);
+        }
         let may_be_short = self
             .data
             .log_may_be_short()

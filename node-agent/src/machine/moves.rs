@@ -12,6 +12,7 @@ use crate::neighbours::Neighbourhood;
 
 /// Records, while this member leads, what others say of their names and addresses. Ends with the member.
 pub(super) async fn follow(node: Node, neighbourhood: Neighbourhood) {
+    let mut looks = 0;
     loop {
         sleep(LOOK_PAUSE).await;
         let status = node.status();
@@ -19,8 +20,13 @@ pub(super) async fn follow(node: Node, neighbourhood: Neighbourhood) {
             continue;
         };
         let Some((id, member)) = moved(&view, group, &status.members) else {
+            looks = 0;
             continue;
         };
+        looks += 1;
+        if looks < SETTLES_AFTER_LOOKS && Some(id) != status.node_id {
+            continue;
+        }
         let facts = member.facts.clone();
         let recorded = node.record(id, member.name.clone(), facts.peer_address, facts.admin_address);
         if let Err(error) = recorded.await {
@@ -54,6 +60,10 @@ fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(No
 
 /// The pause between two looks.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
+
+/// A follower's move is recorded after this many looks in a row. It may be a clone that has booted just before its original,
+/// and the one at the recorded address counts as the original.
+const SETTLES_AFTER_LOOKS: u32 = 5;
 
 /// The pause after a change that was not committed.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);

@@ -400,7 +400,7 @@ pub(crate) fn dial_far(
 }
 
 /// No member has this id, and nobody calls from an address under it.
-const NOBODY: NodeId = 0;
+pub(crate) const NOBODY: NodeId = 0;
 
 fn channel(
     address: &str,

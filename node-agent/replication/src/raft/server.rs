@@ -21,6 +21,7 @@ use crate::bootstrap::note_foreign_call;
 use crate::member::{Member, Running};
 use crate::membership::promote;
 use crate::platform::blocking;
+use crate::quarantine::Cause;
 use crate::raft::elections::caught_up;
 use crate::raft::peers::{FROM, GROUP, TO};
 use crate::raft::proto::{self, Appended, peer_server};
@@ -57,6 +58,9 @@ impl PeerServer {
                 "this member has not joined a group yet",
             ));
         };
+        if let Some(reason) = &*self.member.failure.borrow() {
+            return Err(Status::unavailable(format!("this member ends: {reason}")));
+        }
         let identity = &running.identity;
         if text(GROUP) != identity.group_id.to_string() {
             note_foreign();
@@ -168,16 +172,24 @@ impl peer_server::Peer for PeerServer {
             .space
             .reserve_entries(&request.entries)
             .ok_or_else(disk_full)?;
-        let conflict = request.prev_log_id;
+        let (acknowledged, leader) = (request.prev_log_id, request.vote.leader_id.node_id);
         let appended: Appended = match append(running, request).await.map_err(stopped)? {
             AppendEntriesResponse::Success => Ok(None),
             AppendEntriesResponse::PartialSuccess(id) => Ok(id),
             AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+            // A heartbeat names the last entry that this member has acknowledged to this leader.
             AppendEntriesResponse::Conflict => {
-                let id = conflict.ok_or_else(|| Status::internal("a conflict without a previous entry"))?;
-                Err(StreamAppendError::Conflict(id))
+                let index = acknowledged.map_or(0, |id| id.index);
+                let evidence = format!("its leader, node {leader}, knows of entry {index}");
+                let reason = self
+                    .member
+                    .quarantine(running.identity, Cause::RolledBack, &evidence);
+                return Err(Status::failed_precondition(reason));
             }
         };
+        if appended.is_ok() && running.confirm_log() {
+            self.member.changed.send_replace(());
+        }
         Ok(with_capabilities(running, appended.into()))
     }
 
@@ -205,7 +217,20 @@ impl peer_server::Peer for PeerServer {
         });
         let replies = running.raft.stream_append(requests);
         let replies = replies.inspect(move |_| drop(reserved.try_recv()));
-        let replies = replies.map(|reply| reply.map(proto::AppendReply::from).map_err(stopped));
+        let confirmed = running.is_log_confirmed.subscribe();
+        let replies = replies.then(move |reply| {
+            let mut confirmed = confirmed.clone();
+            async move {
+                // A leader must never see a conflict at an entry that was acknowledged. The first heartbeat rules that out.
+                if matches!(reply, Ok(Err(StreamAppendError::Conflict { .. }))) {
+                    confirmed
+                        .wait_for(|is_confirmed| *is_confirmed)
+                        .await
+                        .map_err(stopped)?;
+                }
+                reply.map(proto::AppendReply::from).map_err(stopped)
+            }
+        });
         Ok(with_capabilities(running, Box::pin(replies)))
     }
 
@@ -340,6 +365,7 @@ impl peer_server::Peer for PeerServer {
     }
 
     async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {
+        self.member.refuse_own_probe(&request)?;
         self.accept(&request)?;
         Ok(Response::new(proto::Empty {}))
     }

@@ -26,6 +26,7 @@ mod capabilities;
 mod certificates;
 mod line;
 mod promise;
+mod quarantine;
 mod reading;
 mod snapshots;
 
