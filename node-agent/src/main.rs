@@ -64,11 +64,14 @@ enum Command {
     Backup(backup::Args),
     /// Start a new group on this machine that begins with a backup.
     Restore(backup::RestoreArgs),
+    /// Render the templates of the member that started this process.
+    #[command(hide = true)]
+    RenderTemplates,
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let outcome = runtime().and_then(|runtime| {
+    let outcome = runtime(&cli.command).and_then(|runtime| {
         let outcome = runtime.block_on(dispatch(cli.command));
         // A thread that still reads a file must not delay the exit.
         runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
@@ -89,6 +92,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Local(args) => local::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Run(args) => run::run(args).await,
+        Command::RenderTemplates => Ok(tftp::render_templates().map(|()| ExitCode::SUCCESS)?),
         Command::Status(args) => status::run(args).await,
         Command::Files(args) => files::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Adc(args) => hub::run(args).await.map(|()| ExitCode::SUCCESS),
@@ -99,7 +103,11 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
+    if matches!(command, Command::RenderTemplates) {
+        // The stacks of idle threads would count against the worker's memory limit.
+        return Ok(tokio::runtime::Builder::new_current_thread().build()?);
+    }
     let processors = std::thread::available_parallelism().map_or(RUNTIME_THREADS_MIN, NonZero::get);
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(processors.max(RUNTIME_THREADS_MIN))

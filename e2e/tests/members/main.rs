@@ -45,4 +45,5 @@ mod tftp_ipv6;
 mod tftp_leader_loss;
 mod tftp_names;
 mod tftp_planned_transfer;
+mod tftp_templates;
 mod tftp_upload;

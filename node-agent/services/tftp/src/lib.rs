@@ -29,4 +29,5 @@ pub mod upload;
 
 pub use server::{
     Absent, HttpOptions, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule, Uploads, Web,
+    render_templates,
 };

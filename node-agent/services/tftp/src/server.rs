@@ -7,6 +7,7 @@
 mod http;
 mod leader;
 mod made;
+mod memory;
 mod metrics;
 mod mtu;
 mod naming;
@@ -33,6 +34,7 @@ use crate::state::TftpState;
 use crate::transfer::Limits;
 
 pub use http::{HttpOptions, Web};
+pub use made::render_templates;
 pub use metrics::Metrics;
 pub use naming::Naming;
 pub use nat::MovingAddress;
@@ -130,6 +132,8 @@ impl Service for Tftp {
         beside.spawn(async move { files.run(keeping_until).await });
         beside.spawn(listen(context.clone(), told));
         beside.spawn(forget(context.clone()));
+        let naming = context.options.naming.clone();
+        beside.spawn(async move { match naming.maker.stop_idle_workers().await {} });
         if let Some(map_file) = &context.options.naming.map_file {
             beside.spawn(map_file.follow(naming::log_change));
         }

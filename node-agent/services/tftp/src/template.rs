@@ -1,16 +1,25 @@
 //! Files that are made for one client: a text file of the group with places to fill in. Pure.
 
+mod depth;
+
 use std::collections::BTreeMap;
+use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::{Environment, UndefinedBehavior, Value};
+use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, escape_formatter};
 
 use crate::path::FilePath;
 
-/// Steps that filling in one template may take, so that a loop without an end does not stop the server. A configuration of a
-/// phone takes a few hundred.
-const STEPS_MAX: u64 = 1_000_000;
+/// The fuel of one rendering. A step is one instruction of the engine, or 64 bytes that it creates. A row of eight lines
+/// with three values each takes about 150, so a table of 10,000 rows needs less than a third.
+const STEPS_MAX: u64 = 5_000_000;
+/// The largest file that a template may produce, in bytes: four times the largest table.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// Bytes of the engine's explanation that an error repeats. It may quote a value of any size.
+const DETAIL_BYTES_MAX: usize = 300;
 
 /// Why a template cannot be filled in, for the people who wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,8 +42,10 @@ pub(crate) fn table(bytes: &[u8]) -> Result<Value, NotFilled> {
     serde_json::from_slice(bytes).map_err(|error| NotFilled(format!("it is no JSON: {error}")))
 }
 
-/// Fills in a template. What it names and does not exist is an error, not an empty text.
-pub(crate) fn fill_in(template: &str, variables: &Variables<'_>) -> Result<String, NotFilled> {
+/// Renders a template. An undefined variable is an error, not an empty text.
+///
+/// A value that contains itself, or is nested without bound, still overflows the stack: call this in a process that may die.
+pub(crate) fn fill_in(template: &str, variables: &Variables<'_>) -> Result<Vec<u8>, NotFilled> {
     let mut values = BTreeMap::from([("address".to_owned(), Value::from(variables.client.to_string()))]);
     for (path, table) in &variables.tables {
         values.insert(variable(path), table.clone());
@@ -49,17 +60,75 @@ pub(crate) fn fill_in(template: &str, variables: &Variables<'_>) -> Result<Strin
         .keep_trailing_newline(true)
         .trim_blocks(true)
         .lstrip_blocks(true);
-    environment.set_syntax(syntax.build().map_err(|error| NotFilled(error.to_string()))?);
+    let syntax = syntax.build().map_err(|error| explain(&error))?;
+    depth::check(template, syntax.clone())?;
+    environment.set_syntax(syntax);
     environment.set_fuel(Some(STEPS_MAX));
-    let filled = environment.render_str(template, values);
-    filled.map_err(|error| {
-        let line = error
-            .line()
-            .map_or_else(String::new, |line| format!("line {line}: "));
-        let detail = error
-            .detail()
-            .map_or_else(String::new, |detail| format!(": {detail}"));
-        NotFilled(format!("{line}{}{detail}", error.kind()))
+    let mut output = Output::default();
+    let written = output.written.clone();
+    // The engine adds the line to an error of the formatter, but not to one of the writer.
+    environment.set_formatter(move |out, state, value| {
+        escape_formatter(out, state, value)?;
+        check_size(&written)
+    });
+    let rendered = environment
+        .template_from_str(template)
+        .and_then(|template| template.render_captured_to(values, &mut output).map(drop));
+    match (rendered, check_size(&output.written)) {
+        (Ok(()), Ok(())) => Ok(output.bytes),
+        (Err(error), _) if error.line().is_some() => Err(explain(&error)),
+        (_, Err(error)) | (Err(error), _) => Err(explain(&error)),
+    }
+}
+
+/// Collects the file, and only counts what exceeds [`OUTPUT_BYTES_MAX`].
+#[derive(Default)]
+struct Output {
+    bytes: Vec<u8>,
+    written: Arc<AtomicUsize>,
+}
+
+impl io::Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let before = self.written.fetch_add(bytes.len(), Ordering::Relaxed);
+        if before + bytes.len() <= OUTPUT_BYTES_MAX {
+            self.bytes.extend_from_slice(bytes);
+        } else if before > 2 * OUTPUT_BYTES_MAX {
+            // One huge value is being printed, and the formatter would notice only at its end.
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn check_size(written: &AtomicUsize) -> Result<(), Error> {
+    if written.load(Ordering::Relaxed) <= OUTPUT_BYTES_MAX {
+        return Ok(());
+    }
+    let detail = format!("the output is larger than {} MiB", OUTPUT_BYTES_MAX >> 20);
+    Err(Error::new(ErrorKind::WriteFailure, detail))
+}
+
+fn explain(error: &Error) -> NotFilled {
+    let line = match error.line() {
+        None => String::new(),
+        // The engine counts lines in 16 bits.
+        Some(line) if line == usize::from(u16::MAX) => format!("line {line} or later: "),
+        Some(line) => format!("line {line}: "),
+    };
+    NotFilled(match (error.kind(), error.detail()) {
+        (ErrorKind::OutOfFuel, _) => {
+            format!("{line}it takes more than {STEPS_MAX} steps: shorten its loops, or build smaller values")
+        }
+        (kind, Some(detail)) => {
+            let detail = &detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)];
+            format!("{line}{kind}: {detail}")
+        }
+        (kind, None) => format!("{line}{kind}"),
     })
 }
 
@@ -85,7 +154,8 @@ mod tests {
             groups: &groups,
             tables: vec![(&path, table(rows).unwrap())],
         };
-        fill_in(template, &variables).map_err(|error| error.to_string())
+        let bytes = fill_in(template, &variables).map_err(|error| error.to_string())?;
+        Ok(String::from_utf8(bytes).unwrap())
     }
 
     #[test]
@@ -109,10 +179,6 @@ mod tests {
             ("a\n{{ serial }}", "line 2: undefined value"),
             ("{{ desk_phones['x'].line }}", "undefined value"),
             ("{% if %}", "line 1: syntax error"),
-            (
-                "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}",
-                "ran out of fuel",
-            ),
         ] {
             let error = filled(template).unwrap_err();
             assert!(error.contains(part), "{error}, expected {part}");
@@ -123,5 +189,35 @@ mod tests {
                 .to_string()
                 .starts_with("it is no JSON")
         );
+    }
+
+    #[test]
+    fn limits_are_named_with_their_line() {
+        for (template, part) in [
+            ("{{ 'x' * 10**10 }}", "more than 5000000 steps"),
+            ("{{ range(10**10)|list }}", "range has too many elements"),
+            ("{{ 'x'|indent(10**10, true) }}", "more than 5000000 steps"),
+            (
+                "{% for a in range(20) %}{{ 'x' * 2**20 }}{% endfor %}",
+                "larger than 16 MiB",
+            ),
+            (
+                "{% for a in [1] recursive %}{{ loop([1]) }}{% endfor %}",
+                "recursion limit exceeded",
+            ),
+        ] {
+            let error = filled(&format!("\n{template}")).unwrap_err();
+            assert!(
+                error.starts_with("line 2: ") && error.contains(part),
+                "{error}, expected {part}"
+            );
+        }
+    }
+
+    #[test]
+    fn fuel_suffices_for_ten_thousand_rows_of_eight_lines() {
+        let line = "{{ row }} {{ desk_phones[mac].line }} {{ desk_phones[mac]['<name>']|upper }}\n";
+        let template = format!("{{% for row in range(10000) %}}{}{{% endfor %}}", line.repeat(8));
+        assert_eq!(filled(&template).unwrap().lines().count(), 80_000);
     }
 }

@@ -1,5 +1,8 @@
 //! The rules for names, from the configuration.
 
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
 use anyhow::{Context, anyhow};
 use operator_api::config::{NameRule, Template, TftpConfig};
 use replication::Followed;
@@ -17,7 +20,15 @@ pub(super) fn naming(tftp: &TftpConfig) -> anyhow::Result<Naming> {
     let map_file = map_file.transpose().map_err(|reason| anyhow!(reason))?;
     let rules = tftp.names.iter().map(rule).collect::<anyhow::Result<_>>();
     let rules = rules.context("tftp option names")?;
-    Ok(Naming::new(map_file, Names::new(rules), tftp.ignore_case))
+    let naming = Naming::new(map_file, Names::new(rules), tftp.ignore_case);
+    Ok(naming.with_template_workers(template_worker))
+}
+
+/// This binary as a worker. `/proc/self/exe` is still the running version after a package upgrade has replaced the file.
+fn template_worker() -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("quorate-agent").arg("render-templates");
+    command
 }
 
 fn rule(rule: &NameRule) -> anyhow::Result<tftp::names::NameRule> {

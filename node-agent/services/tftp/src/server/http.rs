@@ -14,8 +14,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use front::{Certificate, ConnectionLimit, Connections, Listener, Port, Serve};
+use futures::FutureExt as _;
 use replication::{Replica, ServeError, Shutdown};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
@@ -26,6 +27,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
+use super::made::NotMade;
 use super::{Absent, Metrics, Naming, Options, Uploads};
 use crate::content::CHUNK_BYTES;
 use crate::files::{Files, GetError, OpenFile};
@@ -42,6 +44,10 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A client that takes nothing for so long is gone.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bytes a second that the client of a rendered template or a listing must take, after [`WRITE_TIMEOUT`]: a slow WAN link.
+const FROM_MEMORY_RATE_MIN: u64 = 16 << 10;
+/// Bytes of a file that stay in memory for a client whose socket is full.
+const WAITING_BYTES_MAX: usize = 32 << 10;
 /// How long what a refused client still sends is read, so that it gets the answer.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long running answers may take when the service ends: the longest `drainSeconds`, after which the member ends them in
@@ -163,11 +169,16 @@ impl Web {
         let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
         let path = match self.replica.local(resolve) {
             Named::File(path, terms) if terms.tables.is_some() => {
-                return match self.naming.maker.make(&self.files, &path, &terms, client).await {
+                return match self.naming.render(&self.files, &path, &terms, client).await {
                     Ok(bytes) => (request.answer(&version_of(&bytes)), Some(Source::Made(bytes))),
-                    Err(reason) => {
+                    Err(error) => {
+                        let reason = error.to_string();
                         warn!(%client, %path, reason, "a file cannot be made from its template");
-                        (Answer::text(Status::ServerError, &reason), None)
+                        let status = match error {
+                            NotMade::Busy => Status::Unavailable,
+                            NotMade::Failed(_) => Status::ServerError,
+                        };
+                        (Answer::text(status, &reason), None)
                     }
                 };
             }
@@ -418,7 +429,7 @@ impl Visit {
                     Source::Made(bytes) => {
                         let within = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
                         let part = &bytes[within(range.start)..within(range.end)];
-                        line.write_all(&[&head, part].concat()).await?;
+                        send_from_memory(line, &head, part).await?;
                     }
                 }
                 let bytes = range.end - range.start;
@@ -431,7 +442,7 @@ impl Visit {
                     info!(%client, file = name, status, reason = text.trim_end(), "HTTP request refused");
                 }
                 let body = if is_head { "" } else { text };
-                line.write_all(&[&head, body.as_bytes()].concat()).await?;
+                send_from_memory(line, &head, body.as_bytes()).await?;
             }
             _ => line.write_all(&head).await?,
         }
@@ -451,6 +462,12 @@ async fn next(line: &mut impl Line, bytes: &mut BytesMut) -> io::Result<Parsed> 
             return Ok(parsed);
         }
     }
+}
+
+/// Sends a response that holds memory until it is sent. A client that trickles it is cut off, so that others get that memory.
+async fn send_from_memory(line: &mut impl Line, head: &[u8], body: &[u8]) -> io::Result<()> {
+    let time = WRITE_TIMEOUT + Duration::from_secs(body.len() as u64 / FROM_MEMORY_RATE_MIN);
+    timeout(time, line.write_all_buf(&mut Buf::chain(head, body))).await?
 }
 
 /// Sends a part of a file behind the head of its answer.
@@ -486,13 +503,16 @@ async fn send_file(
     while offset < end {
         let piece = file.piece(offset..end).await.map_err(io::Error::other)?;
         offset += piece.len() as u64;
-        if waiting.is_empty() {
-            line.write_all(&piece).await?;
-        } else {
-            waiting.extend_from_slice(&piece);
-            line.write_all(&waiting).await?;
-            waiting = Vec::new();
-        }
+        let mut unsent = Buf::chain(waiting.as_slice(), piece);
+        line.write_all_buf(&mut unsent).now_or_never().transpose()?;
+        // A slow client must not keep a whole chunk of the cache alive: copy a little, and load the rest again later.
+        let (head, piece) = unsent.into_inner();
+        let kept = piece.len().min(WAITING_BYTES_MAX);
+        offset -= (piece.len() - kept) as u64;
+        let copy = [head, &piece[..kept]].concat();
+        drop(piece);
+        waiting = Vec::new();
+        line.write_all(&copy).await?;
     }
     // An empty file has a head all the same.
     line.write_all(&waiting).await

@@ -1,118 +1,161 @@
-//! Makes files for single clients: reads a template and its tables from the group, and fills the template in.
+//! Renders templates for single clients: opens a template and its tables, and hands them to a worker.
 
-use std::collections::VecDeque;
+mod render;
+mod worker;
+
+use std::convert::Infallible;
+use std::io;
 use std::net::IpAddr;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
-use minijinja::Value;
-use tokio::sync::{Mutex, Semaphore};
-use tokio::task::spawn_blocking;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
+use super::memory::ResponseMemory;
 use crate::files::{Files, GetError, OpenFile, with_causes};
 use crate::names::Terms;
 use crate::path::FilePath;
-use crate::state::FileVersion;
-use crate::template::{Variables, fill_in, table};
+use render::Job;
+pub use render::render_templates;
+use worker::Worker;
 
 /// The largest template or table, in bytes: a table of ten thousand phones.
 const SOURCE_BYTES_MAX: u64 = 4 << 20;
-/// Parsed tables that are kept: as many as one rule may have.
-const TABLES_MAX: usize = 8;
-/// Templates that are filled in at the same time; further ones wait.
-const FILLS_MAX: usize = 4;
+/// Templates that are rendered at the same time; further ones wait. Each worker has its own copy of the parsed tables.
+const WORKERS_MAX: usize = 2;
+/// How long a request waits for a worker. Clients have given up by then.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
+/// A worker without a job for so long is stopped, which frees its memory.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Makes the files. After a power failure all phones ask at once, so they share the parsed tables and take turns.
+/// Why a client gets no file from a template.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotMade {
+    /// All workers, or the memory for responses, are taken.
+    #[error("the server is busy with the templates of other clients: try again later")]
+    Busy,
+    /// The reason, for the template's author.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Renders the templates. After a power failure all phones ask at once, so they share the parsed tables and take turns.
 #[derive(Debug)]
 pub(crate) struct Maker {
+    /// Returns the command of a worker process. Without it, workers are threads.
+    pub(super) command: Option<fn() -> Command>,
     /// The one that was used last is at the back.
-    tables: Mutex<VecDeque<(FilePath, FileVersion, Value)>>,
-    fills: Semaphore,
+    idle: Mutex<Vec<(Worker, Instant)>>,
+    turns: Semaphore,
 }
 
 impl Default for Maker {
     fn default() -> Self {
         Self {
-            tables: Mutex::default(),
-            fills: Semaphore::new(FILLS_MAX),
+            command: None,
+            idle: Mutex::default(),
+            turns: Semaphore::new(WORKERS_MAX),
         }
     }
 }
 
 impl Maker {
-    /// The file for a client whose name led to the template `path` on these terms.
-    ///
-    /// # Errors
-    /// In words for whoever wrote the template.
-    pub(crate) async fn make(
+    /// The file for a client whose name led to the template `path` on these terms. It counts against `memory` until it is
+    /// dropped.
+    pub(super) async fn make(
         &self,
-        files: &Files,
+        (files, memory): (&Files, &ResponseMemory),
         path: &FilePath,
         terms: &Terms,
         client: IpAddr,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, NotMade> {
         // Before the turn, because opening may wait for another member.
         let template = open(files, path).await?;
-        let mut opened = Vec::new();
+        let (mut tables, mut named) = (Vec::new(), Vec::new());
         for path in terms.tables.iter().flatten() {
-            opened.push((path, open(files, path).await?));
+            let table = open(files, path).await?;
+            named.push((path.clone(), table.version.content));
+            tables.push(table);
         }
-        let _turn = self.fills.acquire().await.map_err(|error| error.to_string())?;
-        let mut tables = Vec::new();
-        for (path, file) in opened {
-            tables.push((path.clone(), self.table(path, &file).await?));
-        }
-        let (path, template, groups) = (path.clone(), read(&template).await?, terms.groups.clone());
-        // A loop over a large table takes a while, and running downloads must not wait for it.
-        let made = spawn_blocking(move || {
-            let template =
-                str::from_utf8(&template).map_err(|_| format!("the template {path} is not UTF-8"))?;
-            let variables = Variables {
-                client,
-                groups: &groups,
-                tables: tables.iter().map(|(path, rows)| (path, rows.clone())).collect(),
-            };
-            fill_in(template, &variables).map_err(|error| format!("the template {path}: {error}"))
-        });
-        made.await.map_err(|error| error.to_string())?.map(Bytes::from)
+        let job = Job {
+            template: path.clone(),
+            tables: named,
+            client,
+            groups: terms.groups.clone(),
+        };
+        let Ok(Ok(_turn)) = timeout(TURN_WAIT_MAX, self.turns.acquire()).await else {
+            return Err(NotMade::Busy);
+        };
+        let bytes = self.render(&job, &template, &tables).await;
+        // Still within the turn, so that few files are in memory without being counted.
+        let held = memory.hold(bytes.map_err(NotMade::Failed)?).await;
+        held.ok_or(NotMade::Busy)
     }
 
-    async fn table(&self, path: &FilePath, file: &OpenFile) -> Result<Value, String> {
-        let mut tables = self.tables.lock().await;
-        let place = tables.iter().position(|(known, ..)| known == path);
-        let rows = match place.and_then(|place| tables.remove(place)) {
-            Some((_, version, rows)) if version.content == file.version.content => rows,
-            _ => {
-                let bytes = read(file).await?;
-                let parsed = spawn_blocking(move || table(&bytes)).await;
-                let parsed = parsed.map_err(|error| error.to_string())?;
-                parsed.map_err(|error| format!("the table {path}: {error}"))?
+    async fn render(&self, job: &Job, template: &OpenFile, tables: &[OpenFile]) -> Result<Vec<u8>, String> {
+        let failed = |reason: String| format!("the template {}: {reason}", job.template);
+        let mut used = self.idle().pop().map(|(worker, _)| worker);
+        loop {
+            let is_new = used.is_none();
+            let mut worker = match used.take() {
+                Some(worker) => worker,
+                None => self
+                    .start_worker()
+                    .map_err(|error| failed(format!("no worker can be started: {error}")))?,
+            };
+            match worker.render(job, template, tables).await {
+                Ok(rendered) => {
+                    self.idle().push((worker, Instant::now()));
+                    return rendered;
+                }
+                Err(error) => {
+                    let death = worker.death(error).await;
+                    // A used worker may have been killed while idle, or be full of what earlier templates leaked.
+                    if is_new || death.is_timeout() {
+                        return Err(failed(death.to_string()));
+                    }
+                }
             }
-        };
-        if tables.len() == TABLES_MAX {
-            tables.pop_front();
         }
-        tables.push_back((path.clone(), file.version, rows.clone()));
-        Ok(rows)
+    }
+
+    fn start_worker(&self) -> io::Result<Worker> {
+        match Worker::start(self.command) {
+            // In a chroot without /proc, for example. Templates that work are worth more than the protection from others.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                warn!(%error, "the worker's binary is missing: templates are rendered without limits on memory and CPU time");
+                Worker::start(None)
+            }
+            started => started,
+        }
+    }
+
+    /// Stops workers that have been idle for [`IDLE_MAX`].
+    pub(super) async fn stop_idle_workers(&self) -> Infallible {
+        loop {
+            sleep(IDLE_MAX).await;
+            self.idle().retain(|(_, since)| since.elapsed() < IDLE_MAX);
+        }
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<(Worker, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, String> {
+async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, NotMade> {
     let file = files.open(path).await.map_err(|error| match error {
-        GetError::NotFound(path) => format!("there is no file {path}"),
-        error @ GetError::Fetch(_) => with_causes(&error),
+        GetError::NotFound(path) => NotMade::Failed(format!("there is no file {path}")),
+        error @ GetError::Fetch(_) => NotMade::Failed(with_causes(&error)),
     })?;
     let size = file.version.size;
     if size > SOURCE_BYTES_MAX {
-        return Err(format!("{path} has {size} bytes: it may have {SOURCE_BYTES_MAX}"));
+        let reason = format!("{path} has {size} bytes: it may have {SOURCE_BYTES_MAX}");
+        return Err(NotMade::Failed(reason));
     }
     Ok(file)
-}
-
-async fn read(file: &OpenFile) -> Result<Vec<u8>, String> {
-    let (mut bytes, size) = (Vec::new(), file.version.size);
-    while (bytes.len() as u64) < size {
-        let piece = file.piece(bytes.len() as u64..size).await;
-        bytes.extend_from_slice(&piece.map_err(|error| with_causes(&error))?);
-    }
-    Ok(bytes)
 }

@@ -6,10 +6,13 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
+use bytes::Bytes;
 use replication::Followed;
 use tracing::{info, warn};
 
-use super::made::Maker;
+use super::made::{Maker, NotMade};
+use super::memory::ResponseMemory;
+use crate::files::Files;
 use crate::names::map_file::{Asked, MapFile};
 use crate::names::{Named, Names, Terms};
 use crate::packet::REQUEST_BYTES_MAX;
@@ -28,7 +31,9 @@ pub struct Naming {
     pub ignores_case: bool,
     folded: Mutex<Folded>,
     /// Fills in the templates that the rules lead to.
-    pub(crate) maker: Maker,
+    pub(super) maker: Maker,
+    /// The budget of rendered templates and listings.
+    pub(super) memory: ResponseMemory,
 }
 
 /// The files' names by their lower-case forms, as of [`TftpState::files_changed`].
@@ -48,7 +53,28 @@ impl Naming {
             ignores_case,
             folded: Mutex::default(),
             maker: Maker::default(),
+            memory: ResponseMemory::default(),
         }
+    }
+
+    /// Renders templates in child processes, with limits on their memory and CPU time. `command` starts a binary that calls
+    /// [`render_templates`](crate::render_templates). Without this they are rendered in threads, where a template with a
+    /// value that contains itself ends the whole process.
+    #[must_use]
+    pub fn with_template_workers(mut self, command: fn() -> std::process::Command) -> Self {
+        self.maker.command = Some(command);
+        self
+    }
+
+    /// The file for a client whose name led to the template `path` on these terms.
+    pub(super) async fn render(
+        &self,
+        files: &Files,
+        path: &FilePath,
+        terms: &Terms,
+        client: IpAddr,
+    ) -> Result<Bytes, NotMade> {
+        self.maker.make((files, &self.memory), path, terms, client).await
     }
 
     /// Finds the file that a client asks for; `note` is told each step in words.

@@ -295,11 +295,11 @@ async fn make_file(
         warn!(peer = %key.peer(), %path, reason, "a file cannot be made from its template");
         Refusal::new(ErrorCode::NotDefined, reason, "not_made")
     };
-    let maker = &context.options.naming.maker;
-    let bytes = maker
-        .make(files, path, terms, key.client().to_canonical())
-        .await
-        .map_err(not_made)?;
+    let naming = &context.options.naming;
+    let bytes = naming
+        .render(files, path, terms, key.client().to_canonical())
+        .await;
+    let bytes = bytes.map_err(|error| not_made(error.to_string()))?;
     let kept = files.keep(bytes).await;
     kept.map(Some).map_err(|error| not_made(with_causes(&error)))
 }

@@ -1,0 +1,46 @@
+//! Promise: no template ends a member.
+
+use e2e::raw::RawClient;
+use e2e::{Group, GroupOptions};
+use serde_json::json;
+
+fn elifs(count: usize) -> String {
+    let branches: String = (1..=count)
+        .map(|host| format!("{{% elif name == '{host}' %}}host {host}\n"))
+        .collect();
+    format!("{{% if name == '0' %}}\n{branches}{{% endif %}}")
+}
+
+#[test]
+fn template_beyond_a_limit_fails_alone() {
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_options: Some(json!({"names": [{"pattern": "^(?<name>.*)$", "to": ["t"], "template": {}}]})),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let member = group.leader().unwrap().pid;
+    let ask = |template: &str| {
+        group.put("t", template.as_bytes()).unwrap();
+        let mut client = RawClient::connect(group.tftp_port()).unwrap();
+        client.download_as("7", "octet", &[], |_| Ok(())).unwrap()
+    };
+    for (template, reason) in [
+        (elifs(10_001).as_str(), "line 10002: more than 10000 `elif`"),
+        (
+            "{% set ns = namespace() %}{% set ns.a = ns %}{{ ns.a|string }}",
+            "a value that contains itself",
+        ),
+        (
+            "{% set a = 'x' * 10**8 %}{% set b = a ~ a %}",
+            "needs more than 256 MiB",
+        ),
+    ] {
+        let (_, message) = ask(template).refusal().unwrap();
+        assert!(message.contains(reason), "{message}");
+    }
+    assert_eq!(ask(&elifs(10_000)).file().unwrap().bytes, b"host 7\n");
+    let longest = format!("{{{{ name{} }}}}", "|lower".repeat(10_000));
+    assert_eq!(ask(&longest).file().unwrap().bytes, b"7");
+    assert_eq!(group.leader().unwrap().pid, member);
+}

@@ -1,0 +1,137 @@
+//! The member's end of a worker: starts it, gives it jobs, and finds out why it died. [`super::render`] has the messages.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufStream};
+use tokio::net::UnixStream;
+use tokio::process::Child;
+use tokio::time::timeout;
+
+use super::render::{self, CPU_SECONDS_MAX, HEAP_BYTES_MAX, Job, Reply};
+use crate::files::{OpenFile, with_causes};
+use crate::template::OUTPUT_BYTES_MAX;
+
+/// How long a job may take on the clock, for a worker that is paused or gets no CPU time.
+const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
+/// How long the exit status of a worker is awaited after its socket has failed.
+const EXIT_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// A process or thread that renders templates. Dropping this ends it.
+#[derive(Debug)]
+pub(super) struct Worker {
+    socket: BufStream<UnixStream>,
+    process: Option<Child>,
+}
+
+/// Why a worker did not finish its job.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Death {
+    #[error("it takes more than {CPU_SECONDS_MAX} s of CPU time")]
+    Cpu,
+    #[error("its worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
+    Stalled,
+    /// Rust aborts on a stack overflow and on a failed allocation alike.
+    #[error(
+        "it needs more than {} MiB with its tables, or has a value that contains itself or is nested too deeply",
+        HEAP_BYTES_MAX >> 20
+    )]
+    Memory,
+    #[error("its worker ended with {0}")]
+    Exit(ExitStatus),
+    #[error("{}", with_causes(.0))]
+    Io(io::Error),
+}
+
+impl Death {
+    pub(super) const fn is_timeout(&self) -> bool {
+        matches!(self, Self::Cpu | Self::Stalled)
+    }
+}
+
+impl Worker {
+    /// Starts a process with `command`, or a thread without one.
+    pub(super) fn start(command: Option<fn() -> Command>) -> io::Result<Self> {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        let process = if let Some(command) = command {
+            let mut command = tokio::process::Command::from(command());
+            command.stdin(OwnedFd::from(theirs)).kill_on_drop(true);
+            // Rust's last words would break the lines of a JSON log.
+            Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+        } else {
+            render::spawn(theirs, || {})?;
+            None
+        };
+        let socket = BufStream::new(UnixStream::from_std(ours)?);
+        Ok(Self { socket, process })
+    }
+
+    /// The file, or the mistake in the template. `tables` are those of `job`. After an error, call [`Worker::death`].
+    pub(super) async fn render(
+        &mut self,
+        job: &Job,
+        template: &OpenFile,
+        tables: &[OpenFile],
+    ) -> io::Result<Result<Vec<u8>, String>> {
+        let rendering = async {
+            let job = postcard::to_stdvec(job).map_err(io::Error::other)?;
+            self.socket.write_u64(job.len() as u64).await?;
+            self.socket.write_all(&job).await?;
+            self.send(template).await?;
+            loop {
+                match postcard::from_bytes(&self.receive().await?).map_err(io::Error::other)? {
+                    Reply::SendTable(index) => {
+                        let table = tables.get(index).ok_or(io::ErrorKind::InvalidData)?;
+                        self.send(table).await?;
+                    }
+                    Reply::Rendered => return self.receive().await.map(Ok),
+                    Reply::Failed(reason) => return Ok(Err(reason)),
+                }
+            }
+        };
+        timeout(JOB_WAIT_MAX, rendering).await?
+    }
+
+    /// Ends the worker, and explains the error of its job.
+    pub(super) async fn death(self, error: io::Error) -> Death {
+        if error.kind() == io::ErrorKind::TimedOut {
+            return Death::Stalled;
+        }
+        drop(self.socket);
+        let Some(mut process) = self.process else {
+            return Death::Io(error);
+        };
+        match timeout(EXIT_WAIT_MAX, process.wait()).await {
+            Ok(Ok(status)) if !status.success() => match status.signal().and_then(Signal::from_named_raw) {
+                Some(Signal::XCPU) => Death::Cpu,
+                Some(Signal::ABORT | Signal::SEGV) => Death::Memory,
+                _ => Death::Exit(status),
+            },
+            _ => Death::Io(error),
+        }
+    }
+
+    async fn send(&mut self, file: &OpenFile) -> io::Result<()> {
+        let (mut offset, size) = (0, file.version.size);
+        self.socket.write_u64(size).await?;
+        while offset < size {
+            let piece = file.piece(offset..size).await.map_err(io::Error::other)?;
+            self.socket.write_all(&piece).await?;
+            offset += piece.len() as u64;
+        }
+        self.socket.flush().await
+    }
+
+    async fn receive(&mut self) -> io::Result<Vec<u8>> {
+        let length = usize::try_from(self.socket.read_u64().await?).ok();
+        let length = length.filter(|length| *length <= OUTPUT_BYTES_MAX);
+        let mut bytes = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
+        self.socket.read_exact(&mut bytes).await?;
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,74 @@
+//! The memory budget of responses that are built for one client: rendered templates and listings.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+/// Bytes of all such responses together: four of the largest.
+const BYTES_MAX: usize = 64 << 20;
+/// Responses up to this size do not count, so slow clients of large ones keep no phone from its configuration. The limits
+/// on connections and requests bound them.
+const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
+/// How long a rendered file waits for room. Meanwhile its worker takes no other job.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Counts the bytes of responses until their clients have them.
+#[derive(Debug)]
+pub(super) struct ResponseMemory(Arc<Semaphore>);
+
+/// Bytes that count against the budget.
+struct Counted {
+    bytes: Vec<u8>,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Default for ResponseMemory {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(BYTES_MAX)))
+    }
+}
+
+impl ResponseMemory {
+    /// Takes room for so many bytes, if it is free now.
+    pub(super) fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.clone().try_acquire_many_owned(cost(bytes)).ok()
+    }
+
+    /// Counts `bytes` until the result is dropped. `None` if there is no room within [`WAIT_MAX`].
+    pub(super) async fn hold(&self, bytes: Vec<u8>) -> Option<Bytes> {
+        let room = self.0.clone().acquire_many_owned(cost(bytes.len()));
+        let room = timeout(WAIT_MAX, room).await.ok()?.ok()?;
+        Some(Bytes::from_owner(Counted { bytes, _room: room }))
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn cost(bytes: usize) -> u32 {
+    if bytes <= UNCOUNTED_BYTES_MAX {
+        return 0;
+    }
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_responses_share_the_budget_and_small_ones_always_pass() {
+        let memory = ResponseMemory::default();
+        let all = memory.hold(vec![0; BYTES_MAX]).await.unwrap();
+        assert!(memory.try_reserve(UNCOUNTED_BYTES_MAX + 1).is_none());
+        assert!(memory.hold(vec![0; UNCOUNTED_BYTES_MAX]).await.is_some());
+        drop(all);
+        assert!(memory.try_reserve(BYTES_MAX).is_some());
+    }
+}
