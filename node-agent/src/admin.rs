@@ -1,7 +1,8 @@
 //! The admin port: health, readiness, metrics, status, and the membership and file requests of people and
 //! operators.
 //!
-//! Reading is open to anyone who reaches the port. Whatever changes something needs the group's token.
+//! Reading is open to anyone who reaches the port, except for files that access rules keep from that address.
+//! Whatever changes something needs the group's token.
 //! A request that only the leader can serve is answered with 421 and the leader's admin address.
 
 mod archived;
@@ -13,12 +14,14 @@ mod membership;
 pub(crate) mod page;
 pub(crate) mod server;
 
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{FromRequestParts, State};
+use axum::extract::{ConnectInfo, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::from_fn_with_state;
@@ -159,7 +162,10 @@ pub(crate) fn router(admin: Admin) -> Router {
     let admin = Arc::new(admin);
     let page = Arc::new(Page::new(&admin));
     Router::new()
-        .route("/", get(move |admin, headers| root(admin, headers, page.clone())))
+        .route(
+            "/",
+            get(move |admin, reader, headers| root(admin, reader, headers, page.clone())),
+        )
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
@@ -186,11 +192,11 @@ pub(crate) fn router(admin: Admin) -> Router {
 
 type Shared = State<Arc<Admin>>;
 
-async fn root(State(admin): Shared, headers: HeaderMap, page: Arc<Page>) -> Response {
+async fn root(State(admin): Shared, reader: Reader, headers: HeaderMap, page: Arc<Page>) -> Response {
     if wants_json(&headers) {
-        axum::Json(admin.status()).into_response()
+        axum::Json(admin.status_for(reader)).into_response()
     } else {
-        page.response(&admin).await
+        page.response(&admin, reader).await
     }
 }
 
@@ -239,8 +245,8 @@ async fn metrics(State(admin): Shared) -> Response {
     }
 }
 
-async fn status(State(admin): Shared) -> axum::Json<MemberStatus> {
-    axum::Json(admin.status())
+async fn status(State(admin): Shared, reader: Reader) -> axum::Json<MemberStatus> {
+    axum::Json(admin.status_for(reader))
 }
 
 /// The status of the node, together with what the service reports about its health.
@@ -304,6 +310,14 @@ impl Admin {
     }
 
     /// The body of `GET /v1/status`.
+    fn status_for(&self, reader: Reader) -> MemberStatus {
+        let mut status = self.status();
+        if let Some(detail) = &mut status.detail {
+            self.hide_files(&mut detail.service_detail, reader);
+        }
+        status
+    }
+
     fn status(&self) -> MemberStatus {
         let Seen {
             status,
@@ -469,6 +483,28 @@ impl FromRequestParts<Arc<Admin>> for Authorized {
 
     async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, Refusal> {
         authorize(admin.token.as_deref(), &parts.headers)
+    }
+}
+
+/// The sender of a request that needs no token.
+#[derive(Debug, Clone, Copy)]
+enum Reader {
+    /// It sent the group's token all the same.
+    Authorized,
+    /// It is known by its address only.
+    Anonymous(IpAddr),
+}
+
+impl FromRequestParts<Arc<Admin>> for Reader {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, Infallible> {
+        if authorize(admin.token.as_deref(), &parts.headers).is_ok() {
+            return Ok(Self::Authorized);
+        }
+        let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+        let address = peer.map_or(Ipv6Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical());
+        Ok(Self::Anonymous(address))
     }
 }
 

@@ -165,9 +165,14 @@ impl AdminClient {
             .map(drop)
     }
 
-    /// `GET /v1/files`.
-    pub(crate) async fn files(&self) -> Result<Vec<FileInfo>, ClientError> {
-        self.get(&["v1", "files"]).await
+    /// `GET /v1/files`: the files, and whether some may be left out because the request had no valid token.
+    pub(crate) async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {
+        let request = self.request(Method::GET, &["v1", "files"])?;
+        let response = self.send(request, Body::new("")).await?;
+        let is_filtered = response
+            .headers()
+            .contains_key(operator_api::admin::FILTERED_HEADER);
+        Ok((self.json(response).await?, is_filtered))
     }
 
     /// `GET /v1/names`: which file `client` gets for a name.

@@ -104,17 +104,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             output: Some(file),
         } => get_into_file(&leader, &name, &file).await?,
         Command::Get { name, output: None } => get(&leader, &name, Box::new(out)).await?,
-        Command::Ls { json } => {
-            let files = leader
-                .ask(|client, _| async move { client.files().await })
-                .await?;
-            let text = if json {
-                format!("{}\n", serde_json::to_string(&files)?)
-            } else {
-                render(&files)
-            };
-            out.write_all(text.as_bytes())?;
-        }
+        Command::Ls { json } => out.write_all(list(&leader, json).await?.as_bytes())?,
         Command::Export { target, prefix } => {
             let exported = export::export(&leader, &target, &prefix).await?;
             writeln!(out, "{} files, {} bytes", exported.files, exported.bytes)?;
@@ -153,6 +143,21 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// What `files ls` prints.
+async fn list(leader: &Leader, json: bool) -> anyhow::Result<String> {
+    let (files, is_filtered) = leader
+        .ask(|client, _| async move { client.files().await })
+        .await?;
+    if is_filtered {
+        writeln!(std::io::stderr(), "quorate-agent: {FILTERED}")?;
+    }
+    Ok(if json {
+        format!("{}\n", serde_json::to_string(&files)?)
+    } else {
+        render(&files)
+    })
 }
 
 /// Stores one file under a name, by hand or for a source.
@@ -339,6 +344,9 @@ fn render(files: &[FileInfo]) -> String {
         .collect();
     table::render(["NAME", "BYTES", "VERSION", "SHA256", "SOURCE"], &rows)
 }
+
+/// Explains a list of files that may be incomplete.
+const FILTERED: &str = "access rules may hide files from you: name the group's token with --token-file";
 
 /// Bytes that are read from a file at once.
 const PIECE_BYTES: usize = 256 << 10;

@@ -38,6 +38,7 @@ mod pause;
 mod rolled_back;
 mod silent_gap;
 mod stored_data;
+mod tftp_access;
 mod tftp_devices;
 mod tftp_download;
 mod tftp_http;

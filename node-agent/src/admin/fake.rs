@@ -138,8 +138,15 @@ pub(crate) fn info(path: &str, size: u64) -> FileInfo {
 }
 
 impl FileStore for OneFile {
-    fn list(&self) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
-        Box::pin(async { self.check("").map(|()| vec![info("boot/a b", 3)]) })
+    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
+        let page = Vec::from_iter(after.is_none().then(|| info("boot/a b", 3)));
+        Box::pin(async { self.check("").map(|()| page) })
+    }
+    fn has_access_rules(&self) -> bool {
+        false
+    }
+    fn is_public(&self, path: &str, _: IpAddr) -> bool {
+        path != "secret"
     }
     fn put(
         &self,

@@ -1,5 +1,7 @@
 //! `/v1/files`: the files of a service, streamed in and out. They are known here as a [`FileStore`] only;
 //! `services.rs` decides which service has one.
+//!
+//! Without the token, a caller sees only the files that the service's own clients get at the caller's address.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,27 +12,32 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use operator_api::admin::{FileInfo, NameExplained};
+use operator_api::admin::{FILTERED_HEADER, FileInfo, NameExplained};
 use operator_api::config::LOCAL_ROOT;
 use replication::NodeId;
 use serde::Deserialize;
+use serde_json::Value;
 
-use super::{Admin, Authorized, Refusal, Shared, authorize};
+use super::{Admin, Authorized, Reader, Refusal, Shared, authorize};
 
 /// The bytes of a file, in pieces. An error says that the rest will not come.
 pub(crate) type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Files that a group holds.
 pub(crate) trait FileStore: Send + Sync + 'static {
-    /// All files, sorted by path.
-    fn list(&self) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
+    /// The next page of files, sorted by path: the first ones, or those after a path. Empty at the end.
+    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
+    /// Whether the service may keep any file from any client.
+    fn has_access_rules(&self) -> bool;
+    /// Whether the service gives `client` this very file, or tells it that there is none.
+    fn is_public(&self, path: &str, client: IpAddr) -> bool;
     /// Stores a file, and replaces the one at that path. For a source, only a file that came from the same
     /// source is replaced. `length` is what the sender announced. A body that ends with an error changes
     /// nothing.
@@ -119,13 +126,40 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .layer(axum::extract::DefaultBodyLimit::disable())
 }
 
-async fn list(State(admin): Shared) -> Result<axum::Json<Vec<FileInfo>>, Refusal> {
-    admin
-        .files()?
-        .list()
-        .await
-        .map(axum::Json)
-        .map_err(|error| admin.file_refusal(error))
+/// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
+async fn list(State(admin): Shared, reader: Reader) -> Result<Response, Refusal> {
+    let first = admin.files()?.list(None).await;
+    let first = first.map_err(|error| admin.file_refusal(error))?;
+    let is_filtered = admin.restricted(reader).is_some();
+    let items = stream::try_unfold((first, ""), move |(page, mut comma)| {
+        let admin = admin.clone();
+        async move {
+            let (Some(last), Some(files)) = (page.last(), &admin.files) else {
+                return Ok(None);
+            };
+            let mut json = Vec::new();
+            for file in page.iter().filter(|file| admin.shows(&file.path, reader)) {
+                json.extend_from_slice(std::mem::replace(&mut comma, ",").as_bytes());
+                serde_json::to_writer(&mut json, file)?;
+            }
+            // Pages that are filtered to nothing never wait for the socket.
+            tokio::task::yield_now().await;
+            let next = files
+                .list(Some(last.path.clone()))
+                .await
+                .map_err(io::Error::other)?;
+            io::Result::Ok(Some((Bytes::from(json), (next, comma))))
+        }
+    });
+    let bracket = |text| stream::iter([Ok(Bytes::from_static(text))]);
+    let body = Body::from_stream(bracket(b"[").chain(items).chain(bracket(b"]")));
+    let mut response = ([(header::CONTENT_TYPE, "application/json")], body).into_response();
+    if is_filtered {
+        response
+            .headers_mut()
+            .insert(FILTERED_HEADER, HeaderValue::from_static("true"));
+    }
+    Ok(response)
 }
 
 /// The query of `/v1/names`.
@@ -137,15 +171,35 @@ struct Asked {
 
 async fn explain(
     State(admin): Shared,
+    reader: Reader,
     asked: Result<Query<Asked>, QueryRejection>,
 ) -> Result<axum::Json<NameExplained>, Refusal> {
     let Query(Asked { name, from }) =
         asked.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    Ok(axum::Json(admin.files()?.explain(&name, from)))
+    let mut explained = admin.files()?.explain(&name, from);
+    if let Some(client) = admin.restricted(reader) {
+        if from.to_canonical() != client {
+            return Err(needs_token(&format!(
+                "a question about another address than yours ({client})"
+            )));
+        }
+        // They quote the rules, and name files that the client does not get.
+        explained.steps = vec!["the steps need the group's token".to_owned()];
+    }
+    Ok(axum::Json(explained))
 }
 
-async fn read(State(admin): Shared, Path(path): Path<String>) -> Result<Response, Refusal> {
-    let found = admin.files()?.get(path).await;
+fn needs_token(what: &str) -> Refusal {
+    let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
+    Refusal::new(StatusCode::UNAUTHORIZED, error)
+}
+
+async fn read(State(admin): Shared, reader: Reader, Path(path): Path<String>) -> Result<Response, Refusal> {
+    let found = admin.files()?.get(path.clone()).await;
+    // Afterwards, when the member knows the file: the rules for a name depend on which files exist.
+    if !admin.shows(&path, reader) {
+        return Err(needs_token("the access rules keep this name from you, so it"));
+    }
     found
         .map(|(info, bytes)| content(&info.sha256, info.size, bytes))
         .map_err(|error| admin.file_refusal(error))
@@ -234,6 +288,37 @@ impl Admin {
                 format!("the {} service has no files", self.service),
             )
         })
+    }
+
+    /// The reader's address, if access rules may keep files from it.
+    pub(super) fn restricted(&self, reader: Reader) -> Option<IpAddr> {
+        match reader {
+            Reader::Anonymous(client) if self.files.as_ref()?.has_access_rules() => Some(client),
+            _ => None,
+        }
+    }
+
+    fn shows(&self, path: &str, reader: Reader) -> bool {
+        match (reader, &self.files) {
+            (Reader::Anonymous(client), Some(files)) => files.is_public(path, client),
+            _ => true,
+        }
+    }
+
+    /// Replaces each field `file` of the service's status that names a file which the reader may not have.
+    pub(super) fn hide_files(&self, detail: &mut Value, reader: Reader) {
+        if let Some(Value::String(path)) = detail.get_mut("file")
+            && !self.shows(path, reader)
+        {
+            "(needs the token)".clone_into(path);
+        }
+        match detail {
+            Value::Array(rows) => rows.iter_mut().for_each(|row| self.hide_files(row, reader)),
+            Value::Object(fields) => fields
+                .values_mut()
+                .for_each(|field| self.hide_files(field, reader)),
+            _ => {}
+        }
     }
 
     fn file_refusal(&self, error: FileError) -> Refusal {

@@ -28,7 +28,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use super::Admin;
+use super::{Admin, Reader};
 use history::{History, Kept};
 use members::Group;
 use others::{Answer, Outlook};
@@ -58,8 +58,8 @@ impl Page {
 
     /// The page as an answer, with headers that let it load nothing from elsewhere and run nothing but its own
     /// script.
-    pub(crate) async fn response(&self, admin: &Admin) -> Response {
-        let status = admin.status();
+    pub(super) async fn response(&self, admin: &Admin, reader: Reader) -> Response {
+        let status = admin.status_for(reader);
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
         let looked = self.outlook.look(admin, &status, members).await;
         let nonce = Uuid::new_v4().simple().to_string();
@@ -80,6 +80,7 @@ impl Page {
             log: looked.log.as_deref().map_err(String::as_str),
             history: &self.history.kept(),
             now: Now::read(),
+            hides_names: admin.restricted(reader).is_some(),
         };
         (headers, Html(shown.html(&nonce))).into_response()
     }
@@ -92,6 +93,8 @@ struct Shown<'a> {
     log: Result<&'a [RecentEntry], &'a str>,
     history: &'a Kept,
     now: Now,
+    /// Whether the log may name files that the reader may not have.
+    hides_names: bool,
 }
 
 impl Shown<'_> {
@@ -131,7 +134,7 @@ impl Shown<'_> {
             group.write_alarms(page)?;
             group.write(page)?;
             self.history.write(page, group.other_leader().as_deref(), now)?;
-            let shows_names = services::shows_names(&detail.service_detail);
+            let shows_names = !self.hides_names && services::shows_names(&detail.service_detail);
             let hidden = if shows_names { &[] } else { services::PRIVATE };
             detail::write(page, service.list, &detail.service_detail, hidden, now)?;
             self.history.events.write(page, now)?;

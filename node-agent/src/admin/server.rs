@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use axum::Router;
+use axum::extract::ConnectInfo;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use replication::{Shutdown, port_refused};
@@ -39,10 +43,10 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, until: Shutdown
             accepted = accept => accepted,
         };
         match accepted {
-            Ok((stream, _)) => {
+            Ok((stream, peer)) => {
                 let (routes, until) = (routes.clone(), until.clone());
                 connections.spawn(async move {
-                    connection(stream, routes, until).await;
+                    connection(stream, peer, routes, until).await;
                     drop(slot);
                 });
             }
@@ -60,19 +64,24 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, until: Shutdown
     }
 }
 
-async fn connection(stream: TcpStream, routes: Router, until: Shutdown) {
+async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: Shutdown) {
     stream.set_nodelay(true).ok();
     // Ends a connection whose client does not take its answer: the kernel counts unacknowledged bytes and
     // closed windows alike (tcp(7), TCP_USER_TIMEOUT).
     socket2::SockRef::from(&stream)
         .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
         .ok();
+    let routes = TowerToHyperService::new(routes);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(ConnectInfo(peer));
+        routes.call(request)
+    });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .max_headers(HEADERS_MAX)
         .max_buf_size(BUFFER_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
+        .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
     let outcome = tokio::select! {
         outcome = &mut connection => outcome,

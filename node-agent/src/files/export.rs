@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 use anyhow::{Context, ensure};
 use operator_api::admin::FileInfo;
 
-use super::get_into_file;
+use super::{FILTERED, get_into_file};
 use crate::client::leader::Leader;
 
 /// What was written.
@@ -19,9 +19,10 @@ pub(super) struct Exported {
 /// Writes the files whose names begin with `prefix` to `target`. Each is whole, but one may be newer than another that was
 /// written before. A file that is removed meanwhile is an error.
 pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
-    let files = leader
+    let (files, is_filtered) = leader
         .ask(|client, _| async move { client.files().await })
         .await?;
+    ensure!(!is_filtered, "nothing is exported, because {FILTERED}");
     let files: Vec<_> = files
         .into_iter()
         .filter(|file| file.path.starts_with(prefix))

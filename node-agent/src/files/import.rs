@@ -60,7 +60,7 @@ pub(crate) async fn import(
     source: Option<&'static str>,
 ) -> anyhow::Result<Imported> {
     let known = leader
-        .ask(|client, _| async move { client.files().await })
+        .ask(|client, _| async move { Ok(client.files().await?.0) })
         .await
         .context("listing the group's files")?;
     let known: BTreeMap<String, FileInfo> = known.into_iter().map(|file| (file.path.clone(), file)).collect();

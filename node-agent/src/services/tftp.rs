@@ -39,6 +39,9 @@ use crate::kubernetes::Route;
 /// Rows of the status page's table of running transfers.
 const TRANSFERS_SHOWN_MAX: usize = 200;
 
+/// Files in one page of a list. A slow client of the admin port holds one page in memory.
+const PAGE_FILES_MAX: usize = 256;
+
 /// Starts the node and prepares the service.
 pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Result<Started> {
     let Member {
@@ -72,6 +75,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     };
     let metrics = Metrics::register(registry).context("registering metrics")?;
     let naming = Arc::new(naming::naming(tftp)?);
+    naming.restrict_caches(&files);
     let options = Options {
         // In a pod, clients use the address of a Service, which no pod has itself.
         address_moves: moving_address(config, route)?,
@@ -322,16 +326,32 @@ impl FileStore for Adapter {
         NameExplained { steps, file }
     }
 
-    fn list(&self) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
-        Box::pin(async {
+    fn has_access_rules(&self) -> bool {
+        self.naming.has_access_rules()
+    }
+
+    fn is_public(&self, path: &str, client: IpAddr) -> bool {
+        let Ok(path) = FilePath::try_new(path) else {
+            // No file has such a name.
+            return true;
+        };
+        self.replica
+            .local(|state| self.naming.is_public(state, &path, client))
+    }
+
+    fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
+        Box::pin(async move {
+            let page = |state: &TftpState| {
+                let files = state.files_after(after.as_deref().unwrap_or_default());
+                let files = files.map(|(path, version)| info(path, version, state.origin(path)));
+                files.take(PAGE_FILES_MAX).collect()
+            };
+            if after.is_some() {
+                return Ok(self.replica.local(page));
+            }
             // A linearizable read, so that a file that was just put is listed. A follower's own view may be
             // older, so a follower refuses and names the leader.
-            let listed = self.replica.read(|state| {
-                let files = state.files();
-                files
-                    .map(|(path, version)| info(path, version, state.origin(path)))
-                    .collect()
-            });
+            let listed = self.replica.read(page);
             listed.await.map_err(|error| match error {
                 replication::ReadError::NotLeader { leader } => FileError::NotLeader { leader },
                 replication::ReadError::Stopping => FileError::Stopping,

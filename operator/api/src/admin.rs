@@ -349,6 +349,9 @@ pub struct Problem {
     pub leader_admin_address: Option<String>,
 }
 
+/// Response header of `GET /v1/files`, set when the request had no valid token and access rules may have left files out.
+pub const FILTERED_HEADER: &str = "quorate-filtered";
+
 /// What a client gets for a name: the answer to `GET /v1/names`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -20,6 +20,7 @@ mod open;
 mod peer;
 mod pins;
 mod restored;
+mod sharing;
 mod sourced;
 mod spread;
 #[cfg(test)]
@@ -27,7 +28,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -48,6 +49,7 @@ pub use open::OpenFileOf;
 pub use peer::FetchError;
 use pins::Pins;
 pub use restored::Restored;
+pub(crate) use sharing::Sharing;
 
 /// Files that are being received at the same time; more wait. TFTP clients can hold 16 of these
 /// places, for minutes when they are switched off in the middle: whoever puts a file by other ways
@@ -89,6 +91,7 @@ struct Inner<G> {
     group: G,
     store: ContentStore,
     limits: FileLimits,
+    sharing: OnceLock<Sharing>,
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
@@ -158,6 +161,7 @@ impl<G: Group> FilesOf<G> {
             group,
             store,
             limits,
+            sharing: OnceLock::new(),
             lag: Mutex::default(),
             pins: Mutex::default(),
             flights: Mutex::default(),

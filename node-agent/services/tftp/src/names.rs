@@ -92,10 +92,34 @@ impl Names {
         find: &dyn Fn(&FilePath) -> Option<FilePath>,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Named {
+        self.search(name, client, (find, &|_, _| false), note)
+    }
+
+    /// The name under which `client` stores the upload `name`. `prefix_of` returns the prefix of the upload rule that
+    /// lets this client write a file. A rule that [hides](Self::hides) that prefix does not refuse the upload.
+    pub(crate) fn resolve_upload<'a>(
+        &self,
+        name: &str,
+        client: IpAddr,
+        prefix_of: &dyn Fn(&FilePath) -> Option<&'a str>,
+    ) -> Named {
+        let passes =
+            |rule, path: &FilePath| prefix_of(path).is_some_and(|prefix| self.rule_hides(rule, prefix));
+        self.search(name, client, (&|path| Some(path.clone()), &passes), &mut |_| {})
+    }
+
+    fn search(
+        &self,
+        name: &str,
+        client: IpAddr,
+        (find, passes): (&Find<'_>, &Passes<'_>),
+        note: &mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Named {
         let mut search = Search {
             rules: &self.rules,
             client,
             find,
+            passes,
             note,
             first: None,
             lookups: 0,
@@ -105,9 +129,44 @@ impl Names {
             None => Named::Missing(search.first),
         }
     }
+
+    /// Whether one rule refuses every name with this prefix to every client. An upload rule for such a prefix would be
+    /// useless if the refusal held for uploads too, so the two together mean a write-only prefix.
+    pub(crate) fn hides(&self, prefix: &str) -> bool {
+        (0..self.rules.len()).any(|rule| self.rule_hides(rule, prefix))
+    }
+
+    fn rule_hides(&self, index: usize, prefix: &str) -> bool {
+        let rule = &self.rules[index];
+        // A match within the prefix holds for all longer names, unless the pattern looks at what follows it.
+        let pattern = rule.pattern.as_str();
+        let looks_ahead = ["$", r"\z", r"\b", r"\B", r"\<", r"\>"]
+            .iter()
+            .any(|anchor| pattern.contains(anchor));
+        // A later rule may lead other names to the prefix. Then the refusal guards it against direct uploads.
+        let is_rewritten = self.rules[index..]
+            .iter()
+            .any(|rule| matches!(rule.action, Action::Try(_)));
+        rule.refuses_to_all(prefix) && !looks_ahead && !is_rewritten
+    }
+
+    /// Whether a rule refuses this name to every client.
+    pub(crate) fn refuse_to_all(&self, path: &FilePath) -> bool {
+        self.rules.iter().any(|rule| rule.refuses_to_all(path.as_str()))
+    }
+
+    /// Whether some client may get something else than the file that it names.
+    pub(crate) fn restrict(&self) -> bool {
+        let mut rules = self.rules.iter();
+        rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some())
+    }
 }
 
 impl NameRule {
+    fn refuses_to_all(&self, name: &str) -> bool {
+        self.action == Action::Refuse && self.from.is_empty() && self.pattern.is_match(name)
+    }
+
     fn is_for(&self, client: IpAddr) -> bool {
         self.from.is_empty() || self.from.iter().any(|network| network.contains(&client))
     }
@@ -133,10 +192,16 @@ impl Terms {
     }
 }
 
+/// Returns the file of a name.
+type Find<'a> = dyn Fn(&FilePath) -> Option<FilePath> + 'a;
+/// Whether a name passes the refusing rule with this index.
+type Passes<'a> = dyn Fn(usize, &FilePath) -> bool + 'a;
+
 struct Search<'a> {
     rules: &'a [NameRule],
     client: IpAddr,
-    find: &'a dyn Fn(&FilePath) -> Option<FilePath>,
+    find: &'a Find<'a>,
+    passes: &'a Passes<'a>,
     note: &'a mut dyn FnMut(fmt::Arguments<'_>),
     first: Option<FilePath>,
     lookups: usize,
@@ -179,6 +244,7 @@ impl Search<'_> {
                         "rule {number} (`{pattern}`) fits, and leaves the name"
                     ));
                 }
+                Action::Refuse if (self.passes)(index, &path) => {}
                 Action::Refuse => {
                     (self.note)(format_args!("rule {number} (`{pattern}`) refuses `{path}`"));
                     return Some(Named::Refused);

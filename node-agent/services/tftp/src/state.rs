@@ -105,6 +105,12 @@ impl TftpState {
         files.take_while(move |(path, _)| path.as_str().starts_with(prefix))
     }
 
+    /// The files whose names sort after `name`, in that order.
+    pub fn files_after(&self, name: &str) -> impl Iterator<Item = (&FilePath, &FileVersion)> {
+        self.files
+            .range::<str, _>((Bound::Excluded(name), Bound::Unbounded))
+    }
+
     /// All sessions, oldest first.
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = &SessionRecord> + DoubleEndedIterator {
         self.sessions.values()

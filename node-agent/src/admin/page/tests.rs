@@ -75,6 +75,7 @@ fn html_with(status: &MemberStatus, answers: &BTreeMap<NodeId, Answer>, log: &[R
         answers,
         log: Ok(log),
         history: &history.kept(),
+        hides_names: false,
         now: Now {
             uptime: Duration::from_secs(1000),
             unix_ms: 1_766_181_784_000,
@@ -234,7 +235,11 @@ impl Looked {
     }
 
     async fn get(&self) -> (HeaderMap, String) {
-        let (parts, body) = self.page.response(&self.admin).await.into_parts();
+        let (parts, body) = self
+            .page
+            .response(&self.admin, Reader::Authorized)
+            .await
+            .into_parts();
         let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
         (parts.headers, String::from_utf8(body.to_vec()).unwrap())
     }

@@ -21,6 +21,8 @@ pub(super) fn naming(tftp: &TftpConfig) -> anyhow::Result<Naming> {
     let rules = tftp.names.iter().map(rule).collect::<anyhow::Result<_>>();
     let rules = rules.context("tftp option names")?;
     let naming = Naming::new(map_file, Names::new(rules), tftp.ignore_case);
+    let uploads = tftp.uploads.iter();
+    let naming = naming.with_write_only(uploads.map(|rule| (rule.prefix.as_str(), rule.write_only)));
     Ok(naming.with_template_workers(template_worker))
 }
 

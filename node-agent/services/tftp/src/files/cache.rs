@@ -300,6 +300,7 @@ impl<G: Group, L: Line> Cache<G, L> {
             prefixes: self.inner.terms.prefixes.clone(),
             known,
         });
+        let question = self.inner.files.marked(question);
         let lacks = self.plan(&list).fetch.iter().map(|(_, size)| size).sum();
         let asked = self.inner.line.ask(0, question, Some(lacks)).await;
         let mut replies = asked.map_err(|error| error.to_string())?;

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::handed::{Declined, Handed};
 use super::list::{self, List, Listed};
-use super::{FilesOf, Group, Inner, Pin, drafts};
+use super::{FilesOf, Group, Inner, Pin, drafts, sharing};
 use crate::content::{BlobKey, BlobWriter, CHUNK_BYTES, ContentError};
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, TftpState};
@@ -214,7 +214,9 @@ impl<G: Group> FilesOf<G> {
                 let messages = self.answer_fetch(content, offset);
                 messages.flat_map(|message| stream::iter(cut(message))).boxed()
             }
-            Ok(Request::List { prefixes, known }) => self.answer_list(prefixes, known),
+            Ok(Request::List { prefixes, known }) => {
+                self.answer_list(prefixes, known, sharing::has_rules(request))
+            }
             Ok(Request::Hold {
                 content,
                 size,
@@ -253,18 +255,23 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    fn answer_list(&self, prefixes: Vec<String>, known: Vec<u64>) -> ReplyStream {
+    fn answer_list(&self, prefixes: Vec<String>, known: Vec<u64>, has_rules: bool) -> ReplyStream {
         if known.is_empty() || known.len() > list::PARTS_MAX {
             return refused(&format!("a list has 1 to {} parts", list::PARTS_MAX));
         }
         let files = self.clone();
-        let news = async move { files.news(&prefixes, &known).await };
+        let news = async move { files.news(&prefixes, &known, has_rules).await };
         stream::once(news).flat_map(stream::iter).boxed()
     }
 
     /// Waits until the files are others than those with these digests, for [`LIST_WAIT`] at most. Returns the messages of
     /// the answer.
-    async fn news(&self, prefixes: &[String], known: &[u64]) -> Vec<Result<Bytes, AskError>> {
+    async fn news(
+        &self,
+        prefixes: &[String],
+        known: &[u64],
+        has_rules: bool,
+    ) -> Vec<Result<Bytes, AskError>> {
         let group = &self.inner.group;
         let files_changed = || group.local(TftpState::files_changed);
         let mut applied = group.applied();
@@ -280,7 +287,7 @@ impl<G: Group> FilesOf<G> {
                 return outdated();
             }
             let (index, seen) = (*applied.borrow_and_update(), files_changed());
-            let parts = list::differing(&self.listed(prefixes), known);
+            let parts = list::differing(&self.shared(prefixes, has_rules), known);
             if !parts.is_empty() || wait.is_elapsed() {
                 let parts = parts.iter().map(|part| {
                     let part = postcard::to_stdvec(part);

@@ -221,7 +221,7 @@ impl Web {
                     writes: false,
                 };
                 let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
-                matches!(self.replica.local(resolve), Named::File(..))
+                matches!(self.replica.local(resolve), Named::File(file, _) if file.as_str().strip_prefix(&name) == Some(rest))
             });
             if is_root || !entries.is_empty() {
                 return if request.name.ends_with('/') {

@@ -1,6 +1,8 @@
 //! Which file a request gets: the rules for names, applied to the group's files.
 
-use std::cell::Cell;
+mod access;
+
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -10,6 +12,7 @@ use bytes::Bytes;
 use replication::Followed;
 use tracing::{info, warn};
 
+use super::Uploads;
 use super::made::{Maker, NotMade};
 use super::memory::ResponseMemory;
 use crate::files::Files;
@@ -29,6 +32,8 @@ pub struct Naming {
     /// Whether a name that no file has also leads to a file whose name differs in letter case only. Of several, the first
     /// in alphabetical order counts.
     pub ignores_case: bool,
+    /// Prefixes of the files that no client may read.
+    write_only: Vec<String>,
     folded: Mutex<Folded>,
     /// Fills in the templates that the rules lead to.
     pub(super) maker: Maker,
@@ -51,6 +56,7 @@ impl Naming {
             map_file,
             names,
             ignores_case,
+            write_only: Vec::new(),
             folded: Mutex::default(),
             maker: Maker::default(),
             memory: ResponseMemory::default(),
@@ -74,6 +80,10 @@ impl Naming {
         terms: &Terms,
         client: IpAddr,
     ) -> Result<Bytes, NotMade> {
+        let mut tables = terms.tables.iter().flatten();
+        if let Some(table) = tables.find(|table| self.is_write_only(table)) {
+            return Err(NotMade::Failed(format!("the table {table} is write-only")));
+        }
         self.maker.make((files, &self.memory), path, terms, client).await
     }
 
@@ -94,11 +104,26 @@ impl Naming {
             return Named::Missing(None);
         }
         let is_folded = Cell::new(false);
+        let write_only = RefCell::new(None);
         let find = |path: &FilePath| {
-            self.find(state, path)
-                .inspect(|found| is_folded.set(found != path))
+            // Before the lookup, so that the response does not tell whether the file exists.
+            if self.is_write_only(path) {
+                write_only.replace(Some(path.clone()));
+                return None;
+            }
+            let found = self.find(state, path).filter(|found| !self.is_write_only(found));
+            found.inspect(|found| is_folded.set(found != path))
         };
-        let (file, terms) = match self.apply_rules(asked, &find, note) {
+        let named = self.apply_rules(asked, &find, note);
+        if let Some(path) = write_only.take() {
+            note(format_args!(
+                "`{path}` is write-only, so it counts as absent even if it is there"
+            ));
+            if matches!(named, Named::Missing(_)) {
+                return Named::Refused;
+            }
+        }
+        let (file, terms) = match named {
             Named::File(file, terms) if is_folded.get() => (file, terms),
             named => return named,
         };
@@ -142,7 +167,7 @@ impl Naming {
 
     /// The name under which an upload is stored, which is the first that the rules lead to, and their limits. `None` if they
     /// refuse it, or lead it to a template: one client's file must not replace what all are made from.
-    pub(crate) fn of_upload(&self, name: &str, client: IpAddr) -> Option<(String, Terms)> {
+    pub(crate) fn of_upload(&self, uploads: &Uploads, name: &str, client: IpAddr) -> Option<(String, Terms)> {
         let client = client.to_canonical();
         let asked = Asked {
             name,
@@ -153,10 +178,8 @@ impl Naming {
             None => name.to_owned(),
             Some(map_file) => map_file.read(|map_file| map_file.apply(asked, &|_| false)).ok()?,
         };
-        match self
-            .names
-            .resolve(&name, client, &|path| Some(path.clone()), &mut |_| {})
-        {
+        let prefix_of = |path: &FilePath| uploads.rule(path, client).map(|rule| rule.prefix.as_str());
+        match self.names.resolve_upload(&name, client, &prefix_of) {
             Named::File(path, terms)
                 if terms.tables.is_some() && !FilePath::try_new(&name).is_ok_and(|own| own == path) =>
             {
@@ -226,7 +249,7 @@ mod tests {
     use crate::names::{Action, NameRule};
     use crate::state::{Command, ContentHash, NewFile};
 
-    fn state(names: &[&str]) -> TftpState {
+    pub(super) fn state(names: &[&str]) -> TftpState {
         let mut state = TftpState::default();
         for (index, name) in (1..).zip(names) {
             let file = NewFile {
@@ -244,7 +267,7 @@ mod tests {
         state
     }
 
-    fn resolved(naming: &Naming, state: &TftpState, name: &str) -> Option<String> {
+    pub(super) fn resolved(naming: &Naming, state: &TftpState, name: &str) -> Option<String> {
         let asked = Asked {
             name,
             client: [192, 0, 2, 7].into(),
@@ -343,7 +366,7 @@ mod tests {
         );
     }
 
-    fn rule(pattern: &str, action: Action) -> NameRule {
+    pub(super) fn rule(pattern: &str, action: Action) -> NameRule {
         NameRule {
             pattern: pattern.parse().unwrap(),
             from: Vec::new(),
@@ -356,7 +379,10 @@ mod tests {
     fn an_upload_whose_name_a_rule_makes_too_long_does_not_keep_its_own() {
         let own_directory = rule("^", Action::Try(vec!["${address}/".to_owned()]));
         let naming = Naming::new(None, Names::new(vec![own_directory]), false);
-        assert_eq!(naming.of_upload(&"x".repeat(495), [192, 0, 2, 7].into()), None);
+        assert_eq!(
+            naming.of_upload(&Uploads::default(), &"x".repeat(495), [192, 0, 2, 7].into()),
+            None
+        );
     }
 
     #[test]
@@ -364,7 +390,10 @@ mod tests {
         let mut phones = rule("^[0-9a-f]{12}.cfg$", Action::Try(vec!["phone.cfg".to_owned()]));
         phones.terms.tables = Some(Vec::new());
         let naming = Naming::new(None, Names::new(vec![phones]), false);
-        assert_eq!(naming.of_upload("0004f2aabbcc.cfg", [192, 0, 2, 7].into()), None);
+        assert_eq!(
+            naming.of_upload(&Uploads::default(), "0004f2aabbcc.cfg", [192, 0, 2, 7].into()),
+            None
+        );
     }
 
     #[test]
@@ -392,7 +421,13 @@ mod tests {
         assert_eq!(resolved(&naming, &state, "private"), None);
         assert_eq!(resolved(&naming, &state, "/private").as_deref(), Some("private"));
         let client = [192, 0, 2, 7].into();
-        assert_eq!(naming.of_upload("/tftpboot/b", client).unwrap().0, "b");
-        assert_eq!(naming.of_upload("private", client), None);
+        assert_eq!(
+            naming
+                .of_upload(&Uploads::default(), "/tftpboot/b", client)
+                .unwrap()
+                .0,
+            "b"
+        );
+        assert_eq!(naming.of_upload(&Uploads::default(), "private", client), None);
     }
 }

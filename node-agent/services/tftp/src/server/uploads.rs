@@ -50,7 +50,7 @@ pub(crate) struct Wanted {
 }
 
 impl Uploads {
-    fn rule(&self, path: &FilePath, client: IpAddr) -> Option<&UploadRule> {
+    pub(super) fn rule(&self, path: &FilePath, client: IpAddr) -> Option<&UploadRule> {
         // A socket of both families names IPv4 clients in IPv6 form.
         let client = client.to_canonical();
         let fitting = self.rules.iter().filter(|rule| {

@@ -36,6 +36,10 @@ pub struct UploadRule {
     /// Whether only the leader has an upload until it is complete. That is faster, but an upload is lost with its leader.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leader_only: bool,
+    /// Whether no client can read or list the files with this prefix, and edge caches do not get them. Reading them needs the
+    /// group's token.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub write_only: bool,
     /// Fields that a rule does not have.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]

@@ -108,6 +108,33 @@ async fn each_byte_comes_once_however_often_the_line_breaks() {
 }
 
 #[tokio::test]
+async fn cache_gets_no_file_that_it_must_not_serve() {
+    for (has_rules, expected) in [(true, &["open", "refused"][..]), (false, &["open"])] {
+        let (group, line, edge) = connected().await;
+        group.files[&1].share(Sharing {
+            has_rules: true,
+            withholds: Box::new(|path, has_rules| match path.as_str() {
+                "refused" => !has_rules,
+                name => name == "write-only",
+            }),
+        });
+        let withholds = Box::new(|_: &FilePath, _| false);
+        edge.files[&1].share(Sharing { has_rules, withholds });
+        // With one content, the cache enters all names at once.
+        for name in ["refused", "write-only", "open"] {
+            group.put(name, b"same").await.unwrap();
+        }
+        let cache = Cache::new(edge.files[&1].clone(), line, alone(), all());
+        run_until(&cache, || edge.net.members[&1].has("open").is_some()).await;
+        let held = edge.files[&1].list();
+        assert_eq!(
+            held.iter().map(|(path, _)| path.as_str()).collect::<Vec<_>>(),
+            expected
+        );
+    }
+}
+
+#[tokio::test]
 async fn cache_of_a_group_without_files_is_ready() {
     let (_group, line, edge) = connected().await;
     let cache = Cache::new(edge.files[&1].clone(), line, alone(), all());

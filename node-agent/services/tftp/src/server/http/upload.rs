@@ -139,7 +139,7 @@ impl Web {
         if self.uploads.rules.is_empty() {
             return Err(Answer::not_allowed(false));
         }
-        let name = self.naming.of_upload(&request.name, client);
+        let name = self.naming.of_upload(&self.uploads, &request.name, client);
         let permitted = name.map(|(name, _)| self.uploads.permit(&name, client));
         let (path, rule) = match permitted {
             Some(Ok(permitted)) => permitted,

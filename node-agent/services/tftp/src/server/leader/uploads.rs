@@ -59,7 +59,10 @@ impl Leader {
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         }
-        let Some((name, terms)) = options.naming.of_upload(&request.path, key.client()) else {
+        let Some((name, terms)) = options
+            .naming
+            .of_upload(&options.uploads, &request.path, key.client())
+        else {
             let message = "you may not upload a file of this name here";
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);

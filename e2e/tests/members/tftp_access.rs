@@ -1,0 +1,100 @@
+//! Promise: a file that the rules keep from a client reaches it on no other path.
+
+use std::process::Command;
+
+use e2e::raw::RawClient;
+use e2e::{Group, GroupOptions};
+use serde_json::json;
+
+/// The status and the body of a request without a token.
+fn curl(port: u16, path: &str, arguments: &[&str]) -> (u16, String) {
+    let mut curl = Command::new("curl");
+    curl.args(["-sS", "-w", "%{http_code}"]).args(arguments);
+    let output = curl.arg(format!("http://127.0.0.1:{port}{path}")).output();
+    let text = String::from_utf8_lossy(&output.expect("curl runs").stdout).into_owned();
+    let (body, status) = text.split_at(text.len() - 3);
+    (status.parse().expect("curl prints the status"), body.to_owned())
+}
+
+fn one_member(options: serde_json::Value) -> anyhow::Result<Group> {
+    Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_options: Some(options),
+        ..GroupOptions::default()
+    })
+}
+
+#[test]
+fn write_only_upload_is_read_with_the_token_alone() {
+    let group = one_member(json!({
+        "uploads": [{"prefix": "backup/", "writeOnly": true}],
+        "names": [
+            {"pattern": "^menu$", "template": {"tables": ["backup/switch"]}},
+            {"pattern": "^backup/.*", "to": ["$0", "open"]},
+        ],
+    }))
+    .unwrap();
+    let (http, admin) = (group.tftp_port(), group.admin_port(0));
+    let upload = ["-X", "PUT", "-d", "\"password\""];
+    assert_eq!(curl(http, "/backup/switch", &upload).0, 201);
+    assert_eq!(curl(http, "/backup/switch", &[]).0, 403);
+    let mut client = RawClient::connect(http).unwrap();
+    let refused = client.download_as("backup/switch", "octet", &[], |_| Ok(()));
+    assert_eq!(refused.unwrap().refusal().unwrap().0, 2);
+    group.put("menu", b"{{ switch }}").unwrap();
+    assert_eq!(
+        curl(http, "/menu", &[]),
+        (500, "the table backup/switch is write-only\n".to_owned())
+    );
+    group.put("open", b"for all").unwrap();
+    assert_eq!(curl(http, "/backup/switch", &[]), (200, "for all".to_owned()));
+    for (port, path) in [(http, "/"), (admin, "/"), (admin, "/v1/files")] {
+        let (status, body) = curl(port, path, &[]);
+        assert!(status == 200 && !body.contains("backup/"), "{path}: {body}");
+    }
+    assert_eq!(curl(admin, "/v1/files/backup/switch", &[]).0, 401);
+    assert_eq!(group.get("backup/switch").unwrap(), b"\"password\"");
+}
+
+#[test]
+fn admin_port_applies_the_rules_to_the_callers_address() {
+    let rule = json!({"pattern": "^keys/", "from": ["127.0.0.1/32"], "refuse": true});
+    let group = one_member(json!({"names": [rule]})).unwrap();
+    // More than one page of the list.
+    let root = group.scratch().join("root");
+    std::fs::create_dir_all(root.join("keys")).unwrap();
+    for name in (0..260)
+        .map(|number| format!("keys/{number}"))
+        .chain(["open".to_owned()])
+    {
+        std::fs::write(root.join(name), "bytes").unwrap();
+    }
+    group
+        .succeed(&["files", "import", root.to_str().unwrap()])
+        .unwrap();
+    let (admin, other) = (group.admin_port(0), ["--interface", "127.0.0.2"]);
+    for (path, status) in [
+        ("/v1/files/open", 200),
+        ("/v1/files/absent", 404),
+        ("/v1/files/keys/1", 401),
+        ("/v1/files/keys%5C1", 401),
+        ("/v1/files/keys/absent", 401),
+        ("/v1/names?name=keys/1&from=127.0.0.1", 200),
+        ("/v1/names?name=keys/1&from=127.0.0.2", 401),
+    ] {
+        let (seen, body) = curl(admin, path, &[]);
+        assert!(seen == status && !body.contains("keys"), "{path}: {seen} {body}");
+    }
+    assert_eq!(curl(admin, "/v1/files/keys/1", &other), (200, "bytes".to_owned()));
+    let listed = |arguments| {
+        let list = curl(admin, "/v1/files", arguments).1;
+        serde_json::from_str::<Vec<serde_json::Value>>(&list)
+            .unwrap()
+            .len()
+    };
+    assert_eq!((listed(&[]), listed(&other)), (1, 261));
+    let mut export = Command::new(e2e::program::agent().unwrap());
+    export.args(["files", "--admin", &format!("127.0.0.1:{admin}"), "export"]);
+    let said = export.arg(group.scratch().join("out")).output().unwrap().stderr;
+    assert!(String::from_utf8(said).unwrap().contains("nothing is exported"));
+}

@@ -1,0 +1,60 @@
+//! Which files a member keeps from edge caches.
+//!
+//! A cache without access rules appends [`WITHOUT_RULES`] to its request for the list. Older members ignore the byte.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use super::list::List;
+use super::peer::Request;
+use super::{FilesOf, Group};
+use crate::path::FilePath;
+
+const WITHOUT_RULES: u8 = 1;
+
+/// Whether a file is kept from a cache; the second argument says whether that cache has access rules.
+type Withholds = dyn Fn(&FilePath, bool) -> bool + Send + Sync;
+
+/// What the access rules of this process mean for edge caches.
+pub(crate) struct Sharing {
+    /// Whether this process has access rules.
+    pub(crate) has_rules: bool,
+    pub(crate) withholds: Box<Withholds>,
+}
+
+impl fmt::Debug for Sharing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sharing")
+    }
+}
+
+impl<G: Group> FilesOf<G> {
+    /// Only the first call counts.
+    pub(crate) fn share(&self, sharing: Sharing) {
+        self.inner.sharing.set(sharing).ok();
+    }
+
+    /// Marks this cache's encoded request for the list, if the cache has no access rules.
+    pub(super) fn marked(&self, request: Bytes) -> Bytes {
+        match self.inner.sharing.get() {
+            Some(sharing) if !sharing.has_rules => [&request[..], &[WITHOUT_RULES]].concat().into(),
+            _ => request,
+        }
+    }
+
+    /// The files with these prefixes that a cache may have.
+    pub(super) fn shared(&self, prefixes: &[String], cache_has_rules: bool) -> List {
+        let mut list = self.listed(prefixes);
+        if let Some(sharing) = self.inner.sharing.get() {
+            list.retain(|path, _| !(sharing.withholds)(path, cache_has_rules));
+        }
+        list
+    }
+}
+
+/// Whether the cache that sent this encoded request has access rules. An older cache does not say, and counts as having them.
+pub(super) fn has_rules(request: &[u8]) -> bool {
+    let decoded = postcard::take_from_bytes::<Request>(request.get(1..).unwrap_or_default());
+    !matches!(decoded, Ok((_, [WITHOUT_RULES, ..])))
+}
