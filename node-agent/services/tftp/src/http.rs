@@ -179,14 +179,51 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         is_encoded: false,
         conditions: Conditions::default(),
     };
+    if let Err(why) = check_host(head.headers, is_old) {
+        return Parsed::Refused(Status::BadRequest, why);
+    }
     for field in head.headers.iter() {
         // Values that are no text are none that is understood here.
-        let value = str::from_utf8(field.value).unwrap_or_default().trim();
+        let value = str::from_utf8(field.value).unwrap_or_default().trim_ascii();
         if let Err((status, why)) = request.take(field.name, value) {
             return Parsed::Refused(status, why);
         }
     }
     Parsed::Request(Box::new(request), length)
+}
+
+/// RFC 9112 §3.2: a request has at most one valid `Host`, and only in HTTP/1.0 none.
+fn check_host(fields: &[httparse::Header<'_>], is_old: bool) -> Result<(), &'static str> {
+    // RFC 3986 §3.2.2 and §3.2.3: the characters of a host and its port.
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
+    let mut hosts = fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case("host"));
+    match (hosts.next(), hosts.next()) {
+        (None, _) if is_old => Ok(()),
+        (Some(host), None) if host.value.trim_ascii().iter().all(is_allowed) => Ok(()),
+        _ => Err("the request needs exactly one valid Host header"),
+    }
+}
+
+/// The framing that a `Transfer-Encoding` with this value asks for (RFC 9112 §6.1 and §6.3).
+fn transfer_coding(value: &str, is_old: bool) -> Result<Framing, (Status, &'static str)> {
+    let mut codings = value.rsplit(',').map(str::trim_ascii);
+    if is_old {
+        Err((Status::BadRequest, "HTTP/1.0 has no Transfer-Encoding"))
+    } else if !codings
+        .next()
+        .is_some_and(|last| last.eq_ignore_ascii_case("chunked"))
+    {
+        Err((Status::BadRequest, "the last transfer coding must be `chunked`"))
+    } else if codings.next().is_some() {
+        Err((
+            Status::NotImplemented,
+            "of transfer codings, only `chunked` is known",
+        ))
+    } else {
+        Ok(Framing::Chunked)
+    }
 }
 
 /// The path of a request's target, which may also be a whole address (RFC 9112 §3.2.2).
@@ -202,10 +239,10 @@ impl Request {
     fn take(&mut self, name: &str, value: &str) -> Result<(), (Status, &'static str)> {
         let is = |known: &str| name.eq_ignore_ascii_case(known);
         if is("connection") {
-            for option in value.split(',').map(str::trim) {
+            for option in value.split(',').map(str::trim_ascii) {
                 if option.eq_ignore_ascii_case("close") {
                     self.keeps_alive = false;
-                } else if option.eq_ignore_ascii_case("keep-alive") {
+                } else if self.is_old && option.eq_ignore_ascii_case("keep-alive") {
                     self.keeps_alive = true;
                 }
             }
@@ -218,16 +255,12 @@ impl Request {
                 let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
                 let length = value.parse().ok().filter(|_| is_number);
                 Framing::Sized(length.ok_or((Status::BadRequest, "the length of the body is no number"))?)
-            } else if value.eq_ignore_ascii_case("chunked") {
-                Framing::Chunked
             } else {
-                return Err((
-                    Status::NotImplemented,
-                    "of transfer codings, only `chunked` is known",
-                ));
+                transfer_coding(value, self.is_old)?
             });
         } else if is("expect") {
-            self.expects_continue = value.eq_ignore_ascii_case("100-continue");
+            // RFC 9110 §10.1.1: HTTP/1.0 has no interim responses.
+            self.expects_continue = !self.is_old && value.eq_ignore_ascii_case("100-continue");
         } else if is("content-range") {
             self.is_partial = true;
         } else if is("content-encoding") {

@@ -7,6 +7,8 @@ use super::HEAD_BYTES_MAX;
 /// Fields behind the last chunk of a body. Hardly any client sends one.
 const TRAILERS_MAX: usize = 16;
 
+const NO_CHUNK_SIZE: &str = "the head of a chunk is not a hexadecimal size followed by CRLF";
+
 /// How the end of a body is found (RFC 9112 §6.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
@@ -82,22 +84,26 @@ impl Decoder {
                     bytes.advance(2);
                     self.0 = Next::ChunkHead;
                 }
-                Next::ChunkHead => match httparse::parse_chunk_size(bytes) {
-                    Ok(httparse::Status::Complete((head, length))) => {
-                        bytes.advance(head);
-                        self.0 = if length == 0 {
-                            Next::Trailers
+                Next::ChunkHead => {
+                    let Some(end) = bytes.iter().take(HEAD_BYTES_MAX).position(|byte| *byte == b'\n') else {
+                        return if bytes.len() < HEAD_BYTES_MAX {
+                            Ok(None)
                         } else {
-                            Next::Chunk(length)
+                            Err(NO_CHUNK_SIZE)
                         };
-                    }
-                    Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Ok(None),
-                    _ => return Err("the head of a chunk does not say its length"),
-                },
+                    };
+                    self.0 = match chunk_size(&bytes[..end]).ok_or(NO_CHUNK_SIZE)? {
+                        0 => Next::Trailers,
+                        length => Next::Chunk(length),
+                    };
+                    bytes.advance(end + 1);
+                }
                 Next::Trailers => {
                     let mut fields = [httparse::EMPTY_HEADER; TRAILERS_MAX];
                     match httparse::parse_headers(bytes, &mut fields) {
-                        Ok(httparse::Status::Complete((length, _))) => {
+                        Ok(httparse::Status::Complete((length, _)))
+                            if !has_bare_line_feed(&bytes[..length]) =>
+                        {
                             bytes.advance(length);
                             self.0 = Next::Request;
                         }
@@ -108,6 +114,23 @@ impl Decoder {
             }
         }
     }
+}
+
+/// The size in a chunk's first line, which is given without its line feed (RFC 9112 §7.1). `httparse` takes an empty line for
+/// 0, and line feeds inside an extension, where a proxy before this server may see another end of the body.
+fn chunk_size(line: &[u8]) -> Option<u64> {
+    let line = line.strip_suffix(b"\r")?;
+    let (digits, rest) = line.split_at(line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count());
+    let has_control = rest.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t');
+    if has_control || !matches!(rest.trim_ascii_start(), [] | [b';', ..]) {
+        return None;
+    }
+    u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+}
+
+fn has_bare_line_feed(bytes: &[u8]) -> bool {
+    let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
+    lines.any(|line| !line.ends_with(b"\r\n"))
 }
 
 #[cfg(test)]
@@ -153,6 +176,12 @@ mod tests {
             "2\r\nabc\r\n0\r\n\r\n",
             "0\r\nno field\r\n\r\n",
             "1\r\na",
+            "1\r\na\r\n\r\n\r\n",
+            "1;x\ny\r\na\r\n0\r\n\r\n",
+            "1;x\ry\r\na\r\n0\r\n\r\n",
+            "1\na\r\n0\r\n\r\n",
+            "10000000000000000\r\n\r\n",
+            "0\r\n\n",
         ] {
             assert!(read(Framing::Chunked, sent.as_bytes(), 3).is_err(), "{sent}");
         }

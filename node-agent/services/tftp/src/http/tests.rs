@@ -17,6 +17,7 @@ fn file(size: u64) -> FileVersion {
 }
 
 fn request(text: &str) -> Request {
+    let text = text.replacen('\n', "\nHost: a\n", 1);
     match parse(text.replace('\n', "\r\n").as_bytes()) {
         Parsed::Request(request, _) => *request,
         other => panic!("{other:?}"),
@@ -44,7 +45,7 @@ fn check(request_text: &str, expected: Expect) {
 #[test]
 fn head_says_what_clients_go_by() {
     check(
-        "GET /boot/BOOTX64.EFI HTTP/1.1\nHost: a\nRange: bytes=10-19\n\n",
+        "GET /boot/BOOTX64.EFI HTTP/1.1\nRange: bytes=10-19\n\n",
         expect![[r#"
             HTTP/1.1 206 Partial Content
             Date: Sun, 21 Dec 2025 12:00:00 GMT
@@ -156,15 +157,25 @@ fn what_cannot_be_served_is_refused() {
     };
     assert_eq!(refused("\x16\x03\x01 hello"), 400);
     assert_eq!(refused("GET /%ff HTTP/1.1\r\n\r\n"), 404);
+    assert_eq!(refused("GET /a HTTP/1.1\r\n\r\n"), 400);
+    assert_eq!(refused("GET /a HTTP/1.1\r\nHost: a/b\r\n\r\n"), 400);
+    assert_eq!(
+        refused("PUT /a HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n"),
+        400
+    );
     for (fields, status) in [
         ("Content-Length: 1\r\nTransfer-Encoding: chunked", 400),
         ("Content-Length: 1\r\nContent-Length: 1", 400),
         ("Content-Length: +1", 400),
         ("Content-Length: 18446744073709551616", 400),
         ("Transfer-Encoding: gzip, chunked", 501),
+        ("Transfer-Encoding: chunked, gzip", 400),
+        ("Transfer-Encoding: \u{a0}chunked", 400),
+        ("Content-Length: \u{a0}1", 400),
+        ("host: a", 400),
     ] {
         assert_eq!(
-            refused(&format!("PUT /a HTTP/1.1\r\n{fields}\r\n\r\n")),
+            refused(&format!("PUT /a HTTP/1.1\r\nHost: a\r\n{fields}\r\n\r\n")),
             status,
             "{fields}"
         );
@@ -185,6 +196,7 @@ fn connection_stays_open_as_the_client_wants_it() {
     for (head, stays) in [
         ("GET /a HTTP/1.1\n\n", true),
         ("GET /a HTTP/1.1\nConnection: Close\n\n", false),
+        ("GET /a HTTP/1.1\nConnection: close, keep-alive\n\n", false),
         ("GET /a HTTP/1.0\n\n", false),
         ("GET /a HTTP/1.0\nConnection: Keep-Alive\n\n", true),
     ] {
@@ -192,6 +204,13 @@ fn connection_stays_open_as_the_client_wants_it() {
     }
     assert!(request("GET /a HTTP/1.1\nContent-Length: 3\n\n").has_body());
     assert!(!request("GET /a HTTP/1.1\nContent-Length: 0\n\n").has_body());
+}
+
+#[test]
+fn http_1_0_needs_no_host_and_gets_no_interim_response() {
+    assert!(matches!(parse(b"GET /a HTTP/1.0\r\n\r\n"), Parsed::Request(..)));
+    assert!(request("PUT /a HTTP/1.1\nExpect: 100-continue\n\n").expects_continue);
+    assert!(!request("PUT /a HTTP/1.0\nExpect: 100-continue\n\n").expects_continue);
 }
 
 #[test]
