@@ -1,11 +1,13 @@
 //! Promise: clients also upload with PUT, at any member, what the same rules allow.
 
+use std::io::{Read as _, Write as _};
+use std::net::{TcpStream, UdpSocket};
 use std::process::Command;
 
 use anyhow::ensure;
 use e2e::clock::PATIENCE;
 use e2e::data::{MIB, random_bytes};
-use e2e::{Group, eventually};
+use e2e::{Group, GroupOptions, eventually};
 
 use crate::tftp_upload::{group, uploaded_at};
 
@@ -104,4 +106,40 @@ fn client_of_http_uploads_through_a_fail_over() {
             "{number}"
         );
     }
+}
+
+#[test]
+fn stalled_uploads_lose_their_places_to_new_ones() {
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        tftp_uploads: Some(""),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let server = ("127.0.0.1", group.tftp_port());
+    // The socket of a TFTP upload that has begun: its first response is an ACK, and no ERROR.
+    let write_request = |name: &str| {
+        let socket = UdpSocket::bind("127.0.0.1:0")?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.send_to(format!("\0\x02{name}\0octet\0").as_bytes(), server)?;
+        let mut response = [0; 512];
+        socket.recv(&mut response)?;
+        ensure!(response[1] == 4, "{}", String::from_utf8_lossy(&response));
+        anyhow::Ok(socket)
+    };
+    let stall = |number: u8| {
+        let mut stream = TcpStream::connect(server).unwrap();
+        let head =
+            format!("PUT /{number} HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n");
+        stream.write_all(head.as_bytes()).unwrap();
+        // `100 Continue` says that the upload has its place.
+        stream.read_exact(&mut [0; 25]).unwrap();
+        (stream, write_request(&format!("tftp-{number}")).unwrap())
+    };
+    let _stalled: Vec<_> = (0..16).map(stall).collect();
+    assert_eq!(put(&group, "new", b"bytes", &[]).unwrap(), "201");
+    eventually("a place for a TFTP upload", PATIENCE, || {
+        write_request("tftp-new")
+    })
+    .unwrap();
 }

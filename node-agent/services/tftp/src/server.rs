@@ -13,6 +13,7 @@ mod mtu;
 mod naming;
 mod nat;
 mod open;
+mod pace;
 mod positions;
 mod session;
 mod socket;

@@ -309,6 +309,12 @@ impl Upload {
         self.phase == Phase::Stored
     }
 
+    /// Whether the next step is the client's: blocks are missing, and no ACK waits for the server.
+    #[must_use]
+    pub fn waits_for_client(&self) -> bool {
+        self.phase == Phase::Receiving && !self.waits_for_room
+    }
+
     /// Whether the client has spoken since this leader has the upload.
     #[must_use]
     pub fn is_heard(&self) -> bool {

@@ -21,7 +21,6 @@ use replication::{Replica, ServeError, Shutdown};
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -36,7 +35,7 @@ use crate::names::Named;
 use crate::names::map_file::Asked;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, TftpState};
-use upload::UPLOADS_MAX;
+use upload::Places;
 
 /// How long the head of a request may take, and the pause between two requests on one connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
@@ -92,7 +91,7 @@ pub struct Web {
     uploads: Uploads,
     /// Where requests are counted.
     metrics: Metrics,
-    uploading: Semaphore,
+    uploading: Places,
 }
 
 impl Web {
@@ -107,7 +106,7 @@ impl Web {
             absent: options.absent.clone(),
             uploads: options.uploads.clone(),
             metrics: options.metrics.clone(),
-            uploading: Semaphore::new(UPLOADS_MAX),
+            uploading: Places::default(),
         }
     }
 

@@ -34,13 +34,14 @@ const ENDS: [&str; 5] = [
     "idle",
 ];
 /// The values of the label `end` of uploads.
-const UPLOADS: [&str; 6] = [
+const UPLOADS: [&str; 7] = [
     "complete",
     "client_error",
     "idle",
     "malformed",
     "not_stored",
     "too_large",
+    "too_slow",
 ];
 
 /// The values of the label `status` that people look for; others appear when they are first sent.

@@ -2,25 +2,61 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::{Line, Metrics, Web};
 use crate::files::{Declined, Why};
 use crate::http::{Answer, Decoder, Framing, Request, Status};
 use crate::path::FilePath;
+use crate::server::pace::{Pace, TOO_SLOW};
 
-/// Uploads over HTTP that a member takes at the same time; a further one gets 503.
-pub(super) const UPLOADS_MAX: usize = 16;
+/// Uploads over HTTP that a member takes at the same time; further ones wait.
+const UPLOADS_MAX: usize = 16;
+/// How long an upload waits for a place before it gets 503: long enough for a trickling one to lose its place.
+const PLACE_WAIT_MAX: Duration = Duration::from_secs(15);
+/// How often an upload whose client sends nothing checks whether others wait.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A client that sends nothing for so long is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Bytes that are read at once.
 const READ_AT_ONCE: usize = 64 << 10;
+
+/// The places of running uploads.
+pub(super) struct Places {
+    free: Semaphore,
+    /// Uploads that wait for a place. Meanwhile, running ones that are too slow are ended.
+    waiting: AtomicUsize,
+}
+
+impl Default for Places {
+    fn default() -> Self {
+        Self {
+            free: Semaphore::new(UPLOADS_MAX),
+            waiting: AtomicUsize::new(0),
+        }
+    }
+}
+
+impl Places {
+    /// Not cancel safe. Only the end of the server cancels a connection.
+    async fn take(&self) -> Option<SemaphorePermit<'_>> {
+        if let Ok(place) = self.free.try_acquire() {
+            return Some(place);
+        }
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let place = timeout(PLACE_WAIT_MAX, self.free.acquire()).await;
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        place.ok()?.ok()
+    }
+}
 
 /// The body of an upload, on its way in.
 struct Incoming<'a, L> {
@@ -31,6 +67,10 @@ struct Incoming<'a, L> {
     received: u64,
     bytes_max: u64,
     metrics: &'a Metrics,
+    places: &'a Places,
+    pace: Pace,
+    /// Whether it was ended to make place for another upload.
+    is_displaced: bool,
 }
 
 impl<L: Line> Incoming<'_, L> {
@@ -50,12 +90,25 @@ impl<L: Line> Incoming<'_, L> {
                 Ok(None) => {}
                 Err(why) => return Some(Err(io::Error::new(io::ErrorKind::InvalidData, why))),
             }
-            self.bytes.reserve(READ_AT_ONCE);
-            match timeout(SILENCE_MAX, self.line.read_buf(self.bytes)).await {
-                Ok(Ok(0)) => return Some(Err(io::ErrorKind::UnexpectedEof.into())),
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => return Some(Err(error)),
-                Err(_) => return Some(Err(io::ErrorKind::TimedOut.into())),
+            if let Err(error) = self.read().await {
+                return Some(Err(error));
+            }
+        }
+    }
+
+    async fn read(&mut self) -> io::Result<()> {
+        self.bytes.reserve(READ_AT_ONCE);
+        let since = Instant::now();
+        loop {
+            let is_wanted = self.places.waiting.load(Ordering::Relaxed) > 0;
+            self.is_displaced = is_wanted && self.pace.is_too_slow(since.elapsed());
+            if self.is_displaced || since.elapsed() > SILENCE_MAX {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            match timeout(CHECK_EVERY, self.line.read_buf(self.bytes)).await {
+                Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(read) => return read.map(|bytes| self.pace.record(since.elapsed(), bytes as u64)),
+                Err(_) => {}
             }
         }
     }
@@ -78,7 +131,7 @@ impl Web {
             Ok(permitted) => permitted,
             Err(refused) => return Ok((refused, !request.has_body())),
         };
-        let Ok(_place) = self.uploading.try_acquire() else {
+        let Some(_place) = self.uploading.take().await else {
             let text = "too many uploads on this server: try again later";
             return Ok((Answer::text(Status::Unavailable, text), false));
         };
@@ -105,6 +158,9 @@ impl Web {
             received: 0,
             bytes_max: self.uploads.bytes_max,
             metrics: &self.metrics,
+            places: &self.uploading,
+            pace: Pace::default(),
+            is_displaced: false,
         };
         let parts = stream::unfold(&mut incoming, |incoming| async move {
             let part = incoming.next().await?;
@@ -117,6 +173,7 @@ impl Web {
                 ("complete", Answer::stored(&version, is_new))
             }
             Err(_) if incoming.is_too_large() => ("too_large", self.too_large()),
+            Err(_) if incoming.is_displaced => ("too_slow", Answer::text(Status::RequestTimeout, TOO_SLOW)),
             Err(declined) => {
                 warn!(%client, file = %path, reason = declined.reason, "upload over HTTP not stored");
                 let end = match declined.why {

@@ -12,6 +12,7 @@ use crate::content::ContentError;
 use crate::files::{Draft, DraftId, Opening, PutError};
 use crate::packet::{self, ErrorCode, Request};
 use crate::server::open::{self, Refusal};
+use crate::server::pace::{Pace, TOO_SLOW};
 use crate::server::uploads::Wanted;
 use crate::state::{FileVersion, SessionKey};
 use crate::upload::{End, Output, Terms, Upload};
@@ -29,6 +30,9 @@ struct Running {
     upload: Upload,
     draft: Arc<Draft>,
     since: Duration,
+    pace: Pace,
+    /// When the last new block arrived.
+    progressed: Duration,
 }
 
 /// The uploads of this leader.
@@ -85,9 +89,30 @@ impl Leader {
         }
         // The client has started again; what it had begun is given up.
         self.give_up(key);
+        self.displace_slow_upload(now);
         match self.refuses(&wanted) {
             Some(refusal) => self.refuse(key, &request.path, &refusal),
             None => self.begin_upload(key, wanted, now),
+        }
+    }
+
+    /// Ends one upload that trickles, if all places are taken.
+    fn displace_slow_upload(&mut self, now: Duration) {
+        let running = self.incoming.running.iter();
+        let mut active = running.filter(|(_, running)| !running.upload.lingers());
+        if active.clone().count() < UPLOADS_MAX {
+            return;
+        }
+        let slow = active.find(|(_, running)| {
+            running.upload.waits_for_client()
+                && running.pace.is_too_slow(now.saturating_sub(running.progressed))
+        });
+        if let Some(key) = slow.map(|(key, _)| *key)
+            && let Some(running) = self.give_up(key)
+        {
+            info!(peer = %key.peer(), file = %running.draft.opening.path, end = "too_slow", "upload given up");
+            self.context.options.metrics.uploaded("too_slow");
+            self.send_error(key, ErrorCode::NotDefined, TOO_SLOW);
         }
     }
 
@@ -157,6 +182,8 @@ impl Leader {
             upload,
             draft,
             since,
+            pace: Pace::default(),
+            progressed: since,
         };
         self.incoming.running.insert(key, running);
         self.carry_out_upload(key);
@@ -242,6 +269,8 @@ impl Leader {
             return;
         };
         if running.upload.data(number, payload.len(), now) {
+            let waited = now.saturating_sub(std::mem::replace(&mut running.progressed, now));
+            running.pace.record(waited, payload.len() as u64);
             running.draft.append(payload);
             self.context.options.metrics.uploaded_bytes(payload.len() as u64);
         }
