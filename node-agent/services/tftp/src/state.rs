@@ -6,6 +6,7 @@
 //! be deleted anywhere.
 
 mod command;
+mod folded;
 mod hash;
 mod origin;
 mod session;
@@ -25,6 +26,7 @@ pub use hash::{ContentHash, ParseHashError};
 pub use session::{NewSession, SessionId, SessionKey, SessionRecord, TransferMode};
 
 use crate::path::FilePath;
+use folded::Folded;
 use origin::Origins;
 
 /// The first byte of a snapshot in which no file came from a source.
@@ -58,6 +60,7 @@ pub struct TftpState {
     files_changed: u64,
     by_key: BTreeMap<SessionKey, SessionId>,
     by_client: BTreeMap<IpAddr, u32>,
+    folded: Folded,
 }
 
 /// Content that is referenced.
@@ -216,6 +219,7 @@ impl TftpState {
                 modified_unix_ms: at.unix_ms,
             };
             self.origins.forget(&path);
+            self.folded.insert(&path);
             if let Some(old) = self.files.insert(path, version) {
                 self.release(at.index, &old.content, Holder::File);
             }
@@ -232,6 +236,7 @@ impl TftpState {
         };
         self.files_changed = at.index;
         self.origins.forget(path);
+        self.folded.remove(path);
         self.release(at.index, &old.content, Holder::File);
         Outcome::Removed
     }

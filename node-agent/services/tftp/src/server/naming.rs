@@ -3,10 +3,8 @@
 mod access;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use replication::Followed;
@@ -34,18 +32,10 @@ pub struct Naming {
     pub ignores_case: bool,
     /// Prefixes of the files that no client may read.
     write_only: Vec<String>,
-    folded: Mutex<Folded>,
     /// Fills in the templates that the rules lead to.
     pub(super) maker: Maker,
     /// The budget of rendered templates and listings.
     pub(super) memory: ResponseMemory,
-}
-
-/// The files' names by their lower-case forms, as of [`TftpState::files_changed`].
-#[derive(Debug, Default)]
-struct Folded {
-    changed: Option<u64>,
-    names: BTreeMap<String, FilePath>,
 }
 
 impl Naming {
@@ -57,7 +47,6 @@ impl Naming {
             names,
             ignores_case,
             write_only: Vec::new(),
-            folded: Mutex::default(),
             maker: Maker::default(),
             memory: ResponseMemory::default(),
         }
@@ -200,18 +189,7 @@ impl Naming {
         if !self.ignores_case {
             return None;
         }
-        let mut folded = self.folded.lock().unwrap_or_else(PoisonError::into_inner);
-        if folded.changed != Some(state.files_changed()) {
-            folded.changed = Some(state.files_changed());
-            folded.names = BTreeMap::new();
-            for (path, _) in state.files() {
-                let name = path.as_str().to_lowercase();
-                folded.names.entry(name).or_insert_with(|| path.clone());
-            }
-        }
-        let found = folded.names.get(&path.as_str().to_lowercase());
-        // After a snapshot the number may be that of an earlier state.
-        found.filter(|path| state.lookup(path).is_some()).cloned()
+        state.find_ignoring_case(path).cloned()
     }
 }
 
