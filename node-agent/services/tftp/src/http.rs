@@ -401,8 +401,8 @@ impl Answer {
         }
     }
 
-    /// A page that lists files.
-    pub(crate) fn page(html: String) -> Self {
+    /// A page of so many bytes that lists files.
+    pub(crate) fn page(bytes: u64) -> Self {
         Self {
             status: Status::Ok,
             fields: vec![
@@ -412,7 +412,7 @@ impl Answer {
                     "sandbox; default-src 'none'".to_owned(),
                 ),
             ],
-            body: Body::Text(html),
+            body: Body::File(0..bytes),
         }
     }
 

@@ -18,8 +18,8 @@ pub(crate) enum Entry {
     File(String, u64),
 }
 
-/// The page for a directory. `name` ends with a slash, unless it is empty.
-pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>) -> String {
+/// The page for a directory. `name` ends with a slash, unless it is empty. `is_cut` says that there are more entries.
+pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>, is_cut: bool) -> String {
     let title = escape(&format!("/{name}"));
     let mut page = format!(
         "<!doctype html>\n<meta charset=\"utf-8\">\n<title>{title}</title>\n<h1>{title}</h1>\n<pre>\n"
@@ -36,6 +36,9 @@ pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>) -> S
         page.push_str(&format!("<a href=\"./{link}{slash}\">{name}{slash}</a>{size}\n"));
     }
     page.push_str("</pre>\n");
+    if is_cut {
+        page.push_str("<p>This list is incomplete: the directory has too many files.</p>\n");
+    }
     page
 }
 

@@ -263,6 +263,7 @@ fn names_stay_text_in_listings() {
         <a href="./a%26b/">a&amp;b/</a>
         <a href="./%3Ci%3E%22%25">&lt;i>&quot;%</a> 7
         </pre>
+        <p>This list is incomplete: the directory has too many files.</p>
     "#]]
-    .assert_eq(&listing("x/", entries));
+    .assert_eq(&listing("x/", entries, true));
 }

@@ -9,6 +9,7 @@
 //! The expressions are not POSIX's in one respect: of several alternatives the first that matches counts, not the
 //! longest.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use regex_lite::{Captures, Regex, RegexBuilder};
@@ -18,6 +19,9 @@ const STEPS_MAX: usize = 4096;
 
 /// The longest name that a rule may make, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
+
+/// Memory for all compiled expressions of a file, in bytes. Each gets a share by its length: `(a{999}){999}` is short, but not small.
+const COMPILED_BYTES_MAX: usize = 128 << 20;
 
 /// A table of rules.
 #[derive(Debug, Clone, Default)]
@@ -112,7 +116,7 @@ impl MapFile {
     /// # Errors
     /// When a line cannot be read; the text names it.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut labels = Vec::new();
+        let mut labels = BTreeMap::new();
         let mut lines = Vec::new();
         for (index, line) in text.lines().enumerate() {
             let words = words(line);
@@ -120,13 +124,17 @@ impl MapFile {
                 continue;
             };
             match operation.strip_prefix(':') {
-                Some(label) => labels.push((label.to_owned(), lines.len())),
+                Some(label) => {
+                    labels.entry(label.to_owned()).or_insert(lines.len());
+                }
                 None => lines.push((index + 1, words)),
             }
         }
-        let label = |name: &str| labels.iter().find(|(label, _)| label == name).map(|(_, at)| *at);
+        let label = |name: &str| labels.get(name).copied();
+        let patterns = lines.iter().filter_map(|(_, words)| words.get(1));
+        let share = COMPILED_BYTES_MAX / patterns.map(String::len).sum::<usize>().max(1);
         let rules = lines.iter().map(|(line, words)| {
-            Rule::parse(*line, words, &label).map_err(|reason| format!("line {line}: {reason}"))
+            Rule::parse(*line, words, &label, share).map_err(|reason| format!("line {line}: {reason}"))
         });
         Ok(Self {
             rules: rules.collect::<Result<_, _>>()?,
@@ -184,7 +192,13 @@ impl When {
 }
 
 impl Rule {
-    fn parse(line: usize, words: &[String], label: &dyn Fn(&str) -> Option<usize>) -> Result<Self, String> {
+    /// `share` is the memory that the compiled expression may take for each of its bytes.
+    fn parse(
+        line: usize,
+        words: &[String],
+        label: &dyn Fn(&str) -> Option<usize>,
+        share: usize,
+    ) -> Result<Self, String> {
         let [operation, pattern, rest @ ..] = words else {
             return Err("the regular expression is missing".to_owned());
         };
@@ -224,7 +238,10 @@ impl Rule {
             1 => Repeat::Again,
             _ => Repeat::Behind,
         };
+        // A search keeps the positions of all groups for each state of the expression.
+        let groups = 1 + pattern.matches('(').count();
         let pattern = RegexBuilder::new(pattern)
+            .size_limit(share * pattern.len() / groups)
             .case_insensitive(ignores_case)
             .build()
             .map_err(|error| format!("`{pattern}` is no regular expression: {error}"))?;
@@ -315,6 +332,8 @@ fn expand(with: &str, groups: &Captures<'_>, client: IpAddr) -> String {
     let mut case = Case::Kept;
     let mut out = String::new();
     let mut push = |text: &str, case: &Case| match case {
+        // The caller refuses such a name. Each `\0` could add kilobytes more.
+        _ if out.len() > NAME_BYTES_MAX => {}
         Case::Kept => out.push_str(text),
         Case::Upper => out.push_str(&text.to_uppercase()),
         Case::Lower => out.push_str(&text.to_lowercase()),
@@ -416,5 +435,16 @@ mod tests {
             assert!(error.contains(part), "{error}, expected {part}");
         }
         assert!(MapFile::parse("\n  # nothing\n\n").unwrap().rules.is_empty());
+    }
+
+    #[test]
+    fn expressions_share_a_memory_limit() {
+        let rule = "a (x{200}){200}\n";
+        assert!(MapFile::parse(rule).is_ok());
+        let error = MapFile::parse(&rule.repeat(200)).unwrap_err();
+        assert!(
+            error.starts_with("line 1: ") && error.contains("size limit"),
+            "{error}"
+        );
     }
 }

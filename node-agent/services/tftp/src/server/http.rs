@@ -4,6 +4,7 @@
 //! Not hyper, because Linux can send a file without copying it into this process first, and hyper has no way to ask
 //! for that.
 
+mod directory;
 mod upload;
 
 use std::fs::File;
@@ -30,7 +31,7 @@ use super::made::NotMade;
 use super::{Absent, Metrics, Naming, Options, Uploads};
 use crate::content::CHUNK_BYTES;
 use crate::files::{Files, GetError, OpenFile};
-use crate::http::{Answer, Body, Entry, Method, Parsed, Request, Status, listing, parse};
+use crate::http::{Answer, Body, Method, Parsed, Request, Status, parse};
 use crate::names::Named;
 use crate::names::map_file::Asked;
 use crate::path::FilePath;
@@ -52,8 +53,6 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long running answers may take when the service ends: the longest `drainSeconds`, after which the member ends them in
 /// any case. Boot firmware does not ask again for the rest of a file.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Files and directories that a listing shows. It also ends after so many files that rules keep from its client.
-const LISTED_MAX: usize = 10_000;
 /// The most that the kernel is asked to send at once: it may have to read that much from the disk meanwhile.
 const SEND_BYTES_MAX: u64 = 1 << 20;
 /// The kernel takes no more for a connection while so much waits there unsent (`tcp_notsent_lowat` in ip-sysctl.rst). Without a
@@ -188,11 +187,11 @@ impl Web {
                     None,
                 );
             }
-            Named::Missing(path) => return (self.missing(request, client, path.as_ref()), None),
+            Named::Missing(path) => return self.missing(request, client, path.as_ref()),
         };
         match self.files.open(&path).await {
             Ok(file) => (request.answer(&file.version), Some(Source::File(file))),
-            Err(GetError::NotFound(path)) => (self.missing(request, client, Some(&path)), None),
+            Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
                 warn!(%path, error = crate::files::with_causes(&error), "content cannot be read");
                 let text = "the file cannot be read now: try again later";
@@ -202,33 +201,14 @@ impl Web {
     }
 
     /// The answer where no file has this name: perhaps a directory has it.
-    fn missing(&self, request: &Request, client: IpAddr, path: Option<&FilePath>) -> Answer {
-        let is_root = request.name.trim_matches('/').is_empty();
-        if self.options.lists_directories && (is_root || path.is_some()) {
-            let name = path
-                .filter(|_| !is_root)
-                .map_or_else(String::new, |path| format!("{path}/"));
-            // The state is locked for one name at a time: the rules for thousands would hold up the log.
-            let files = self.replica.local(|state| {
-                let files = state.files_with(&name);
-                files.map(|(path, file)| (path.clone(), file.size)).collect()
-            });
-            let entries = entries(files, &name, |rest| {
-                let asked = Asked {
-                    name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
-                    client,
-                    writes: false,
-                };
-                let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
-                matches!(self.replica.local(resolve), Named::File(file, _) if file.as_str().strip_prefix(&name) == Some(rest))
-            });
-            if is_root || !entries.is_empty() {
-                return if request.name.ends_with('/') {
-                    Answer::page(listing(&name, entries))
-                } else {
-                    Answer::moved(&request.target)
-                };
-            }
+    fn missing(
+        &self,
+        request: &Request,
+        client: IpAddr,
+        path: Option<&FilePath>,
+    ) -> (Answer, Option<Source>) {
+        if let Some(listed) = self.list(request, client, path) {
+            return listed;
         }
         let why = self
             .absent
@@ -236,8 +216,8 @@ impl Web {
             .zip(path)
             .and_then(|(absent, path)| absent(path));
         match why {
-            Some(why) => Answer::text(Status::Unavailable, &why),
-            None => Answer::text(Status::NotFound, "there is no such file"),
+            Some(why) => (Answer::text(Status::Unavailable, &why), None),
+            None => (Answer::text(Status::NotFound, "there is no such file"), None),
         }
     }
 }
@@ -276,32 +256,6 @@ fn log_change(alarm: Option<&str>) {
             "a changed certificate is not used; the former one stays in force"
         ),
     }
-}
-
-/// What is directly in the directory `name`, which ends with a slash unless it is the first one. `files` are all below it, in
-/// order, with their sizes. `may_have` says whether the client gets a file, by its name from there on.
-fn entries(files: Vec<(FilePath, u64)>, name: &str, may_have: impl Fn(&str) -> bool) -> Vec<Entry> {
-    let (mut entries, mut refused) = (Vec::new(), 0);
-    for (path, size) in files {
-        let rest = &path.as_str()[name.len()..];
-        let entry = match rest.split_once('/') {
-            Some((directory, _)) => Entry::Directory(directory.to_owned()),
-            None => Entry::File(rest.to_owned(), size),
-        };
-        // The files of a directory stand together.
-        if entries.last() == Some(&entry) {
-            continue;
-        }
-        if may_have(rest) {
-            entries.push(entry);
-        } else {
-            refused += 1;
-        }
-        if entries.len() == LISTED_MAX || refused == LISTED_MAX {
-            break;
-        }
-    }
-    entries
 }
 
 /// Serves one connection.

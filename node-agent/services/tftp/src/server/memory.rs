@@ -32,9 +32,11 @@ impl Default for ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// Takes room for so many bytes, if it is free now.
-    pub(super) fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.0.clone().try_acquire_many_owned(cost(bytes)).ok()
+    /// Counts `bytes` until the result is dropped. `None` if there is no room now.
+    pub(super) fn try_hold(&self, mut bytes: Vec<u8>) -> Option<Bytes> {
+        bytes.shrink_to_fit();
+        let room = self.0.clone().try_acquire_many_owned(cost(bytes.len())).ok()?;
+        Some(Bytes::from_owner(Counted { bytes, _room: room }))
     }
 
     /// Counts `bytes` until the result is dropped. `None` if there is no room within [`WAIT_MAX`].
@@ -66,9 +68,9 @@ mod tests {
     async fn large_responses_share_the_budget_and_small_ones_always_pass() {
         let memory = ResponseMemory::default();
         let all = memory.hold(vec![0; BYTES_MAX]).await.unwrap();
-        assert!(memory.try_reserve(UNCOUNTED_BYTES_MAX + 1).is_none());
+        assert!(memory.try_hold(vec![0; UNCOUNTED_BYTES_MAX + 1]).is_none());
         assert!(memory.hold(vec![0; UNCOUNTED_BYTES_MAX]).await.is_some());
         drop(all);
-        assert!(memory.try_reserve(BYTES_MAX).is_some());
+        assert!(memory.try_hold(vec![0; BYTES_MAX]).is_some());
     }
 }

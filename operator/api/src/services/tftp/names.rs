@@ -1,6 +1,6 @@
 //! Which file a client gets for the name that it asks for.
 
-use regex_lite::Regex;
+use regex_lite::RegexBuilder;
 use serde::{Deserialize, Serialize};
 
 use super::networks;
@@ -91,7 +91,12 @@ impl NameRule {
         if self.pattern.len() > TEXT_BYTES_MAX {
             return Err(format!("the pattern has more than {TEXT_BYTES_MAX} bytes"));
         }
-        Regex::new(&self.pattern).map_err(|error| format!("no regular expression: {error}"))?;
+        // A search keeps the positions of all groups for each state of the expression.
+        let groups = 1 + self.pattern.matches('(').count();
+        let compiled = RegexBuilder::new(&self.pattern)
+            .size_limit(COMPILED_BYTES_MAX / groups)
+            .build();
+        compiled.map_err(|error| format!("no regular expression: {error}"))?;
         networks::validate(&self.from).map_err(|wrong| format!("from: {wrong}"))?;
         match &self.to {
             Some(_) if self.refuse => {
@@ -143,6 +148,8 @@ const RULES_MAX: usize = 256;
 const TABLES_MAX: usize = 8;
 /// Names that one rule can try.
 const NAMES_MAX: usize = 16;
+/// Memory of one compiled pattern, in bytes. `.{1,500}`, which fits the longest name, takes about 50 KiB.
+const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// Length of the longest pattern.
 const TEXT_BYTES_MAX: usize = 500;
 
@@ -158,11 +165,12 @@ mod tests {
     #[test]
     fn rules_are_checked() {
         let good = r#"[{"pattern":"^srv/tftp/","to":[""]},{"pattern":"^secret/","refuse":true,"from":["10.0.0.0/8"]},
-            {"blockSizeMax":1024,"ignoredOptions":["windowsize"]}]"#;
+            {"pattern":"^(.{1,500})/(.{1,500})$","blockSizeMax":1024,"ignoredOptions":["windowsize"]}]"#;
         assert_eq!(read(good), Ok(()));
         for (json, part) in [
             (r#"[{},{"pattern":"(a"}]"#, "rule 2 (`(a`): no regular expression"),
             (r#"[{"to":["a"],"refuse":true}]"#, "leave one of them out"),
+            (r#"[{"pattern":"(a{300}){300}"}]"#, "size limit"),
             (r#"[{"to":[]}]"#, "1 to 16 names"),
             (r#"[{"from":["10.0.0.1"]}]"#, "`10.0.0.1` is no network"),
             (r#"[{"blockSizeMax":7}]"#, "from 8 to 65464"),

@@ -1,0 +1,92 @@
+//! Lists a directory for one client.
+
+use std::net::IpAddr;
+
+use super::{Source, Web};
+use crate::http::{Answer, Entry, Request, Status, listing};
+use crate::names::Named;
+use crate::names::map_file::Asked;
+use crate::path::FilePath;
+
+/// Files and directories that a listing shows. It also ends after so many files that rules keep from its client.
+const LISTED_MAX: usize = 10_000;
+/// Bytes of the names in a listing. Escaped, as link and as text, they take up to nine times as much.
+const NAME_BYTES_MAX: usize = 1 << 20;
+
+impl Web {
+    /// The response if listings are on and the request is for a directory. `path` is where the rules led its name.
+    pub(super) fn list(
+        &self,
+        request: &Request,
+        client: IpAddr,
+        path: Option<&FilePath>,
+    ) -> Option<(Answer, Option<Source>)> {
+        if !self.options.lists_directories {
+            return None;
+        }
+        let is_root = request.name.trim_matches('/').is_empty();
+        let name = if is_root {
+            String::new()
+        } else {
+            format!("{}/", path?)
+        };
+        let (entries, is_cut) = self.entries(&name, |path, rest| {
+            let asked = Asked {
+                name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
+                client,
+                writes: false,
+            };
+            let named = self
+                .replica
+                .local(|state| self.naming.resolve(state, asked, &mut |_| {}));
+            matches!(named, Named::File(file, _) if file == *path)
+        });
+        if !is_root && entries.is_empty() {
+            return None;
+        }
+        if !request.name.ends_with('/') {
+            return Some((Answer::moved(&request.target), None));
+        }
+        let page = listing(&name, entries, is_cut).into_bytes();
+        let busy = "the server is busy with the listings of other clients: try again later";
+        Some(match self.naming.memory.try_hold(page) {
+            Some(page) => (Answer::page(page.len() as u64), Some(Source::Made(page))),
+            None => (Answer::text(Status::Unavailable, busy), None),
+        })
+    }
+
+    /// What is directly in the directory `name`, which ends with a slash unless it is the root, and whether a limit has cut
+    /// the list. `may_have` gets a file and its name below the directory, and says whether the client gets it.
+    fn entries(&self, name: &str, may_have: impl Fn(&FilePath, &str) -> bool) -> (Vec<Entry>, bool) {
+        let (mut entries, mut refused, mut bytes) = (Vec::new(), 0, 0);
+        let mut after = name.to_owned();
+        loop {
+            // The state is locked for one name at a time: the rules for thousands would hold up the log.
+            let next = self.replica.local(|state| {
+                let next = state.files_after(&after).next();
+                next.map(|(path, file)| (path.clone(), file.size))
+            });
+            let Some((path, size)) = next.filter(|(path, _)| path.as_str().starts_with(name)) else {
+                return (entries, false);
+            };
+            if entries.len() == LISTED_MAX || refused == LISTED_MAX || bytes >= NAME_BYTES_MAX {
+                return (entries, true);
+            }
+            path.as_str().clone_into(&mut after);
+            let rest = &path.as_str()[name.len()..];
+            if !may_have(&path, rest) {
+                refused += 1;
+                continue;
+            }
+            bytes += rest.len();
+            entries.push(match rest.split_once('/') {
+                Some((directory, _)) => {
+                    // Skips the other files of that directory.
+                    after = after.max(format!("{name}{directory}/{}", char::MAX));
+                    Entry::Directory(directory.to_owned())
+                }
+                None => Entry::File(rest.to_owned(), size),
+            });
+        }
+    }
+}
