@@ -67,9 +67,10 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
         threads: adc.limits.threads.into(),
         metrics: metrics.clone(),
     };
-    let stop = until.clone();
+    let (stop, is_closed) = (until.clone(), adc.admission.registered_only);
     let served = serve::<Adc>(options, replica.clone(), until);
     let (state, member_address, shown) = (replica, adc.member_listen, Shown::new(metrics));
+    let detail = move || adc::server::detail(&state, member_address, shown_tls.as_ref(), &shown);
     Ok(Started {
         node,
         serving: Box::pin(async move {
@@ -86,11 +87,19 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
             }
         }),
         client_address: client_address.to_string(),
-        detail: Arc::new(move || adc::server::detail(&state, member_address, shown_tls.as_ref(), &shown)),
+        detail: Arc::new(move || public_detail(detail(), is_closed)),
         lacks: Arc::new(|| None),
         files: None,
         hub: Some(Arc::new(desk::Adapter(desk))),
     })
+}
+
+/// The status needs no token, so it leaves out the topic of a hub that admits only registered users.
+fn public_detail(mut detail: serde_json::Value, is_closed: bool) -> serde_json::Value {
+    if is_closed {
+        detail["topic"] = serde_json::Value::Null;
+    }
+    detail
 }
 
 /// Reads the key and the certificate that the options name, and refuses options that cannot go together.

@@ -15,6 +15,8 @@ pub type LinkId = u64;
 /// Maximum number of effects that are kept for fronts to read. A front that is further behind compares the
 /// whole directory instead.
 const EFFECTS_MAX: usize = 16_384;
+/// Bytes of the texts in these effects. Without it, a flood of the longest chat lines would keep 256 MiB in every member.
+const TEXT_BYTES_MAX: usize = 32 << 20;
 
 /// One change that fronts tell their users.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -147,12 +149,13 @@ pub enum Departure {
 #[error("effects are forgotten")]
 pub struct EffectsGone;
 
-/// The latest effects, at most [`EFFECTS_MAX`].
+/// The latest effects, at most [`EFFECTS_MAX`] with [`TEXT_BYTES_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     /// The number of the oldest effect that is kept.
     first: u64,
     kept: VecDeque<Effect>,
+    text_bytes: usize,
 }
 
 impl Effects {
@@ -160,6 +163,7 @@ impl Effects {
         Self {
             first,
             kept: VecDeque::new(),
+            text_bytes: 0,
         }
     }
 
@@ -168,8 +172,11 @@ impl Effects {
     }
 
     pub(super) fn push(&mut self, effect: Effect) {
-        if self.kept.len() == EFFECTS_MAX {
-            self.kept.pop_front();
+        self.text_bytes += text_bytes(&effect);
+        while (self.kept.len() == EFFECTS_MAX || self.text_bytes > TEXT_BYTES_MAX)
+            && let Some(oldest) = self.kept.pop_front()
+        {
+            self.text_bytes -= text_bytes(&oldest);
             self.first += 1;
         }
         self.kept.push_back(effect);
@@ -182,5 +189,35 @@ impl Effects {
         let skipped = number.checked_sub(self.first).ok_or(EffectsGone)?;
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
         Ok(self.kept.range(skipped..))
+    }
+}
+
+/// The length of an effect's text, if a client can make that long.
+fn text_bytes(effect: &Effect) -> usize {
+    match effect {
+        Effect::Said(Said { text, .. })
+        | Effect::Joined { inf: text, .. }
+        | Effect::Updated { changes: text, .. }
+        | Effect::Returned {
+            changes: Some(text), ..
+        } => text.len(),
+        Effect::Answered { text, .. } => text.len(),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_texts_push_old_effects_out() {
+        let (mut effects, changes) = (Effects::default(), Arc::<str>::from("x".repeat(1 << 20)));
+        for _ in 0..40 {
+            let (sid, changes) = (Sid::NOBODY, changes.clone());
+            effects.push(Effect::Updated { sid, changes });
+        }
+        assert_eq!(effects.since(8).map(Iterator::count), Ok(32));
+        assert!(effects.since(7).is_err());
     }
 }
