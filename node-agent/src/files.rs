@@ -16,6 +16,7 @@ use anyhow::{Context, ensure};
 use futures::StreamExt;
 use operator_api::admin::{FileInfo, NameExplained};
 use operator_api::config::ServiceKind;
+use replication::printable;
 use tokio_util::io::ReaderStream;
 
 use crate::client::leader::Leader;
@@ -116,10 +117,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             });
             let NameExplained { steps, file } = explained.await?;
             for step in steps {
-                writeln!(out, "{step}")?;
+                writeln!(out, "{}", printable(&step))?;
             }
             match file {
-                Some(file) => writeln!(out, "{from} gets {file}")?,
+                Some(file) => writeln!(out, "{from} gets {}", printable(&file))?,
                 None => anyhow::bail!("{from} gets no file"),
             }
         }

@@ -16,9 +16,11 @@ use kv_client::{Answer, Client, Options, Terms};
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
+use replication::printable;
 
 use crate::client::AdminClient;
 use crate::group;
+use crate::table::last_column;
 use command::{Command, Hold, Holding, Lease};
 use locks::Waiting;
 
@@ -328,18 +330,18 @@ fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
     }
     for entry in &answer.entries {
         text.extend(format!("{}\t", entry.index).bytes());
-        text.extend(entry.bytes());
+        text.extend(last_column(&entry.bytes()));
         text.push(b'\n');
     }
     for row in answer.items.iter().chain(&answer.results) {
         if let Some(key) = &row.key {
-            text.extend(key.bytes());
+            text.extend(printable(key).bytes());
         }
         if shows != Shows::Keys {
             if row.key.is_some() {
                 text.push(b'\t');
             }
-            text.extend(row.bytes());
+            text.extend(last_column(&row.bytes()));
         }
         text.push(b'\n');
     }
@@ -507,6 +509,8 @@ mod tests {
             r#"{"valid":true,"timeout":false,"items":[{"key":"a","value":"1"},{"key":"b","value":""}]}"#;
         assert_eq!(print(range, Shows::Rest), b"a\t1\nb\t\n");
         assert_eq!(print(range, Shows::Keys), b"a\nb\n");
+        let odd = r#"{"valid":true,"timeout":false,"items":[{"key":"a\tb\n","value":"ü\t\u001b[2J\n"}]}"#;
+        assert_eq!(print(odd, Shows::Rest), "a\\tb\\n\tü\t\\u{1b}[2J\\n\n".as_bytes());
         let removed = r#"{"valid":true,"timeout":false,"value":"","deleted":3}"#;
         assert_eq!(print(removed, Shows::Rest), b"3\n");
     }

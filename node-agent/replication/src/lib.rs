@@ -81,7 +81,7 @@ pub use replica::Replica;
 use simulation as platform;
 pub use space::{is_disk_full, no_space_for_first_start};
 pub use succession::Succession;
-pub use text::{read_text, unmarked};
+pub use text::{printable, read_text, unmarked};
 pub use wal::Durability;
 
 /// A member's Raft node id: a small positive integer, never reused in its group.

@@ -1,4 +1,4 @@
-//! Text files as people's editors save them: configuration, tokens, certificates.
+//! Text files as people's editors save them (configuration, tokens, certificates), and clients' text as people may see it.
 
 use std::path::Path;
 use std::{fs, io};
@@ -34,6 +34,26 @@ pub fn unmarked(mut bytes: Vec<u8>) -> Vec<u8> {
         [0xFE, 0xFF, ..] => decode(u16::from_be_bytes),
         _ => bytes,
     }
+}
+
+/// Text from a client, for a terminal or a page. Characters that would break the line, control the terminal or reorder
+/// what follows become escapes such as `\n` and `\u{202e}`. All others stay, also the backslash.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        // The line and paragraph separators, and the directional formatting characters of Unicode Standard Annex 9, 2.
+        let is_layout = matches!(
+            character,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        );
+        if character.is_control() || is_layout {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
 }
 
 #[cfg(test)]

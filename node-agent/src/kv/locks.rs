@@ -103,7 +103,12 @@ pub(super) async fn listen(client: &Client, name: &str, json: bool) -> anyhow::R
         }
         let line = leader.map(|row| {
             let key = row.key.as_deref().unwrap_or_default();
-            [key.as_bytes(), b"\t", &row.bytes()].concat()
+            [
+                replication::printable(key).as_bytes(),
+                b"\t",
+                &crate::table::last_column(&row.bytes()),
+            ]
+            .concat()
         });
         print(&line.unwrap_or_default())?;
     }

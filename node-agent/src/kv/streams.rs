@@ -4,6 +4,9 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use kv_client::{Error, Subscription, Watch};
+use replication::printable;
+
+use crate::table::last_column;
 
 /// Prints changes, one in a line.
 pub(super) async fn changes(mut watch: Watch, count: Option<u64>, json: bool) -> anyhow::Result<ExitCode> {
@@ -14,8 +17,8 @@ pub(super) async fn changes(mut watch: Watch, count: Option<u64>, json: bool) ->
             serde_json::to_vec(&change)?
         } else {
             let what = if change.removed { "delete" } else { "put" };
-            let mut line = format!("{what}\t{}\t", change.key).into_bytes();
-            line.extend(change.bytes());
+            let mut line = format!("{what}\t{}\t", printable(&change.key)).into_bytes();
+            line.extend(last_column(&change.bytes()));
             line
         };
         line.push(b'\n');
@@ -48,7 +51,7 @@ pub(super) async fn messages(
         } else {
             let token = message.token.as_ref();
             let mut line = token.map_or_else(Vec::new, |token| format!("{token}\t").into_bytes());
-            line.extend(message.bytes());
+            line.extend(last_column(&message.bytes()));
             line
         };
         line.push(b'\n');

@@ -130,7 +130,7 @@ fn everything_from_outside_is_escaped() {
         assert!(!page.contains("\" onclick"), "{page}");
         assert!(!page.contains('\u{202e}'), "{page}");
         assert!(
-            page.contains("&lt;script&gt;alert(&#39;x&#39;)&lt;/script&gt;&quot;&amp;\u{fffd}"),
+            page.contains("&lt;script&gt;alert(&#39;x&#39;)&lt;/script&gt;&quot;&amp;\\u{"),
             "{page}"
         );
     }

@@ -9,25 +9,18 @@ pub(super) struct Text<'a>(pub(super) &'a str);
 
 impl Display for Text<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for character in self.0.chars() {
+        for character in replication::printable(self.0).chars() {
             match character {
                 '&' => f.write_str("&amp;")?,
                 '<' => f.write_str("&lt;")?,
                 '>' => f.write_str("&gt;")?,
                 '"' => f.write_str("&quot;")?,
                 '\'' => f.write_str("&#39;")?,
-                // Control characters could hide or reorder what follows them.
-                control if control.is_control() || is_bidi_control(control) => f.write_char('\u{fffd}')?,
                 character => f.write_char(character)?,
             }
         }
         Ok(())
     }
-}
-
-/// Unicode Standard Annex 9, 2: explicit directional formatting characters.
-const fn is_bidi_control(character: char) -> bool {
-    matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// A whole number: `12,345`.

@@ -43,7 +43,8 @@ pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>, is_c
 }
 
 fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
+    replication::printable(text)
+        .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('"', "&quot;")
 }

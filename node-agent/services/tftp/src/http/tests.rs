@@ -250,7 +250,7 @@ fn directory_is_on_the_same_server() {
 #[test]
 fn names_stay_text_in_listings() {
     let entries = [
-        Entry::Directory("a&b".to_owned()),
+        Entry::Directory("a&b\u{202e}".to_owned()),
         Entry::File("<i>\"%".to_owned(), 7),
     ];
     expect![[r#"
@@ -260,7 +260,7 @@ fn names_stay_text_in_listings() {
         <h1>/x/</h1>
         <pre>
         <a href="../">../</a>
-        <a href="./a%26b/">a&amp;b/</a>
+        <a href="./a%26b%E2%80%AE/">a&amp;b\u{202e}/</a>
         <a href="./%3Ci%3E%22%25">&lt;i>&quot;%</a> 7
         </pre>
         <p>This list is incomplete: the directory has too many files.</p>
