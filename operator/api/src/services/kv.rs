@@ -43,9 +43,9 @@ options! {
         unknown_after_seconds: u32 = 30, 0..=3600;
 
         /// Size of all keys, values and journals together. What would grow beyond it is refused. Every member
-        /// holds all of it in memory.
-        // A member can be configured with 0, to accept nothing new. With more than the maximum it takes that.
-        #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1, "maximum" = KV_STORAGE_BYTES_MAX)))]
+        /// holds all of it in memory. More than 8Gi counts as 8Gi.
+        // A member can be configured with 0, to accept nothing new.
+        #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1)))]
         storage_bytes_max: Bytes = Bytes::mebi(256);
     }
 }

@@ -82,9 +82,9 @@ options! {
         /// Files that the group may hold.
         files_max: u32 = 100_000, 1..=10_000_000;
 
-        /// Size of the largest file that a client may upload.
+        /// Size of the largest file that a client may upload. With 0, only empty files are taken.
         // Firmware and crash dumps fit.
-        upload_bytes_max: Bytes = Bytes::gibi(1), Bytes(1)..=Bytes::MAX;
+        upload_bytes_max: Bytes = Bytes::gibi(1);
     }
 }
 
@@ -174,5 +174,12 @@ mod tests {
         assert_eq!(serde_json::to_value(&text).unwrap()["cacheBytesMax"], 8_388_608);
         let error = read(r#""cacheByteMax":1"#).unwrap_err();
         assert!(error.to_string().contains("`cacheByteMax`"), "{error}");
+    }
+
+    #[test]
+    fn upload_limit_may_be_zero() {
+        let mut config = TftpConfig::at("127.0.0.1:6969".parse().unwrap());
+        config.limits.upload_bytes_max = Bytes(0);
+        assert_eq!(config.validate(), Ok(()));
     }
 }
