@@ -502,3 +502,46 @@ fn who_is_taken_out_of_the_users_file_is_no_longer_registered() {
     guest.expect("its QUI", |line| line.starts_with(&quit)).unwrap();
     AdcUser::log_in(ports[1], &AdcIdentity::new("bert").with_password("two")).unwrap();
 }
+
+#[test]
+fn slow_readers_of_private_messages_share_one_budget() {
+    let flood = json!({"private": {"burst": 1, "intervalMilliseconds": 0}});
+    let options = json!({"threads": 1, "sendQueueBytesMax": "16Mi", "slowReaderSecondsMax": 3600, "floodLimits": flood});
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        service: ServiceKind::Adc,
+        adc_options: Some(options),
+        ..GroupOptions::default()
+    })
+    .unwrap();
+    let log_in = |nick: &str| AdcUser::log_in(group.adc_port(), &AdcIdentity::new(nick)).unwrap();
+    let (stalled, mut sender) = (["a", "b", "c", "d"].map(log_in), log_in("sender"));
+    // Each queue stays below its own limit.
+    let (from, text) = (sender.sid.clone(), "x".repeat(16_000));
+    for user in stalled.iter().cycle().take(4000) {
+        sender
+            .send(&format!("DMSG {from} {} {text} PM{from}", user.sid))
+            .unwrap();
+    }
+    sender
+        .expect("a slow reader is dropped", |line| line.starts_with("IQUI "))
+        .unwrap();
+}
+
+#[test]
+fn status_shows_the_topic_only_of_an_open_hub() {
+    for is_closed in [false, true] {
+        let group = Group::start_with(GroupOptions {
+            replicas: 1,
+            service: ServiceKind::Adc,
+            adc_options: Some(json!({"registeredOnly": is_closed})),
+            ..GroupOptions::default()
+        })
+        .unwrap();
+        group.succeed(&["adc", "topic", "meeting at noon"]).unwrap();
+        let status = group
+            .admin()
+            .get(group.admin_port(0), "/v1/status", "application/json");
+        assert_eq!(status.unwrap().body.contains("meeting at noon"), !is_closed);
+    }
+}

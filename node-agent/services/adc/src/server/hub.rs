@@ -112,6 +112,8 @@ pub(super) struct Hub {
     settings: Arc<Settings>,
     started: Instant,
     history_on_join: usize,
+    /// The last response to `+history`, and the number of its newest line. It has up to megabytes, so users share it.
+    history: (Option<u64>, Bytes),
     vault: Option<Arc<Vault>>,
     counters: Arc<Counters>,
     ready: watch::Sender<bool>,
@@ -219,6 +221,7 @@ impl Hub {
             settings: parts.settings,
             started: Instant::now(),
             history_on_join: parts.history_on_join,
+            history: Default::default(),
             vault: parts.vault,
             counters: parts.counters,
             ready: parts.ready,

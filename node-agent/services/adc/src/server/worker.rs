@@ -43,6 +43,9 @@ const REST_DIVISOR: u32 = 2;
 const REST_MAX: Duration = Duration::from_millis(10);
 /// After a round that took less than this, the next one may begin at once.
 const ROUND_MIN: Duration = Duration::from_millis(1);
+/// Bytes of lines for single users that may wait in all queues of a thread, or two full queues if that is more. Unlike lines
+/// for everybody they are not shared, so each slow reader would take `sendQueueBytesMax` of its own.
+const UNSHARED_BYTES_MAX: usize = 32 << 20;
 /// How often the time limits of connections are checked.
 const TICK: Duration = Duration::from_millis(500);
 
@@ -139,6 +142,8 @@ struct Worker {
     unread: Vec<LinkId>,
     /// Connections that are not read from until the hub has taken the backlog.
     held: Vec<LinkId>,
+    /// Bytes of lines for single users that were queued since their sum was last checked.
+    unchecked_bytes: usize,
 }
 
 impl Worker {
@@ -155,6 +160,7 @@ impl Worker {
             has_news: false,
             unread: Vec::new(),
             held: Vec::new(),
+            unchecked_bytes: 0,
         }
     }
 
@@ -370,7 +376,10 @@ impl Worker {
         if let Some(connection) = self.connections.get_mut(&link)
             && connection.is_user()
         {
+            let bytes = lines.len();
             connection.hub_sends(lines);
+            connection.count_unshared(bytes);
+            self.unchecked_bytes += bytes;
             connection.mark(&mut self.dirty);
             self.common.counters.delivered(1);
         }
@@ -404,6 +413,30 @@ impl Worker {
                 self.write(link, limit);
             }
             self.round.took(since);
+        }
+        // The check looks at all connections, so it waits until it can matter.
+        if self.unchecked_bytes > UNSHARED_BYTES_MAX / 8 {
+            self.unchecked_bytes = 0;
+            self.drop_slowest();
+        }
+    }
+
+    /// Drops the users with the longest queues, until the rest is within [`UNSHARED_BYTES_MAX`].
+    fn drop_slowest(&mut self) {
+        let limit = UNSHARED_BYTES_MAX.max(self.common.rules.queue_bytes_max.saturating_mul(2));
+        let connections = self.connections.values_mut();
+        let mut behind: Vec<_> = connections
+            .filter(|connection| connection.unshared_bytes() > 0)
+            .collect();
+        behind.sort_unstable_by_key(|connection| connection.unshared_bytes());
+        let mut total = 0;
+        for connection in behind {
+            total += connection.unshared_bytes();
+            if total > limit {
+                self.common.counters.slow_reader();
+                connection.give_up(&mut self.backlog);
+                connection.mark(&mut self.dirty);
+            }
         }
     }
 

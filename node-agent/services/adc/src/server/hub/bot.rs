@@ -158,11 +158,15 @@ impl Hub {
     }
 
     fn tell_history(&mut self, link: LinkId) {
-        let lines: String = self
-            .replica
-            .local(|state| state.history().map(words::remembered).collect());
+        self.replica.local(|state| {
+            let newest = state.history().next_back().map(|said| said.number);
+            if self.history.0 != newest {
+                let lines: String = state.history().map(words::remembered).collect();
+                self.history = (newest, Bytes::from(lines));
+            }
+        });
         self.seal();
-        let lines = Bytes::from(lines);
+        let lines = self.history.1.clone();
         self.order(link, ToWorker::One { link, lines });
     }
 }

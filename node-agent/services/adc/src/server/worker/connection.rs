@@ -67,6 +67,8 @@ pub(super) struct Connection {
     header: Option<Vec<u8>>,
     queue: VecDeque<Bytes>,
     queued_bytes: usize,
+    /// Bytes of lines for this user alone that were queued since the queue was last empty.
+    unshared_bytes: usize,
     sent_bytes: u64,
     /// The value of `sent_bytes` at which the compressed list of users ends.
     packed_until: u64,
@@ -109,6 +111,7 @@ impl Connection {
             header: common.is_proxy(address).then(Vec::new),
             queue: VecDeque::new(),
             queued_bytes: 0,
+            unshared_bytes: 0,
             sent_bytes: 0,
             packed_until: 0,
             records: VecDeque::new(),

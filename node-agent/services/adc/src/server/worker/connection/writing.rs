@@ -47,6 +47,7 @@ impl Connection {
                 Err(_) => return false,
             }
         }
+        self.unshared_bytes = 0;
         // Gives back the memory that a burst of lines has taken.
         if self.queue.capacity() > QUEUE_KEPT {
             self.queue = VecDeque::new();
@@ -94,6 +95,20 @@ impl Connection {
             self.queued_bytes -= length;
             self.sent_bytes += length as u64;
             self.is_split = consume(&mut self.queue, length);
+        }
+    }
+
+    /// Notes that so many of the queued bytes are for this user alone.
+    pub(in crate::server::worker) fn count_unshared(&mut self, bytes: usize) {
+        self.unshared_bytes = self.queued_bytes.min(self.unshared_bytes + bytes);
+    }
+
+    /// An upper bound of the waiting bytes that are for this user alone; 0 for a connection that is being closed.
+    pub(in crate::server::worker) fn unshared_bytes(&self) -> usize {
+        if self.closing.is_some() {
+            0
+        } else {
+            self.unshared_bytes.min(self.queued_bytes)
         }
     }
 
