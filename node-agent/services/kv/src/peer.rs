@@ -55,6 +55,8 @@ pub enum Question {
 
 /// The first of the variants of [`Question`] whose answers come in parts.
 const IN_PARTS: u8 = 5;
+/// Follows a [`Question::Order`] whose sender gathers large outcomes itself. Older leaders ignore bytes after a question.
+const GATHERS_READS: u8 = 1;
 
 /// A request that a cache hands on, as HTTP writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +160,21 @@ pub fn encode<T: Serialize>(message: &T) -> Bytes {
         .into()
 }
 
+/// The bytes of a [`Question::Order`] from a member that understands [`Outcome::Withheld`].
+#[must_use]
+pub fn encode_order(order: &Question) -> Bytes {
+    encode(&(order, GATHERS_READS))
+}
+
+/// A question, and whether it was encoded by [`encode_order`].
+///
+/// # Errors
+/// Those of [`decode`].
+pub fn decode_question(bytes: &[u8]) -> Result<(Question, bool), postcard::Error> {
+    let (question, rest) = postcard::take_from_bytes(bytes)?;
+    Ok((question, rest.first() == Some(&GATHERS_READS)))
+}
+
 /// Whether the answer to an encoded question comes in parts.
 #[must_use]
 pub fn is_answered_in_parts(question: &[u8]) -> bool {
@@ -191,6 +208,11 @@ mod tests {
         };
         assert_eq!(&encode(&order)[..], b"\x02\x01\x00\x01\x01\x02\x01\x04");
         assert_eq!(decode::<Question>(&encode(&order)).unwrap(), order);
+        let marked = encode_order(&order);
+        assert_eq!(marked, [&encode(&order)[..], b"\x01"].concat());
+        assert_eq!(decode::<Question>(&marked).unwrap(), order);
+        assert_eq!(decode_question(&marked).unwrap(), (order.clone(), true));
+        assert_eq!(decode_question(&encode(&order)).unwrap(), (order, false));
         assert_eq!(&encode(&Question::ReadIndex)[..], b"\x00");
         assert_eq!(&encode(&Question::Confirm)[..], b"\x01");
         assert_eq!(&encode(&Reply::Index(300))[..], b"\x00\xac\x02");

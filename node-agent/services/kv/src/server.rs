@@ -23,6 +23,7 @@ mod logs;
 mod metrics;
 mod numbers;
 mod outbox;
+mod outcomes;
 mod past;
 mod perform;
 mod quota;

@@ -17,6 +17,7 @@ mod parts;
 #[cfg(simulation)]
 pub mod planted;
 mod reading;
+mod reads;
 mod session;
 mod transaction;
 mod words;
@@ -42,6 +43,8 @@ pub(crate) use logs::lines;
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};
 pub use owner::{Caller, Owner};
 pub use reading::cost;
+use reads::Reads;
+pub use reads::{Audience, RequestId};
 use session::{Admission, Asked, Sessions};
 pub use transaction::Made;
 
@@ -173,6 +176,7 @@ pub struct KvState {
     bytes: u64,
     /// How far the copy reaches that a cache has of its group; none for members.
     extent: Option<Extent>,
+    reads: Reads,
 }
 
 impl KvState {
@@ -538,7 +542,7 @@ impl State for KvState {
         self.expire(at);
         requests
             .into_iter()
-            .map(|request| self.request(at, request))
+            .map(|request| self.request_with_reads(at, request))
             .collect()
     }
 

@@ -1,6 +1,7 @@
 //! The client of the leader, whether that is this member or another one.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 
 use super::bus;
 use super::deadline::now;
+use super::outcomes::Outcomes;
 use crate::peer::{self, NotOrdered, Question, Reply};
 use crate::state::{Change, Command, KvState, Outcome, Request};
 
@@ -24,6 +26,8 @@ const CONFIRM_WAIT: Duration = Duration::from_millis(200);
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// Largest answer that is read from a peer.
 const REPLY_BYTES_MAX: usize = 256 << 20;
+/// Bytes of large outcomes that the leader sends for one log entry to an older member, which cannot gather them itself.
+const SENT_OUTCOMES_BYTES_MAX: usize = 16 << 20;
 
 /// Why a request has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +52,7 @@ pub(super) struct LeaderClient {
     latest_ms: watch::Sender<u64>,
     /// This member's part of the event bus.
     pub(super) bus: Arc<bus::Local>,
+    pub(super) outcomes: Arc<Outcomes>,
 }
 
 impl LeaderClient {
@@ -59,12 +64,14 @@ impl LeaderClient {
             confirmed,
             latest_ms: watch::channel(0).0,
             bus: Arc::default(),
+            outcomes: Arc::default(),
         }
     }
 
     /// Answers a question of another member, or of a cache, as a whole.
     pub(super) async fn answer(&self, question: &[u8]) -> Result<Bytes, AskError> {
-        let question = peer::decode(question).map_err(|error| AskError(format!("no question: {error}")))?;
+        let (question, gathers_reads) =
+            peer::decode_question(question).map_err(|error| AskError(format!("no question: {error}")))?;
         let reply = match question {
             Question::ReadIndex => index_reply(self.index_here(Duration::ZERO).await),
             Question::Confirm => index_reply(self.index_here(CONFIRMED_AGE_MAX).await),
@@ -75,7 +82,8 @@ impl LeaderClient {
                     false => Ok(()),
                 };
                 order_reply(match is_led {
-                    Ok(()) => self.order_here(command).await,
+                    Ok(()) if gathers_reads => self.order_here(command).await,
+                    Ok(()) => self.order_for_older_member(command).await,
                     Err(reason) => Err(reason),
                 })
             }
@@ -99,7 +107,7 @@ impl LeaderClient {
     pub(super) async fn read_index(&self) -> Result<u64, NotOrdered> {
         match self.peers.leader() {
             Leader::Here => self.index_here(Duration::ZERO).await,
-            Leader::There(peer) => match self.ask(peer, &Question::ReadIndex).await {
+            Leader::There(peer) => match self.ask(peer, peer::encode(&Question::ReadIndex)).await {
                 Some(Reply::Index(index)) => Ok(index),
                 Some(Reply::NotOrdered(why)) => Err(why),
                 _ => Err(NotOrdered::NoLeader { leader: None }),
@@ -116,7 +124,8 @@ impl LeaderClient {
             Leader::Here => self.order_here(command).await,
             Leader::There(peer) => {
                 let asked = now();
-                match self.ask(peer, &Question::Order { confirmed, command }).await {
+                let order = peer::encode_order(&Question::Order { confirmed, command });
+                match self.ask(peer, order).await {
                     Some(Reply::Ordered(outcomes)) => {
                         self.confirmed.send_replace(Some((peer, asked)));
                         Ok(outcomes)
@@ -151,7 +160,7 @@ impl LeaderClient {
         if known.is_some_and(|(id, at)| id == peer && asked - at < CONFIRMED_AGE_MAX) {
             return Ok(());
         }
-        let answer = tokio::time::timeout(2 * CONFIRM_WAIT, self.ask(peer, &Question::Confirm));
+        let answer = tokio::time::timeout(2 * CONFIRM_WAIT, self.ask(peer, peer::encode(&Question::Confirm)));
         match answer.await {
             Ok(Some(Reply::Index(_))) => {
                 self.confirmed.send_replace(Some((peer, asked)));
@@ -213,9 +222,31 @@ impl LeaderClient {
         })
     }
 
+    /// Orders a command for a member that does not know [`Outcome::Withheld`], and gathers its reads in that member's place.
+    async fn order_for_older_member(&self, command: Command) -> Result<Vec<Outcome>, NoOutcome> {
+        let Command::Batch(requests) = &command;
+        let bytes_left = Arc::new(AtomicUsize::new(SENT_OUTCOMES_BYTES_MAX));
+        let expect = |request: &Request| {
+            let expect = || {
+                self.outcomes
+                    .expect(&self.replica, request.id(), Some(bytes_left.clone()))
+            };
+            request.change.reads().then(expect)
+        };
+        let expected: Vec<_> = requests.iter().map(expect).collect();
+        let outcomes = self.order_here(command).await?.into_iter().zip(expected);
+        let whole = outcomes.map(|(outcome, expected)| match outcome {
+            Outcome::Withheld { index, fallback } => expected
+                .and_then(|expected| expected.take(index))
+                .unwrap_or(*fallback),
+            outcome => outcome,
+        });
+        Ok(whole.collect())
+    }
+
     /// Asks the leader; none if no answer came, or if another member became the leader meanwhile.
-    async fn ask(&self, peer: NodeId, question: &Question) -> Option<Reply> {
-        let reply = self.peers.ask_leader(peer, peer::encode(question)).await?;
+    async fn ask(&self, peer: NodeId, question: Bytes) -> Option<Reply> {
+        let reply = self.peers.ask_leader(peer, question).await?;
         peer::decode(&reply).ok()
     }
 

@@ -18,7 +18,7 @@ use super::leases::unchecked;
 use super::numbers::Number;
 use super::perform::Client;
 use crate::peer::NotOrdered;
-use crate::state::{Change, Outcome, Owner};
+use crate::state::{Change, Outcome, Owner, RequestId};
 
 /// How long to wait before a request is sent again. A change of leadership ends the wait.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -53,6 +53,11 @@ impl Identity {
             Self::Own(number) => number.owner,
             Self::Client { owner, .. } => *owner,
         }
+    }
+
+    fn request(&self) -> RequestId {
+        let ((session, seq), owner) = (self.ids(), self.owner());
+        RequestId { session, seq, owner }
     }
 
     pub(super) fn propose(&self, change: Change, confirmed: bool) -> (Proposal, PendingRequest) {
@@ -123,6 +128,12 @@ impl Context {
     pub(super) async fn write(&self, identity: &Identity, change: &Change, deadline: Deadline) -> Settled {
         // The client may have sent an earlier copy to another member, which handed it to the leader.
         let mut in_doubt = matches!(identity, Identity::Client { first: false, .. });
+        let expect = || {
+            self.leader
+                .outcomes
+                .expect(&self.replica, identity.request(), None)
+        };
+        let expected = change.reads().then(expect);
         loop {
             let change = if in_doubt && deadline.is_over() {
                 Change::Cancel
@@ -141,7 +152,14 @@ impl Context {
                 () = reached(deadline.at), if !in_doubt => return Settled::Timeout,
                 () = reached(deadline.unknown_at) => return unknown(identity),
             }
-            match pending.outcome_by(deadline).await {
+            let outcome = match (pending.outcome_by(deadline).await, &expected) {
+                (Ok(Outcome::Withheld { index, fallback }), Some(expected)) => Ok(expected
+                    .applied(&self.replica, index, deadline)
+                    .await
+                    .unwrap_or(*fallback)),
+                (outcome, _) => outcome,
+            };
+            match outcome {
                 Ok(Outcome::Cancelled) => return Settled::Timeout,
                 // The group has forgotten this member's request, so nobody can say what became of it. For a
                 // request that the client numbered, the next arm tells the client what was forgotten.

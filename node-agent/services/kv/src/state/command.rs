@@ -346,4 +346,13 @@ pub enum Outcome {
     },
     /// Nothing was done, for this reason.
     Declined(Declined),
+    /// The request read more than a session keeps. The member that waits for it takes the outcome from its own state machine.
+    /// Never stored, and sent only to members that say that they understand it.
+    Withheld {
+        /// Index of the log entry that gave the outcome.
+        index: u64,
+        /// The outcome for a member that could not gather it: without the large values, [`Outcome::Forgotten`], or
+        /// [`Outcome::Cancelled`] if nothing was changed.
+        fallback: Box<Outcome>,
+    },
 }

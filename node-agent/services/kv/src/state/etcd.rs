@@ -5,6 +5,7 @@
 
 mod import;
 mod read;
+mod size;
 mod txn;
 
 use std::ops::Bound;
@@ -12,6 +13,7 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 use super::{Key, Value};
+pub(super) use size::Allowance;
 
 /// What the store holds for a key, with what etcd's API tells of it. That of an absent key has zeros.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -403,19 +405,6 @@ impl TxnDone {
             StepDone::Delete { deleted, .. } => *deleted > 0,
             StepDone::Txn(done) => done.changes(),
         })
-    }
-
-    /// Size of the keys and values that were read.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        let pair = |pair: &Pair| pair.key.len() + pair.record.value.len();
-        let steps = self.steps.iter().map(|step| match step {
-            StepDone::Range(found) => found.pairs.iter().map(pair).sum(),
-            StepDone::Put { previous } => previous.iter().map(pair).sum(),
-            StepDone::Delete { previous, .. } => previous.iter().map(pair).sum(),
-            StepDone::Txn(done) => done.bytes(),
-        });
-        steps.sum()
     }
 }
 

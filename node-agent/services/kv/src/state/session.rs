@@ -27,7 +27,7 @@ const CLIENT_ANSWERS_MAX: usize = 1024;
 const MEMBER_ANSWERS_MAX: usize = 32_768;
 /// Bytes of values that are kept with an answer. If a refused swap found a larger value, its answer is not
 /// kept: it changed nothing, and is evaluated anew when it is repeated.
-const VALUE_BYTES_KEPT_MAX: usize = 4096;
+pub(super) const VALUE_BYTES_KEPT_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
@@ -169,6 +169,9 @@ impl Sessions {
             // A transaction that changed nothing is answered anew.
             Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX && !done.changes() => return,
             Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX => Outcome::Forgotten,
+            // The same two cases on a member that has not gathered the reads.
+            Outcome::Withheld { fallback, .. } if **fallback == Outcome::Cancelled => return,
+            Outcome::Withheld { .. } => Outcome::Forgotten,
             other => other.clone(),
         };
         session.answers.insert((seq, owner), kept);

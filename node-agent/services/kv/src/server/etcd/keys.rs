@@ -23,6 +23,8 @@ use crate::state::{Change, Key, KvState, Lifetime, Outcome};
 /// Metadata of a put that need not wait for a quorum, and of the answer to one that a member remembers.
 const CONSISTENT: &str = "quorate-consistent";
 pub(super) const REMEMBERED: &str = "quorate-remembered";
+/// The refusal of a transaction beyond [`KvState::pairs_max`].
+const READS_TOO_MUCH: &str = "the transaction would read 250,000 keys more than the store holds: nothing was done; split it, or give its ranges a limit";
 
 #[tonic::async_trait]
 impl Kv for Calls {
@@ -99,6 +101,14 @@ impl Kv for Calls {
             false => self.begin(request.metadata()).await?,
         };
         check(&caller, &txn)?;
+        if self
+            .context
+            .replica
+            .local(|state| state.response_bytes(&txn))
+            .is_none()
+        {
+            return Err(Status::resource_exhausted(READS_TOO_MUCH));
+        }
         let read = |state: &KvState| (state.answer_txn(&txn), state.revision());
         let (done, revision) = if is_serializable {
             let (done, revision) = self.context.replica.local(read);

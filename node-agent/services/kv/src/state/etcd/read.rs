@@ -3,14 +3,18 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::{Compare, Declined, Field, Found, Order, Pair, Range, Record, Relation, Span, Target};
 use crate::state::history::Trace;
 use crate::state::{Event, Item, Key, KvState, Value};
 
+/// A sorted range with a limit drops what lies beyond the limit whenever it has gathered so many further keys.
+const SORTED_SURPLUS_MIN: usize = 1024;
+
 /// What a key held at the revision that is read, without a copy of it.
-enum Seen<'a> {
+pub(super) enum Seen<'a> {
     Now(&'a Item),
     Then(&'a Record),
 }
@@ -32,17 +36,21 @@ impl KvState {
     /// When its revision is not kept any more, or lies in the future.
     pub fn find(&self, range: &Range) -> Result<Found, Declined> {
         self.check_revision(range.revision)?;
+        Ok(self.find_at_most(range, usize::MAX).unwrap_or_default())
+    }
+
+    /// The keys of a range whose revision was checked; none if there are more than `pairs_max`.
+    pub(super) fn find_at_most(&self, range: &Range, pairs_max: usize) -> Option<Found> {
         let (mut pairs, mut count) = (Vec::new(), 0);
-        // One key beyond the limit tells that there are more. What is sorted or filtered is cut afterwards.
-        let is_plain = range.order.is_none() && !range.filters();
-        let most = match range.limit {
-            limit if limit > 0 && is_plain => usize::try_from(limit).unwrap_or(usize::MAX).saturating_add(1),
-            _ => usize::MAX,
-        };
+        let limit = range.pairs_max();
+        // One key beyond the limit tells that there are more.
+        let kept = limit.saturating_add(1);
+        let is_too_many = |pairs: &[Pair]| pairs.len().min(limit) > pairs_max;
         self.visit(&range.span, range.revision, |key, seen| {
             count += 1;
-            if range.count_only || pairs.len() >= most || !range.takes(&seen) {
-                return;
+            let has_enough = range.order.is_none() && pairs.len() >= kept;
+            if range.count_only || has_enough || !range.takes(&seen) {
+                return ControlFlow::Continue(());
             }
             pairs.push(Pair {
                 key: key.clone(),
@@ -51,8 +59,18 @@ impl KvState {
                     Seen::Then(record) => record.clone(),
                 },
             });
+            if let Some(order) = range.order
+                && pairs.len().saturating_sub(kept) > kept.max(SORTED_SURPLUS_MIN)
+            {
+                order.sort(&mut pairs);
+                pairs.truncate(kept);
+            }
+            match is_too_many(&pairs) {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
         });
-        Ok(range.cut(pairs, count))
+        (!is_too_many(&pairs)).then(|| range.cut(pairs, count))
     }
 
     /// The changes of the revision with which the readable past begins; none if `revision` is another one, or is not kept any
@@ -116,8 +134,13 @@ impl KvState {
         Ok(())
     }
 
-    /// Shows each key of a span, in order, as it was at a revision.
-    fn visit<'a>(&'a self, span: &Span, revision: u64, mut see: impl FnMut(&'a Key, Seen<'a>)) {
+    /// Shows each key of a span, in order, as it was at a revision, until `see` breaks.
+    pub(super) fn visit<'a>(
+        &'a self,
+        span: &Span,
+        revision: u64,
+        mut see: impl FnMut(&'a Key, Seen<'a>) -> ControlFlow<()>,
+    ) {
         let Some(bounds) = span.bounds() else {
             return;
         };
@@ -135,14 +158,16 @@ impl KvState {
         }
         for (key, before) in replaced {
             while let Some((earlier, item)) = present.next_if(|(other, _)| *other < key) {
-                see(earlier, Seen::Now(item));
+                if see(earlier, Seen::Now(item)).is_break() {
+                    return;
+                }
             }
             present.next_if(|(other, _)| *other == key);
-            if let Some(record) = before {
-                see(key, Seen::Then(record));
+            if before.is_some_and(|record| see(key, Seen::Then(record)).is_break()) {
+                return;
             }
         }
-        present.for_each(|(key, item)| see(key, Seen::Now(item)));
+        present.any(|(key, item)| see(key, Seen::Now(item)).is_break());
     }
 
     /// Whether a comparison holds.
@@ -155,6 +180,10 @@ impl KvState {
                     Seen::Now(item) => compare.holds(&self.record_of(key, item)),
                     Seen::Then(record) => compare.holds(record),
                 };
+            match holds {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
         });
         if !is_empty {
             return holds;
@@ -224,12 +253,16 @@ impl Range {
         Found { pairs, more, count }
     }
 
-    fn filters(&self) -> bool {
-        (self.modified, self.created) != ((0, 0), (0, 0))
+    /// The most keys that the response may have.
+    pub(super) fn pairs_max(&self) -> usize {
+        match self.limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        }
     }
 
     /// Whether the key was made and written within the wanted revisions.
-    fn takes(&self, seen: &Seen<'_>) -> bool {
+    pub(super) fn takes(&self, seen: &Seen<'_>) -> bool {
         let (created, modified) = match seen {
             Seen::Now(item) => (item.created(), item.revision),
             Seen::Then(record) => (record.created, record.modified),

@@ -4,33 +4,40 @@ use std::collections::VecDeque;
 
 use replication::LogTime;
 
-use super::{Declined, Delete, Found, Pair, Put, Range, Span, Step, StepDone, Txn, TxnDone};
+use super::{Allowance, Declined, Delete, Found, Pair, Put, Range, Span, Step, StepDone, Txn, TxnDone};
 use crate::state::{Key, KvState, Lifetime, Origin, Outcome};
 
 /// What is found out before a transaction changes anything, in the order of its steps.
-#[derive(Default)]
 struct Decided {
     /// Whether the comparisons of each transaction hold.
     branches: VecDeque<bool>,
     /// What the ranges with a revision find. The transaction's own changes may push that revision out of the history.
     past: VecDeque<Found>,
+    /// What the steps may still gather.
+    allowance: Allowance,
 }
 
 impl KvState {
-    /// Carries a transaction out. Its changes make one revision.
+    /// Carries a transaction out. Its changes make one revision, and do not depend on how much of its reads is gathered.
     pub(in crate::state) fn carry_out(&mut self, at: LogTime, txn: Txn) -> Outcome {
-        let mut decided = Decided::default();
+        let mut decided = Decided {
+            branches: VecDeque::new(),
+            past: VecDeque::new(),
+            allowance: self.allowance(),
+        };
         if let Err(declined) = self.decide(&txn, &mut decided) {
             return Outcome::Declined(declined);
         }
         let done = self.together(|state| state.run(at, txn, &mut decided));
-        Outcome::Txn {
-            done,
-            revision: self.revision,
+        let revision = self.revision;
+        let outcome = Outcome::Txn { done, revision };
+        match decided.allowance.is_exceeded() {
+            true => outcome.withheld(at.index),
+            false => outcome,
         }
     }
 
-    /// Answers a transaction that changes nothing.
+    /// Answers a transaction that changes nothing. [`KvState::response_bytes`] tells beforehand how large the response is.
     ///
     /// # Errors
     /// When it reads a revision that is not kept any more, or lies in the future.
@@ -56,7 +63,11 @@ impl KvState {
         decided.branches.push_back(holds);
         for step in if holds { &txn.then } else { &txn.otherwise } {
             match step {
-                Step::Range(range) if range.revision > 0 => decided.past.push_back(self.find(range)?),
+                Step::Range(range) if range.revision > 0 => {
+                    self.check_revision(range.revision)?;
+                    let found = decided.allowance.gather(|most| self.find_at_most(range, most));
+                    decided.past.push_back(found);
+                }
                 Step::Put(put) => {
                     let keeps = put.value.is_none() || put.lease.is_none();
                     if keeps && !self.items.contains_key(&*put.key) {
@@ -84,8 +95,8 @@ impl KvState {
         for step in steps {
             done.push(match step {
                 Step::Range(range) => StepDone::Range(self.found(&range, decided)),
-                Step::Put(put) => self.store(at, put),
-                Step::Delete(delete) => self.remove(&delete),
+                Step::Put(put) => self.store(at, put, &mut decided.allowance),
+                Step::Delete(delete) => self.remove(&delete, &mut decided.allowance),
                 Step::Txn(txn) => StepDone::Txn(self.run(at, *txn, decided)),
             });
         }
@@ -93,46 +104,46 @@ impl KvState {
     }
 
     fn found(&self, range: &Range, decided: &mut Decided) -> Found {
-        let found = match range.revision {
-            0 => self.find(range).ok(),
-            _ => decided.past.pop_front(),
-        };
-        // The present revision can always be read, and all others were.
-        found.unwrap_or_default()
+        match range.revision {
+            0 => decided.allowance.gather(|most| self.find_at_most(range, most)),
+            _ => decided.past.pop_front().unwrap_or_default(),
+        }
     }
 
-    fn store(&mut self, at: LogTime, put: Put) -> StepDone {
-        let is_needed = put.previous || put.value.is_none();
-        let before = is_needed.then(|| self.record(&put.key)).flatten();
+    /// What the keys of a span hold before a step changes them.
+    fn previous(&self, span: Span, allowance: &mut Allowance) -> Vec<Pair> {
+        allowance
+            .gather(|most| self.find_at_most(&Range::now(span), most))
+            .pairs
+    }
+
+    fn store(&mut self, at: LogTime, put: Put, allowance: &mut Allowance) -> StepDone {
+        let previous = put
+            .previous
+            .then(|| self.previous(Span::one(put.key.clone()), allowance).pop());
         let value = put
             .value
-            .or_else(|| before.as_ref().map(|record| record.value.clone()));
-        let (key, value) = (put.key.clone(), value.unwrap_or_default());
+            .or_else(|| self.get(&put.key).map(|item| item.value.clone()));
+        let (key, value) = (put.key, value.unwrap_or_default());
         let origin = Origin::quorum(at);
         match put.lease {
             None => self.rewrite(key, value, origin),
             Some(0) => self.set(key, value, origin),
             Some(lease) => self.set_for(key, value, Lifetime::Lease(lease), origin, at),
         };
-        let previous = before.filter(|_| put.previous);
         StepDone::Put {
-            previous: previous.map(|record| Pair { key: put.key, record }),
+            previous: previous.flatten(),
         }
     }
 
-    fn remove(&mut self, delete: &Delete) -> StepDone {
+    fn remove(&mut self, delete: &Delete, allowance: &mut Allowance) -> StepDone {
+        let previous = match delete.previous {
+            true => self.previous(delete.span.clone(), allowance),
+            false => Vec::new(),
+        };
         let keys = self.keys_in(&delete.span);
         let deleted = keys.len() as u64;
-        let mut previous = Vec::new();
         for key in keys {
-            if delete.previous
-                && let Some(record) = self.record(&key)
-            {
-                previous.push(Pair {
-                    key: key.clone(),
-                    record,
-                });
-            }
             self.delete(&key);
         }
         StepDone::Delete { deleted, previous }

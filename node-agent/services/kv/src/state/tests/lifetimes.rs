@@ -90,16 +90,14 @@ fn repeated_transaction_acts_once_and_forgets_large_values_only() {
     let change = Change::Transact(transaction);
     let first = request(&mut state, 1, 1, change.clone());
     let again = request(&mut state, 1, 1, change);
-    let (Outcome::Transacted { made: first, .. }, Outcome::Transacted { made: again, .. }) = (first, again)
-    else {
-        panic!();
-    };
     assert_eq!(state.revision(), 2);
-    assert!(matches!(&first[1], Made::Found { value: Some(_), .. }));
-    assert_eq!(
-        (&again[0], &again[1], &again[2]),
-        (&first[0], &Made::Forgotten, &first[2])
-    );
+    let found = Made::Found {
+        value: Some("1".into()),
+        revision: 2,
+    };
+    let made = [Made::Changed { revision: 2 }, Made::Forgotten, found];
+    assert!(matches!(&again, Outcome::Transacted { made: kept, .. } if *kept == made));
+    assert!(matches!(first, Outcome::Withheld { fallback, .. } if *fallback == again));
 }
 
 #[test]

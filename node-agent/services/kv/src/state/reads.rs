@@ -1,0 +1,159 @@
+//! What a change reads, and which member gathers it.
+//!
+//! Every member gathers as much as a session keeps for a retry, since that is replicated state. Only the member whose client
+//! waits gathers more, and gets it through its [`Audience`]. The audience never influences the state.
+
+use std::fmt::Debug;
+use std::sync::{Arc, OnceLock};
+
+use replication::LogTime;
+
+use super::etcd::{Allowance, Step as EtcdStep, Txn};
+use super::session::VALUE_BYTES_KEPT_MAX;
+use super::{Change, KvState, Made, Outcome, Owner, Request, Step, transaction};
+
+/// Identifies a request in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RequestId {
+    /// Id of the session.
+    pub session: u64,
+    /// The request's number in its session.
+    pub seq: u64,
+    /// The token that made the request.
+    pub owner: Owner,
+}
+
+/// The requests whose large outcomes this member waits for. Called while the state is locked, so it must not block.
+pub trait Audience: Debug + Send + Sync {
+    /// How many bytes of keys and values this member takes for a request; 0 if it does not wait for the request.
+    fn bytes_wanted(&self, request: RequestId) -> usize;
+    /// Takes the whole outcome that the log entry at `index` gave a request.
+    fn deliver(&self, request: RequestId, index: u64, outcome: &Outcome);
+}
+
+/// The part of the state that differs between members. Snapshots do not hold it.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    audience: OnceLock<Arc<dyn Audience>>,
+    /// [`Audience::bytes_wanted`] of the request that is being applied.
+    bytes_wanted: usize,
+}
+
+impl KvState {
+    /// Sets the audience, unless the state has one. A state that was read from a snapshot has none.
+    pub fn attach<A: Audience + 'static>(&self, audience: &Arc<A>) {
+        self.reads.audience.get_or_init(|| audience.clone());
+    }
+
+    /// Carries a request out. An outcome that is larger than a session keeps goes to the audience, and
+    /// [`Outcome::Withheld`] takes its place.
+    pub(super) fn request_with_reads(&mut self, at: LogTime, request: Request) -> Outcome {
+        if request.session == 0 || !request.change.reads() {
+            return self.request(at, request);
+        }
+        let id = request.id();
+        let wanted = |audience: &Arc<dyn Audience>| audience.bytes_wanted(id);
+        self.reads.bytes_wanted = self.reads.audience.get().map_or(0, wanted);
+        let outcome = self.request(at, request);
+        self.reads.bytes_wanted = 0;
+        if outcome.bytes_read() <= VALUE_BYTES_KEPT_MAX {
+            return outcome;
+        }
+        if let Some(audience) = self.reads.audience.get() {
+            audience.deliver(id, at.index, &outcome);
+        }
+        outcome.withheld(at.index)
+    }
+
+    /// How much the transaction that is being applied may gather.
+    pub(super) fn allowance(&self) -> Allowance {
+        let bytes = self.reads.bytes_wanted.max(VALUE_BYTES_KEPT_MAX);
+        Allowance::new(bytes, self.pairs_max())
+    }
+}
+
+impl Request {
+    /// The session, number and owner of the request.
+    #[must_use]
+    pub fn id(&self) -> RequestId {
+        RequestId {
+            session: self.session,
+            seq: self.seq,
+            owner: match &self.change {
+                Change::By { caller, .. } => caller.owner,
+                _ => Owner::NOBODY,
+            },
+        }
+    }
+}
+
+impl Change {
+    /// Whether the outcome may hold stored keys or values.
+    #[must_use]
+    pub fn reads(&self) -> bool {
+        match self {
+            Self::Swap { .. } | Self::SwapFor { .. } => true,
+            Self::Transact(transaction) => {
+                let mut steps = transaction.then.iter().chain(&transaction.otherwise);
+                steps.any(|step| matches!(step, Step::Get { .. }))
+            }
+            Self::Txn(txn) => txn_reads(txn),
+            Self::By { change, .. } => change.reads(),
+            _ => false,
+        }
+    }
+}
+
+fn txn_reads(txn: &Txn) -> bool {
+    txn.steps().any(|step| match step {
+        EtcdStep::Range(_) => true,
+        EtcdStep::Put(put) => put.previous,
+        EtcdStep::Delete(delete) => delete.previous,
+        EtcdStep::Txn(txn) => txn_reads(txn),
+    })
+}
+
+impl Outcome {
+    /// Size of the stored keys and values in the outcome.
+    #[must_use]
+    pub fn bytes_read(&self) -> usize {
+        let found = |made: &Made| match made {
+            Made::Found {
+                value: Some(value), ..
+            } => value.len(),
+            _ => 0,
+        };
+        match self {
+            Self::Differs {
+                value: Some(value), ..
+            } => value.len(),
+            Self::Transacted { made, .. } => made.iter().map(found).sum(),
+            Self::Txn { done, .. } => done.bytes(),
+            _ => 0,
+        }
+    }
+
+    /// What stands for the outcome, which is too large for a session, in the log entry at `index`.
+    pub(super) fn withheld(&self, index: u64) -> Self {
+        let fallback = match self {
+            Self::Transacted {
+                holds,
+                made,
+                revision,
+            } => Self::Transacted {
+                holds: *holds,
+                made: transaction::kept(made, VALUE_BYTES_KEPT_MAX),
+                revision: *revision,
+            },
+            Self::Txn { done, .. } if done.changes() => Self::Forgotten,
+            _ => Self::Cancelled,
+        };
+        Self::Withheld {
+            index,
+            fallback: Box::new(fallback),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
