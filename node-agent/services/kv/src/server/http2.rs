@@ -26,6 +26,13 @@ const DRIBBLE: Duration = Duration::from_millis(10);
 /// Requests of one connection that are under way at a time; further ones wait in the client. A program has one connection
 /// for all its watches and all the locks that it waits for, and needs one more request to give a lock up.
 const STREAMS_MAX: u32 = 2048;
+/// Bytes that a client may send on one stream before this member has read them: the default of RFC 9113 §6.9.2. Further
+/// requests of the stream wait in the client.
+const STREAM_WINDOW: u32 = 65_535;
+/// The same for all streams of a connection. h2 counts up to 255 bytes for each small DATA frame that is not read yet, and
+/// sends GOAWAY once these reach half of this window. At 512 times a stream's window, flow control stops a stream before
+/// that, even if each of its frames has one byte. Seven streams full of lease renewals fit.
+const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
 /// Bytes in the head of a request.
 const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 /// How often a client is asked whether it is still there, and how long it may take to say so.
@@ -75,6 +82,8 @@ pub(super) async fn conversation(
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
