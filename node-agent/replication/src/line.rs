@@ -7,7 +7,7 @@
 //! members, and a question goes to the next seed when one does not answer.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::founding::found;
 use crate::identity::{DataDir, Identity};
 use crate::member::Member;
 use crate::raft::network::reason;
-use crate::raft::peers::{MESSAGE_BYTES_MAX, dial_far};
+use crate::raft::peers::{MESSAGE_BYTES_MAX, connection_window, dial_far};
 use crate::raft::proto::bootstrap_client::BootstrapClient;
 use crate::raft::proto::{Introduction, Question};
 use crate::tls::Certificates;
@@ -54,6 +54,8 @@ struct Shared {
     certificates: Option<Certificates>,
     /// Bytes that may be under way to the cache on each connection.
     window: u32,
+    /// Whether `window` holds for each response instead: see [`Line::expect_small_messages`].
+    is_per_stream: AtomicBool,
     /// The seed that is asked first: the one that answered last.
     at: AtomicUsize,
     /// Open connections, by seed and lane.
@@ -148,8 +150,16 @@ impl Line {
             data: member.data.clone(),
             health: member.health.clone(),
             followed: Mutex::new(member.data.followed_group().unwrap_or_default()),
+            is_per_stream: AtomicBool::default(),
             channels: Mutex::default(),
         }))
+    }
+
+    /// Prepares the line for long streams of small messages, thousands of which may arrive at once after a pause of the link.
+    /// The window then limits each response, and no longer all responses of a connection together.
+    pub fn expect_small_messages(&self) {
+        self.0.is_per_stream.store(true, Ordering::Relaxed);
+        self.channels().clear();
     }
 
     /// The id under which the followed group knows what this cache has written. It stays the same as long as the cache
@@ -229,6 +239,7 @@ impl Line {
             data: self.0.data.clone(),
             health: self.0.health.clone(),
             followed: Mutex::default(),
+            is_per_stream: AtomicBool::default(),
             channels: Mutex::default(),
         }))
     }
@@ -321,7 +332,12 @@ impl Line {
     }
 
     fn dial(&self, seed: &str) -> Result<Channel, String> {
-        let dialled = dial_far(seed, self.0.certificates.clone(), self.0.window);
+        let stream = self.0.window;
+        let connection = match self.0.is_per_stream.load(Ordering::Relaxed) {
+            true => connection_window(stream),
+            false => stream,
+        };
+        let dialled = dial_far(seed, self.0.certificates.clone(), (stream, connection));
         dialled.map_err(|error| format!("{seed} is no address: {error}"))
     }
 

@@ -34,7 +34,7 @@ use crate::raft::incoming;
 use crate::raft::leadership::{self, Lease};
 use crate::raft::log_store::LogStore;
 use crate::raft::network::Network;
-use crate::raft::peers::{MESSAGE_BYTES_MAX, Peers};
+use crate::raft::peers::{MESSAGE_BYTES_MAX, Peers, STREAM_WINDOW, connection_window};
 use crate::raft::promise::Promise;
 use crate::raft::proto::{bootstrap_server, peer_server};
 use crate::raft::server::PeerServer;
@@ -546,6 +546,8 @@ impl Member {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let router = Server::builder()
             .tcp_nodelay(true)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(connection_window(STREAM_WINDOW))
             .http2_keepalive_interval(Some(incoming::PING_EVERY))
             .add_service(service)
             .add_service(bootstrap_server::BootstrapServer::new(BootstrapServer::new(

@@ -42,6 +42,8 @@ pub(crate) const FROM: &str = "quorate-from";
 pub(crate) const TO: &str = "quorate-to";
 /// The largest message between peers: one read of the log plus one large entry fits.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 << 20;
+/// Bytes that another member may send on one stream before this one has read them.
+pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 /// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How much longer a connection with TLS may take to open: both sides have to sign.
@@ -378,22 +380,29 @@ impl Peers {
     }
 }
 
+/// The HTTP/2 window of a connection whose streams carry small messages. h2 counts up to 255 bytes for each small DATA frame
+/// that is not read yet, and sends GOAWAY once these reach half of this window. With this size, flow control stops a stream first.
+pub(crate) fn connection_window(stream_window: u32) -> u32 {
+    // RFC 9113 §6.9.1: no window is larger.
+    stream_window.saturating_mul(512).min(i32::MAX.cast_unsigned())
+}
+
 /// A connection to a member that is known by its address only. It opens with the first call.
 pub(crate) fn dial(address: &str, tls: Option<Certificates>) -> Result<Channel, tonic::transport::Error> {
     channel(address, Lane::Bulk, NOBODY, Arc::default(), tls)
 }
 
 /// A connection from a cache to a member, over a line that may be slow, lose packets, and break. It opens with the first
-/// call. `window` is how many bytes may be under way to the caller.
+/// call. The windows are how many bytes may be under way to the caller.
 pub(crate) fn dial_far(
     address: &str,
     tls: Option<Certificates>,
-    window: u32,
+    (stream_window, connection_window): (u32, u32),
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(FAR_CONNECT_TIMEOUT)
-        .initial_stream_window_size(window)
-        .initial_connection_window_size(window)
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window)
         .http2_keep_alive_interval(FAR_KEEP_ALIVE)
         .keep_alive_timeout(FAR_KEEP_ALIVE);
     Ok(lazily(&endpoint, NOBODY, Arc::default(), tls))
@@ -416,6 +425,8 @@ fn channel(
     // Not `https`: tonic would make the TLS connection itself, with certificates that never change.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(connect_timeout)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(connection_window(STREAM_WINDOW))
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(lane.keep_alive_timeout());
     #[cfg(simulation)]

@@ -70,6 +70,7 @@ impl Cache {
     /// A cache of the group at the other end of the line.
     #[must_use]
     pub fn new(line: Line, terms: CacheTerms) -> Self {
+        line.expect_small_messages();
         Self(Arc::new(Inner {
             line,
             terms,
