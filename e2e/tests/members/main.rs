@@ -29,6 +29,7 @@ mod kv_from_etcd;
 mod kv_last_log;
 mod kv_leader_loss;
 mod kv_locks;
+mod kv_memory;
 mod kv_patroni;
 mod kv_watch;
 mod kv_without_quorum;

@@ -5,8 +5,10 @@ mod access;
 mod answers;
 mod batcher;
 mod bodies;
+mod budget;
 mod bus;
 mod cache;
+mod changes;
 mod deadline;
 mod etcd;
 mod events;
@@ -24,11 +26,13 @@ mod metrics;
 mod numbers;
 mod outbox;
 mod outcomes;
+mod outgoing;
 mod past;
 mod perform;
 mod quota;
 mod range;
 mod reads;
+mod responses;
 mod sessions;
 #[cfg(simulation)]
 pub mod simulated;
@@ -50,7 +54,9 @@ use crate::state::{KvState, Policy};
 use access::Access;
 pub use access::AccessFiles;
 use batcher::Proposal;
+use budget::Budget;
 pub use cache::{Cache, CacheTerms};
+use changes::LargeRevisions;
 use leader::LeaderClient;
 pub use metrics::Metrics;
 use numbers::Numbers;
@@ -125,8 +131,11 @@ struct Context {
     value_bytes_max: usize,
     quota_bytes: u64,
     retention: Retention,
-    /// One permit for each KiB that large request bodies may take together.
-    bodies: Semaphore,
+    /// The memory that request bodies share.
+    bodies: Budget,
+    /// The memory that responses share.
+    responses: Budget,
+    large_revisions: LargeRevisions,
     doubt: Duration,
     policies: Vec<(String, Policy)>,
     /// What this process follows if it is a cache.
@@ -147,7 +156,14 @@ impl Context {
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
         let access = Access::open(&options.access, tasks)?;
-        let leader = Arc::new(LeaderClient::new(replica.clone()));
+        // An edge cache has no quota, and runs on a small machine.
+        let sized_for = if options.cache.is_some() {
+            0
+        } else {
+            options.quota_bytes
+        };
+        let responses = Budget::of_responses(sized_for, options.metrics.responses.clone());
+        let leader = Arc::new(LeaderClient::new(replica.clone(), responses.clone()));
         let numbers = Arc::new(Numbers::default());
         let proposals = batcher::start(leader.clone(), numbers.clone(), tasks);
         let merger = match &options.cache {
@@ -173,7 +189,9 @@ impl Context {
             value_bytes_max: options.value_bytes_max,
             quota_bytes: options.quota_bytes,
             retention: Retention::of_quota(options.quota_bytes),
-            bodies: Semaphore::new(bodies::BODIES_KIB_MAX as usize),
+            bodies: Budget::of_bodies(sized_for, options.metrics.bodies.clone()),
+            responses,
+            large_revisions: LargeRevisions::default(),
             doubt: options.doubt,
             policies: options.policies.clone(),
             cache: options.cache.clone(),

@@ -8,9 +8,14 @@ pub fn refusal(status: &Status) -> String {
     format!("{{\"code\":{},\"message\":{message}}}", i32::from(status.code()))
 }
 
+/// What stands before a response in its line of a stream.
+pub const RESULT_BEGIN: &str = "{\"result\":";
+/// What ends that line.
+pub const RESULT_END: &str = "}\n";
+
 /// The line that a stream has for an answer, which is given as JSON.
 pub fn result_line(answer: &str) -> String {
-    format!("{{\"result\":{answer}}}\n")
+    [RESULT_BEGIN, answer, RESULT_END].concat()
 }
 
 /// The last line of a stream that breaks.

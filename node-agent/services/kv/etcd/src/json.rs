@@ -4,14 +4,17 @@
 //! JSON is translated to and from the bytes of protobuf. One reader and one writer serve all messages, each with the
 //! table of its fields, so that a further message adds little to a program.
 
+mod writer;
+
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig, general_purpose};
-use prost::encoding::{DecodeContext, WireType};
-use prost::encoding::{decode_key, decode_varint, encode_key, encode_varint, skip_field};
+use prost::encoding::{WireType, encode_key, encode_varint};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize as _, de};
 use serde_json::Value;
+
+pub use writer::Writer;
 
 /// A message that JSON can hold.
 pub trait Message: prost::Message + Default {
@@ -94,7 +97,10 @@ pub fn read<M: Message>(mut json: &[u8]) -> Result<M, serde_json::Error> {
 /// Writes a message.
 pub fn write<M: Message>(message: &M) -> String {
     let mut json = String::new();
-    write_object(M::fields(), &message.encode_to_vec(), usize::MAX, &mut json)
+    let protobuf = message.encode_to_vec();
+    Writer::begin(M::fields(), protobuf.len(), &mut json)
+        .at_any_depth()
+        .write(&mut &protobuf[..], &mut json)
         .expect("prost encodes what the table of fields says");
     json
 }
@@ -119,9 +125,9 @@ pub fn to_protobuf(fields: &'static [Field], json: &mut &[u8]) -> Result<Option<
 
 /// Writes a message that is encoded as protobuf. `None` if the bytes are none with these fields. The values of a list
 /// have to follow each other, as prost and all others write them.
-pub fn from_protobuf(fields: &'static [Field], protobuf: &[u8]) -> Option<String> {
+pub fn from_protobuf(fields: &'static [Field], mut protobuf: &[u8]) -> Option<String> {
     let mut json = String::new();
-    write_object(fields, protobuf, DEPTH_MAX, &mut json)?;
+    Writer::begin(fields, protobuf.len(), &mut json).write(&mut protobuf, &mut json)?;
     Some(json)
 }
 
@@ -323,92 +329,6 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
         STANDARD
     };
     engine.decode(digits).ok()
-}
-
-/// `None` if the bytes are no message with these fields, or if it has more than `depth` others within each other.
-fn write_object(
-    fields: &'static [Field],
-    mut protobuf: &[u8],
-    depth: usize,
-    json: &mut String,
-) -> Option<()> {
-    let depth = depth.checked_sub(1)?;
-    json.push('{');
-    let mut last = None;
-    while !protobuf.is_empty() {
-        let (number, wire_type) = decode_key(&mut protobuf).ok()?;
-        let Some(field) = fields.iter().find(|field| field.number == number) else {
-            skip_field(wire_type, number, &mut protobuf, DecodeContext::default()).ok()?;
-            continue;
-        };
-        if field.list && last == Some(number) {
-            // Protobuf writes the values of a list one after the other.
-            json.pop();
-            json.push(',');
-        } else {
-            if last.is_some() {
-                json.push(',');
-            }
-            json.extend(["\"", field.name, if field.list { "\":[" } else { "\":" }]);
-        }
-        last = Some(number);
-        write_value(field, wire_type, &mut protobuf, depth, json)?;
-        if field.list {
-            json.push(']');
-        }
-    }
-    json.push('}');
-    Some(())
-}
-
-fn write_value(
-    field: &Field,
-    wire_type: WireType,
-    protobuf: &mut &[u8],
-    depth: usize,
-    json: &mut String,
-) -> Option<()> {
-    let number = decode_varint(protobuf).ok()?;
-    if wire_type == WireType::Varint {
-        return write_number(field.kind, number, json);
-    }
-    if wire_type != WireType::LengthDelimited {
-        return None;
-    }
-    let mut bytes = protobuf.split_off(..usize::try_from(number).ok()?)?;
-    match field.kind {
-        Kind::Message(fields) => write_object(fields(), bytes, depth, json)?,
-        Kind::String => json.push_str(&serde_json::to_string(str::from_utf8(bytes).ok()?).ok()?),
-        Kind::Bytes => {
-            json.push('"');
-            general_purpose::STANDARD.encode_string(bytes, json);
-            json.push('"');
-        }
-        // A list of numbers is one value.
-        _ => loop {
-            write_number(field.kind, decode_varint(&mut bytes).ok()?, json)?;
-            if bytes.is_empty() {
-                break;
-            }
-            json.push(',');
-        },
-    }
-    Some(())
-}
-
-fn write_number(kind: Kind, number: u64, json: &mut String) -> Option<()> {
-    json.push_str(&match kind {
-        Kind::Bool => (number != 0).to_string(),
-        Kind::Int64 => format!("\"{}\"", number.cast_signed()),
-        Kind::Uint64 => format!("\"{number}\""),
-        Kind::Uint32 => number.to_string(),
-        Kind::Enum(names) => match names.get(usize::try_from(number).ok()?) {
-            Some(name) => format!("\"{name}\""),
-            None => number.cast_signed().to_string(),
-        },
-        Kind::String | Kind::Bytes | Kind::Message(_) => return None,
-    });
-    Some(())
 }
 
 /// How many messages may be within each other: more than prost reads, which is 100.

@@ -1,24 +1,22 @@
 //! Bodies of requests: bounded in size, in how long they may take, and in the memory that large ones take
-//! together.
+//! together (`budget.rs`).
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
+use hyper::header::{CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING};
 use hyper::{Method, Request, StatusCode};
 use kv_api::Refusal;
 use replication::unmarked;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-/// How long the body of a request may take to arrive, and how long it may wait for room.
+use super::budget::{Budget, Cutoff, FREE_BODY_BYTES, Hold, Taken};
+use super::grpc::{HEAD_BYTES, is_grpc};
+
+/// How long the body of a request may take to arrive, without the wait for room.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Memory for all large bodies together, in KiB.
-pub(super) const BODIES_KIB_MAX: u32 = 256 << 10;
-/// A smaller body does not count as large: as much is in a connection's buffers anyway.
-const SMALL_BODY_BYTES: usize = 64 << 10;
 /// How much of a body that is too large is read and thrown away.
 const SURPLUS_BYTES_MAX: usize = 4 << 20;
 
@@ -35,23 +33,29 @@ pub(super) fn without_mark(json: Bytes) -> Bytes {
 /// dropped: to be held until the request is answered.
 pub(super) struct Arriving<'a> {
     pub(super) request: Request<Incoming>,
-    rooms: &'a Semaphore,
-    room: Option<SemaphorePermit<'a>>,
+    budget: &'a Budget,
+    room: Taken,
+    /// While a body that has room arrives: its pace, and the signal that it is too slow.
+    paced: Option<(Hold, Cutoff)>,
 }
 
 impl<'a> Arriving<'a> {
-    /// `rooms` has a permit for each KiB that large bodies may take together.
-    pub(super) const fn new(request: Request<Incoming>, rooms: &'a Semaphore) -> Self {
+    pub(super) const fn new(request: Request<Incoming>, budget: &'a Budget) -> Self {
         Self {
             request,
-            rooms,
+            budget,
             room: None,
+            paced: None,
         }
     }
 
     /// The body, if it is not larger than allowed. A larger one is read on for a while, so that its sender
-    /// gets to read why it is refused.
-    pub(super) async fn body(&mut self, bytes_max: usize) -> Result<Bytes, Refusal> {
+    /// gets to read why it is refused. `admit` is asked before a body takes room, so that strangers take none.
+    pub(super) async fn body(
+        &mut self,
+        bytes_max: usize,
+        admit: impl Fn(&HeaderMap) -> Result<(), Refusal>,
+    ) -> Result<Bytes, Refusal> {
         let headers = self.request.headers();
         let announced = headers.get(CONTENT_LENGTH);
         // HTTP/2 needs neither field for a body (RFC 9113 §8.1.1); there a head without a body ends the
@@ -66,34 +70,29 @@ impl<'a> Arriving<'a> {
             ));
         }
         let announced = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+        let mut whole = BytesMut::new();
         if let Some(bytes) = announced {
             if bytes > bytes_max.saturating_add(SURPLUS_BYTES_MAX) {
                 return Err(Refusal::too_large(bytes_max));
             }
-            self.take_room(bytes.min(bytes_max)).await?;
+            if bytes.min(bytes_max) > FREE_BODY_BYTES {
+                admit(headers)?;
+                self.take_room(bytes.min(bytes_max), &mut whole).await?;
+            }
         }
-        self.read(bytes_max).await
+        let read = self.read(whole, bytes_max, admit).await;
+        self.paced = None;
+        read
     }
 
-    async fn read(&mut self, bytes_max: usize) -> Result<Bytes, Refusal> {
-        let mut end = Instant::now() + BODY_TIMEOUT;
-        let (mut whole, mut bytes) = (BytesMut::new(), 0);
-        loop {
-            let frame = match timeout_at(end, self.request.body_mut().frame()).await {
-                Ok(Some(frame)) => frame,
-                Ok(None) => break,
-                Err(_) => {
-                    return Err(Refusal::new(
-                        StatusCode::REQUEST_TIMEOUT,
-                        format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs()),
-                    ));
-                }
-            };
-            let frame = frame.map_err(|error| Refusal::bad(format!("the body cannot be read: {error}")))?;
-            // Trailers have no meaning here.
-            let Ok(data) = frame.into_data() else {
-                continue;
-            };
+    async fn read(
+        &mut self,
+        mut whole: BytesMut,
+        mut bytes_max: usize,
+        admit: impl Fn(&HeaderMap) -> Result<(), Refusal>,
+    ) -> Result<Bytes, Refusal> {
+        let (mut end, mut bytes) = (Instant::now() + BODY_TIMEOUT, 0);
+        while let Some(data) = self.next_data(end).await? {
             bytes += data.len();
             if bytes > bytes_max.saturating_add(SURPLUS_BYTES_MAX) {
                 break;
@@ -101,15 +100,20 @@ impl<'a> Arriving<'a> {
                 whole = BytesMut::new();
                 continue;
             }
-            if bytes > SMALL_BODY_BYTES && self.room.is_none() {
+            whole.extend_from_slice(&data);
+            if bytes > FREE_BODY_BYTES && self.room.is_none() {
                 // The length was not announced. So the body takes at once the room that it may need at most.
                 // If bodies took more and more, all of them could stand still, each waiting for what the
                 // others hold.
+                admit(self.request.headers())?;
+                if is_grpc(&self.request) {
+                    let length = u32::from_be_bytes([whole[1], whole[2], whole[3], whole[4]]) as usize;
+                    bytes_max = length.saturating_add(HEAD_BYTES).clamp(bytes, bytes_max);
+                }
                 let began = Instant::now();
-                self.take_room(bytes_max).await?;
+                self.take_room(bytes_max, &mut whole).await?;
                 end += began.elapsed();
             }
-            whole.extend_from_slice(&data);
         }
         if bytes > bytes_max {
             return Err(Refusal::too_large(bytes_max));
@@ -117,31 +121,50 @@ impl<'a> Arriving<'a> {
         Ok(whole.freeze())
     }
 
-    /// Waits for room for a body of so many bytes; a small one needs none.
-    async fn take_room(&mut self, bytes: usize) -> Result<(), Refusal> {
-        if bytes <= SMALL_BODY_BYTES {
-            return Ok(());
-        }
-        let kib = u32::try_from(bytes >> 10)
-            .unwrap_or(BODIES_KIB_MAX)
-            .min(BODIES_KIB_MAX);
-        match timeout(BODY_TIMEOUT, self.rooms.acquire_many(kib)).await {
-            Ok(room) => {
-                self.room = Some(room.expect("nobody closes the semaphore"));
-                Ok(())
+    /// The next bytes of the body; none at its end.
+    async fn next_data(&mut self, end: Instant) -> Result<Option<Bytes>, Refusal> {
+        let late = |sentence: String| Refusal::new(StatusCode::REQUEST_TIMEOUT, sentence);
+        let evicted = async {
+            match &self.paced {
+                Some((_, cutoff)) => cutoff.evicted().await,
+                None => std::future::pending().await,
             }
-            Err(_) => Err(Refusal::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "this member is busy with other large requests: try again later, or ask another member",
-            )),
+        };
+        let frame = tokio::select! {
+            biased;
+            () = evicted => return Err(late("the body arrived too slowly while other requests waited for memory".to_owned())),
+            frame = timeout_at(end, self.request.body_mut().frame()) => frame,
+        };
+        let frame = frame.map_err(|_| {
+            late(format!(
+                "the body did not arrive within {} s",
+                BODY_TIMEOUT.as_secs()
+            ))
+        })?;
+        let frame = frame
+            .transpose()
+            .map_err(|error| Refusal::bad(format!("the body cannot be read: {error}")))?;
+        // Trailers have no meaning here.
+        let data = frame.map(|frame| frame.into_data().unwrap_or_default());
+        if let (Some(data), Some((hold, _))) = (&data, &self.paced) {
+            hold.moved(data.len());
         }
+        Ok(data)
+    }
+
+    /// Waits for room for a body of so many bytes, and gives its buffer that size.
+    async fn take_room(&mut self, bytes: usize, whole: &mut BytesMut) -> Result<(), Refusal> {
+        self.room = self.budget.take_by(bytes, None).await?;
+        let cutoff = Cutoff::default();
+        self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff));
+        whole.reserve(bytes.saturating_sub(whole.len()));
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
-    use std::sync::Arc;
 
     use futures::stream;
     use http_body_util::{Empty, StreamBody};
@@ -151,20 +174,21 @@ mod tests {
     use hyper_util::rt::{TokioExecutor, TokioIo};
 
     use super::*;
+    use crate::server::budget::tests::budget;
 
-    /// Sends a body without a length over HTTP/2. Returns how many permits are left while its request is
+    /// Sends a body without a length over HTTP/2. Returns the room that it takes while its request is
     /// answered.
-    async fn left(bytes: usize, bytes_max: usize) -> usize {
-        let rooms = Arc::new(Semaphore::new(1000));
+    async fn taken(bytes: usize, bytes_max: usize) -> usize {
+        let rooms = budget();
         let (told, seen) = std::sync::mpsc::channel();
         let all = rooms.clone();
         let service = service_fn(move |request| {
             let (rooms, told) = (all.clone(), told.clone());
             async move {
                 let mut arriving = Arriving::new(request, &rooms);
-                let body = arriving.body(bytes_max).await;
+                let body = arriving.body(bytes_max, |_| Ok(())).await;
                 assert_eq!(body.map(|body| body.len()), Ok(bytes));
-                told.send(rooms.available_permits()).ok();
+                told.send(rooms.used()).ok();
                 Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
             }
         });
@@ -186,14 +210,14 @@ mod tests {
             answer = talking => assert!(answer.status().is_success()),
             ended = served => panic!("the server's connection ended: {ended:?}"),
         }
-        assert_eq!(rooms.available_permits(), 1000);
+        assert_eq!(rooms.used(), 0);
         seen.recv().unwrap()
     }
 
     #[tokio::test]
     async fn a_large_body_without_a_length_takes_room_until_it_is_answered() {
-        assert_eq!(left(SMALL_BODY_BYTES, 500 << 10).await, 1000);
-        assert_eq!(left(2 * SMALL_BODY_BYTES, 500 << 10).await, 500);
+        assert_eq!(taken(FREE_BODY_BYTES, 500 << 10).await, 0);
+        assert_eq!(taken(2 * FREE_BODY_BYTES, 500 << 10).await, 500 << 10);
     }
 
     #[test]

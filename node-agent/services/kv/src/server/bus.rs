@@ -16,8 +16,10 @@ use tokio::time::sleep;
 
 use super::Context;
 use super::answers::timeout;
-use super::deadline::{Deadline, reached};
+use super::budget::Busy;
+use super::deadline::{Deadline, now, reached};
 use super::events::{EventStream, StreamEvent};
+use super::perform::Client;
 use crate::peer::{Bus, Question, Reply};
 use crate::state::Value;
 pub(super) use local::{Local, Message};
@@ -27,6 +29,8 @@ use local::{Subscription, Wait};
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// How long another member may take to say whether it delivered a message.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a message waits for room at a member that is asked to deliver it: well within [`PEER_TIMEOUT`].
+const ROOM_WAIT: Duration = Duration::from_millis(500);
 /// How long a sender waits before it looks for subscribers again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -44,11 +48,11 @@ impl Context {
     pub(super) fn subscribe(&self, address: Arc<str>, until: Shutdown) -> EventStream {
         let subscription = self.leader.bus.subscribe(address);
         let told = stream::unfold(Some((subscription, until)), |state| async move {
-            let (mut subscription, until) = state?;
+            let (subscription, until) = state?;
             let told = tokio::select! {
-                message = subscription.messages.recv() => match message {
+                message = subscription.messages.next() => match message {
                     Some(message) => StreamEvent::Message(message),
-                    // The subscriber let its queue run full and was cut off.
+                    // The subscriber let its queue run full, or held memory that others waited for, and was cut off.
                     None => return Some((StreamEvent::Overrun, None)),
                 },
                 () = sleep(HEARTBEAT) => StreamEvent::Beat,
@@ -62,8 +66,19 @@ impl Context {
     }
 
     /// Gives a message to all subscribers of an address, wherever they are connected.
-    pub(super) async fn publish(&self, address: Arc<str>, message: Value) -> Answer {
-        let delivered_here = self.leader.bus.publish(&address, &message);
+    pub(super) async fn publish(
+        &self,
+        address: Arc<str>,
+        message: Value,
+        client: Client<'_>,
+    ) -> Result<Answer, Busy> {
+        let local = &self.leader.bus;
+        let delivered_here = local.publish(
+            &address,
+            &local
+                .message(&address, (message.clone(), None), client.deadline.at)
+                .await?,
+        );
         let peers = self.replica.peers();
         let answers = join_all(peers.iter().map(|peer| {
             let question = Bus::Publish {
@@ -75,12 +90,12 @@ impl Context {
         .await;
         let unreached = peers.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
         let unreached: Vec<String> = unreached.map(|(peer, _)| peer.name.clone()).collect();
-        Answer {
+        Ok(Answer {
             valid: unreached.is_empty(),
             delivered: Some(delivered_here + answers.into_iter().flatten().sum::<u64>()),
             unreached: (!unreached.is_empty()).then_some(unreached),
             ..Answer::default()
-        }
+        })
     }
 
     /// Gives a message to one subscriber of an address, in turn, and returns its reply.
@@ -161,16 +176,6 @@ impl Context {
         message: &Value,
         wait: &Wait,
     ) -> Handed {
-        if member == self.replica.id() {
-            let message = Message {
-                value: message.clone(),
-                token: Some(wait.token),
-            };
-            return match self.leader.bus.send(address, place, message) {
-                true => Handed::Over,
-                false => Handed::ToNobody,
-            };
-        }
         let question = Bus::Send {
             address: address.clone(),
             place,
@@ -179,7 +184,11 @@ impl Context {
             secret: wait.token.secret,
             sender: wait.token.member,
         };
-        match self.ask_bus(member, question).await {
+        let delivered = match member == self.replica.id() {
+            true => self.leader.bus.answer(question).await.ok(),
+            false => self.ask_bus(member, question).await,
+        };
+        match delivered {
             Some(0) => Handed::ToNobody,
             Some(_) => Handed::Over,
             None => Handed::InDoubt,
@@ -227,9 +236,13 @@ impl Context {
 impl Local {
     /// Answers another member: how many subscribers there are, or how many subscribers or senders took the
     /// message.
-    pub(super) fn answer(&self, question: Bus) -> u64 {
-        match question {
-            Bus::Publish { address, message } => self.publish(&address, &message),
+    pub(super) async fn answer(&self, question: Bus) -> Result<u64, Busy> {
+        let deadline = Some(now() + ROOM_WAIT);
+        Ok(match question {
+            Bus::Publish { address, message } => self.publish(
+                &address,
+                &self.message(&address, (message, None), deadline).await?,
+            ),
             Bus::Count { address } => self.count(&address),
             Bus::Send {
                 address,
@@ -244,11 +257,11 @@ impl Local {
                     number,
                     secret,
                 };
-                let message = Message {
-                    value: message,
-                    token: Some(token),
-                };
-                self.send(&address, place, message).into()
+                // Without room no subscriber takes it, and the sender tries again.
+                let message = self.message(&address, (message, Some(token)), deadline).await;
+                message
+                    .is_ok_and(|message| self.send(&address, place, message))
+                    .into()
             }
             Bus::Reply {
                 number,
@@ -262,6 +275,6 @@ impl Local {
                 };
                 self.reply(token, reply).into()
             }
-        }
+        })
     }
 }

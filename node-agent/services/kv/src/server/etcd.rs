@@ -2,6 +2,7 @@
 //!
 //! - `calls`: what every call needs: the caller's rights, its deadline, the head of its answer
 //! - `requests`, `messages`: etcd's messages as requests of the store, and its outcomes as messages
+//! - `responses`, `large`: room in the memory budget, and messages that are written while they are sent
 //! - `keys`, `watch`, `leases`, `election`: what clients do with keys
 //! - `auth`, `cluster`, `maintenance`: what they ask of the group
 //! - `unary`: a short way for the calls that carry the load
@@ -13,14 +14,14 @@ mod cluster;
 mod election;
 mod gateway;
 mod keys;
+mod large;
 mod leases;
 mod maintenance;
 mod messages;
 mod requests;
+mod responses;
 mod unary;
 mod watch;
-
-use std::sync::Arc;
 
 use etcd_api::Error;
 use etcd_api::etcdserverpb::auth_server::AuthServer;
@@ -33,23 +34,25 @@ use etcd_api::v3electionpb::election_server::ElectionServer;
 use etcd_api::v3lockpb::lock_server::LockServer;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::{Request, Response, StatusCode};
-use replication::Shutdown;
+use hyper::{Request, Response};
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
+use super::Metrics;
 use super::bodies::Arriving;
 use super::deadline::now;
-use super::{Context, Metrics};
+use super::grpc::HEAD_BYTES;
+use super::http::ConnectionContext;
+use super::outgoing::protobuf::with_streamed_body;
 use calls::Calls;
 pub(super) use gateway::{answer as answer_json, is_path as is_json_path};
 
 /// Bytes that a request may have besides its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
-/// The head of a message in gRPC: whether it is compressed, and its length.
-const HEAD_BYTES: usize = 5;
+/// Bytes of a message on a stream of requests, which takes no room in the budget. None of them carries a value.
+const STREAMED_BYTES_MAX: usize = super::budget::FREE_BODY_BYTES;
 /// The version of etcd whose API this is. Kubernetes asks for it, to know what it can use.
 const VERSION: &str = "3.6.7";
 /// The version that all members of an etcd of this version agree on, and that of its files.
@@ -62,23 +65,23 @@ pub(super) fn is_called(path: &str) -> bool {
         .any(|service| path.starts_with(service))
 }
 
-/// Answers a gRPC call.
-pub(super) async fn answer(
-    context: Arc<Context>,
-    request: Request<Incoming>,
-    until: Shutdown,
-) -> Response<Body> {
-    let calls = Calls::new(context.clone(), until);
-    let bytes_max = calls.request_bytes_max();
-    // These send several messages, each when it is needed.
-    if matches!(
-        request.uri().path(),
+/// Whether a call sends several messages, each when it is needed.
+fn streams_requests(path: &str) -> bool {
+    matches!(
+        path,
         "/etcdserverpb.Watch/Watch" | "/etcdserverpb.Lease/LeaseKeepAlive"
-    ) {
+    )
+}
+
+/// Answers a gRPC call.
+pub(super) async fn answer(shared: ConnectionContext, request: Request<Incoming>) -> Response<Body> {
+    let context = shared.context.clone();
+    let calls = Calls::new(shared);
+    if streams_requests(request.uri().path()) {
         return Box::pin(route(calls, request.map(Body::new))).await;
     }
     let mut arriving = Arriving::new(request, &context.bodies);
-    match arriving.body(bytes_max).await {
+    match calls.body(&mut arriving).await {
         Ok(message) => {
             let (mut request, began) = (arriving.request.map(|_| message), now());
             if let Some(response) = unary::answer(&calls, &mut request).await {
@@ -92,17 +95,18 @@ pub(super) async fn answer(
             }
             Box::pin(route(calls, request.map(|message| Body::new(Full::new(message))))).await
         }
-        Err(refusal) if refusal.status == StatusCode::PAYLOAD_TOO_LARGE => {
-            Status::from(Error::RequestTooLarge).into_http()
-        }
-        Err(refusal) => Status::unavailable(refusal.sentence).into_http(),
+        Err(status) => status.into_http(),
     }
 }
 
 /// Answers a gRPC call that no socket has brought.
 #[cfg(simulation)]
-pub(super) async fn answer_inside(context: Arc<Context>, request: Request<Body>) -> Response<Body> {
-    route(Calls::new(context, Shutdown::new()), request).await
+pub(super) async fn answer_inside(
+    context: std::sync::Arc<super::Context>,
+    request: Request<Body>,
+) -> Response<Body> {
+    let shared = ConnectionContext::new(context, replication::Shutdown::new());
+    route(Calls::new(shared), request).await
 }
 
 /// Has the service answer that the path names, and counts the call.
@@ -141,7 +145,10 @@ fn operation(path: &str) -> &'static str {
 }
 
 async fn served(calls: Calls, request: Request<Body>) -> Response<Body> {
-    let bytes_max = calls.request_bytes_max();
+    let bytes_max = match streams_requests(request.uri().path()) {
+        true => STREAMED_BYTES_MAX,
+        false => calls.request_bytes_max(),
+    };
     macro_rules! serve {
         ($server:ident) => {
             $server::new(calls)
@@ -163,7 +170,7 @@ async fn served(calls: Calls, request: Request<Body>) -> Response<Body> {
         other => return Status::unimplemented(format!("unknown service {other}")).into_http(),
     };
     match answered {
-        Ok(response) => response,
+        Ok(response) => with_streamed_body(response),
         Err(never) => match never {},
     }
 }

@@ -1,5 +1,6 @@
 //! gRPC on the ports of HTTP. Each call is one operation.
 
+mod large;
 mod messages;
 
 use std::sync::Arc;
@@ -17,7 +18,11 @@ use tonic::Status;
 use tonic::codegen::Service as _;
 
 use super::bodies::Arriving;
-use super::events::EventStream;
+use super::budget::{Cutoff, Taken};
+use super::events::{EventStream, StreamEvent};
+use super::http::ConnectionContext;
+use super::outgoing::Outgoing;
+use super::outgoing::protobuf::{streamed, streamed_all, with_streamed_body};
 use super::perform::Reply;
 use super::{Context, metrics};
 use crate::proto::kv_server::{Kv, KvServer};
@@ -32,6 +37,8 @@ use messages::{
     ttl_ms, watched,
 };
 
+/// The head of a message in gRPC: whether it is compressed, and its length.
+pub(super) const HEAD_BYTES: usize = 5;
 /// How many bytes a message may have besides its two values.
 const MESSAGE_MARGIN_BYTES: usize = 64 << 10;
 
@@ -42,26 +49,30 @@ pub(super) fn is_grpc(request: &Request<Incoming>) -> bool {
 
 /// Answers a gRPC call.
 pub(super) async fn answer(
-    context: Arc<Context>,
+    shared: ConnectionContext,
     request: Request<Incoming>,
-    until: Shutdown,
 ) -> Response<tonic::body::Body> {
+    let context = shared.context;
     let bytes_max = 2 * context.value_bytes_max + MESSAGE_MARGIN_BYTES;
     // No call has more than one message, so that it can be read as any other body is: within the same time,
     // and counted with the others.
     let mut arriving = Arriving::new(request, &context.bodies);
-    let message = match arriving.body(bytes_max).await {
+    let message = match arriving
+        .body(bytes_max, |headers| context.access.grant(headers).map(drop))
+        .await
+    {
         Ok(message) => message,
         Err(refusal) => return refused_message(refusal).into_http(),
     };
     let request = arriving.request.map(|_| Full::new(message));
     let calls = Calls {
         context: context.clone(),
-        until,
+        until: shared.until,
+        cutoff: shared.cutoff,
     };
     let mut server = KvServer::new(calls).max_decoding_message_size(bytes_max);
     match server.call(request).await {
-        Ok(response) => response,
+        Ok(response) => with_streamed_body(response),
         Err(never) => match never {},
     }
 }
@@ -70,6 +81,7 @@ pub(super) async fn answer(
 struct Calls {
     context: Arc<Context>,
     until: Shutdown,
+    cutoff: Cutoff,
 }
 
 /// What a call asks for.
@@ -82,7 +94,7 @@ impl Calls {
         &self,
         request: tonic::Request<M>,
         asked: impl FnOnce(M) -> Asked + Send,
-    ) -> Result<Reply, Status> {
+    ) -> Result<(Reply, Taken), Status> {
         let context = &self.context;
         let (began, mut label) = (Instant::now(), metrics::REFUSED);
         let (metadata, _, message) = request.into_parts();
@@ -94,9 +106,7 @@ impl Calls {
             let grant = context.admit(&operation, metadata.as_ref())?;
             label = metrics::operation(&operation);
             operation.check_size(context.value_bytes_max)?;
-            context
-                .perform(operation, &terms, &grant, self.until.clone())
-                .await
+            context.respond(operation, &terms, &grant, &self.until).await
         };
         let performed = performing.await;
         context.metrics.answered(label, &performed, began.elapsed());
@@ -105,8 +115,11 @@ impl Calls {
 
     async fn answer<M>(&self, request: tonic::Request<M>, asked: impl FnOnce(M) -> Asked + Send) -> Answered {
         match self.perform(request, asked).await? {
-            Reply::Answer(answer) => Ok(tonic::Response::new(answer.into())),
-            Reply::Outbox(_) | Reply::Events(_) => Err(another_shape()),
+            (Reply::Answer(answer), None) => Ok(tonic::Response::new(answer.into())),
+            (Reply::Answer(answer), Some(room)) => Ok(streamed(
+                large::answer(answer.into()).holding(Some(self.cutoff.hold(room))),
+            )),
+            (Reply::Outbox(_) | Reply::Events(_), _) => Err(another_shape()),
         }
     }
 
@@ -115,10 +128,23 @@ impl Calls {
         request: tonic::Request<M>,
         asked: impl FnOnce(M) -> Asked + Send,
     ) -> Result<EventStream, Status> {
-        match self.perform(request, asked).await? {
+        match self.perform(request, asked).await?.0 {
             Reply::Events(events) => Ok(events),
             Reply::Outbox(_) | Reply::Answer(_) => Err(another_shape()),
         }
+    }
+
+    /// The response of a stream. `write` makes a message of each event that gRPC's clients need.
+    fn stream<M: Send + 'static>(
+        &self,
+        events: EventStream,
+        write: fn(StreamEvent) -> Option<Result<Outgoing, Status>>,
+    ) -> tonic::Response<BoxStream<'static, Result<M, Status>>> {
+        let transfer = self.cutoff.transfer();
+        streamed_all(events.filter_map(move |event| {
+            let hold = event.room().map(|room| transfer.hold(room));
+            std::future::ready(write(event).map(|written| written.map(|message| message.holding(hold))))
+        }))
     }
 }
 
@@ -269,11 +295,12 @@ impl Kv for Calls {
 
     async fn outbox(&self, request: tonic::Request<OutboxRequest>) -> Result<tonic::Response<Json>, Status> {
         match self.perform(request, |_| Ok((Operation::Outbox, None))).await? {
-            Reply::Outbox(outbox) => {
+            (Reply::Outbox(outbox), room) => {
                 let json = String::from_utf8_lossy(&outbox.to_json()).into_owned();
-                Ok(tonic::Response::new(Json { json }))
+                let hold = room.map(|room| self.cutoff.hold(room));
+                Ok(streamed(Outgoing::of(&Json { json }).holding(hold)))
             }
-            Reply::Answer(_) | Reply::Events(_) => Err(another_shape()),
+            (Reply::Answer(_) | Reply::Events(_), _) => Err(another_shape()),
         }
     }
 
@@ -292,7 +319,7 @@ impl Kv for Calls {
             Ok((watch, message.terms))
         };
         let events = self.events(request, asked).await?;
-        Ok(tonic::Response::new(events.map(watched).boxed()))
+        Ok(self.stream(events, |event| Some(watched(event))))
     }
 
     async fn append(&self, request: tonic::Request<AppendRequest>) -> Answered {
@@ -359,8 +386,7 @@ impl Kv for Calls {
             Ok((Operation::Subscribe { address }, None))
         };
         let events = self.events(request, asked).await?;
-        let messages = events.filter_map(async |event| received(event));
-        Ok(tonic::Response::new(messages.boxed()))
+        Ok(self.stream(events, received))
     }
 
     async fn reply(&self, request: tonic::Request<ReplyRequest>) -> Answered {

@@ -14,22 +14,26 @@ use kv_api::http::{Call, head, read_body};
 use kv_api::{Answer, Operation, Refusal, Repeats, Terms, Value};
 use replication::{AskError, ReplyStream, Shutdown};
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::answers::timeout;
+use super::budget::{Backlog, Cutoff, Taken};
 use super::cache::Cache;
 use super::deadline::{is_past, now, reached};
 use super::events::{EventStream, StreamEvent};
 use super::followers::Parts;
+use super::outgoing::json;
 use super::perform::{Client, Reply, listed_to, shown_to};
 use super::{Context, metrics};
 use crate::access::Authorization;
 use crate::peer::{self, Handed, Question};
-use crate::state::KvState;
+use crate::state::{Event, KvState};
 
 /// The largest request that is handed on: gRPC takes 4 MiB, and the names around it count, too.
 const REQUEST_BYTES_MAX: usize = (4 << 20) - (16 << 10);
+
+/// The largest list of events, or of a transaction's results, that an edge cache is sent. Each is copied whole.
+const PART_BYTES_MAX: usize = 16 << 20;
 
 /// The pause before a request is handed on again that was not answered.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -210,7 +214,7 @@ impl Context {
     /// The events of a stream that a member sends. A client that is too slow for them is cut off, since what waits for it
     /// would hold up the line for all others.
     fn events(&self, first: StreamEvent, mut replies: ReplyStream) -> EventStream {
-        let (queue, mut events) = mpsc::channel(EVENTS_MAX);
+        let ((queue, events), responses) = (Backlog::new(EVENTS_MAX), self.responses.clone());
         self.tasks.spawn(async move {
             loop {
                 let event = tokio::select! {
@@ -221,12 +225,15 @@ impl Context {
                 let Some(Ok(Part::Event(event))) = event else {
                     return;
                 };
-                if queue.try_send(event).is_err() {
+                let Ok(room) = responses.try_take(event.memory()) else {
+                    return;
+                };
+                if !queue.push(event.with_room(room.clone()), room) {
                     return;
                 }
             }
         });
-        let rest = stream::poll_fn(move |context| events.poll_recv(context));
+        let rest = stream::unfold(events, async |events| Some((events.next().await?, events)));
         stream::iter([first]).chain(rest).boxed()
     }
 
@@ -246,29 +253,80 @@ impl Context {
             let grant = self.admit(&operation, &headers.unwrap_or_default())?;
             label = metrics::operation(&operation);
             read_body(&mut operation, request.body.as_ref(), self.value_bytes_max)?;
-            self.perform(operation, &head.terms, &grant, until).await
+            self.respond(operation, &head.terms, &grant, &until).await
         };
         let performed = performing.await;
         self.metrics.answered(label, &performed, Instant::now() - began);
-        let send = async |part: Part| parts.send(Ok(peer::encode(&part))).await.is_ok();
         match performed {
-            Ok(Reply::Answer(answer)) => {
-                send(Part::Answer(Value::from(&answer.to_json()[..]))).await;
+            Ok((Reply::Answer(answer), room)) => {
+                let part = Part::Answer(Value::from(&bounded_json(answer)[..]));
+                self.send_part(part, (room, 0), parts).await;
             }
             // A cache has an outbox of its own.
-            Ok(Reply::Outbox(_)) => {}
-            Ok(Reply::Events(mut events)) => {
+            Ok((Reply::Outbox(_), _)) => {}
+            Ok((Reply::Events(mut events), _)) => {
                 while let Some(event) = events.next().await {
-                    if !send(Part::Event(event)).await {
+                    let (event, is_last) = bounded_event(event);
+                    let needs = (event.room(), event.memory());
+                    if !self.send_part(Part::Event(event), needs, parts).await || is_last {
                         return;
                     }
                 }
             }
             Err(refusal) => {
-                send(refusal.into()).await;
+                self.send_part(refusal.into(), (None, 0), parts).await;
             }
         }
     }
+
+    /// Sends a part that has `room`, and whose encoded copy needs room for `bytes` more. Returns false if the edge cache has
+    /// gone, or was too slow while other requests waited for that room.
+    async fn send_part(&self, part: Part, (room, bytes): (Taken, usize), parts: &Parts) -> bool {
+        let cutoff = Cutoff::default();
+        let sending = async {
+            let held = room.map(|room| cutoff.hold(room));
+            let copy = self.responses.take(bytes).await.map(|room| cutoff.hold(room));
+            let is_sent = parts.send(Ok(peer::encode(&part))).await.is_ok();
+            // The queue has one place, which is free again once the connection has taken the part.
+            is_sent && (held.is_none() && copy.is_none() || parts.reserve().await.is_ok())
+        };
+        tokio::select! {
+            biased;
+            is_sent = sending => is_sent,
+            () = cutoff.evicted() => false,
+        }
+    }
+}
+
+/// The JSON of an answer. If that is too large, the values that a transaction has read are marked as forgotten.
+fn bounded_json(mut answer: Answer) -> Vec<u8> {
+    if answer.results.is_some() && json::answer(answer.clone()).len() > PART_BYTES_MAX {
+        for row in answer
+            .results
+            .iter_mut()
+            .flatten()
+            .filter(|row| !row.value.is_empty())
+        {
+            (row.value, row.forgotten) = (Value::empty(), true);
+        }
+    }
+    answer.to_json()
+}
+
+/// The event, and whether it ends the stream: a revision that is too large has the client read the keys again.
+fn bounded_event(event: StreamEvent) -> (StreamEvent, bool) {
+    if let StreamEvent::Changes(changes) = &event
+        && changes.iter().map(Event::bytes).sum::<usize>() > PART_BYTES_MAX
+        && let Some(last) = changes.iter().next_back()
+    {
+        return (
+            StreamEvent::Compacted {
+                oldest: last.revision + 1,
+            },
+            true,
+        );
+    }
+    (event, false)
 }
 
 fn holds(state: &KvState, key: &str) -> bool {
@@ -363,6 +421,7 @@ mod tests {
         let message = Message {
             value: "m".into(),
             token: "1.2.f".parse().ok(),
+            room: None,
         };
         assert_eq!(
             &event(StreamEvent::Message(message))[..],

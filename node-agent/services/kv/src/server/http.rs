@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use front::{Serve, common_name};
 use futures::StreamExt as _;
-use futures::stream::{self, BoxStream};
+use futures::stream::{self, BoxStream, Stream};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{
@@ -27,7 +27,9 @@ use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
 use super::bodies::{Arriving, without_mark};
+use super::budget::{Cutoff, Taken};
 use super::events::EventStream;
+use super::outgoing::{Outgoing, chunks, json};
 use super::perform;
 use super::{Context, etcd, http2, metrics};
 use crate::access;
@@ -71,15 +73,18 @@ pub(super) struct ConnectionContext {
     pub(super) is_full: bool,
     /// The common name of the certificate that the client has shown.
     pub(super) name: Option<Arc<str>>,
+    /// Closes the connection when its client holds memory that other requests wait for, and is too slow.
+    pub(super) cutoff: Cutoff,
 }
 
 impl ConnectionContext {
-    pub(super) const fn new(context: Arc<Context>, until: Shutdown) -> Self {
+    pub(super) fn new(context: Arc<Context>, until: Shutdown) -> Self {
         Self {
             context,
             until,
             is_full: false,
             name: None,
+            cutoff: Cutoff::default(),
         }
     }
 
@@ -92,7 +97,17 @@ impl ConnectionContext {
 
 impl Serve for ConnectionContext {
     async fn serve(self, stream: TcpStream, is_full: bool) {
-        connection(stream, Self { is_full, ..self }).await;
+        let cutoff = Cutoff::default();
+        let shared = Self {
+            is_full,
+            cutoff: cutoff.clone(),
+            ..self
+        };
+        tokio::select! {
+            biased;
+            () = connection(stream, shared) => {}
+            () = cutoff.evicted() => debug!("a slow client was disconnected: other requests waited for its memory"),
+        }
     }
 }
 
@@ -169,17 +184,10 @@ async fn conversation(stream: impl AsyncRead + AsyncWrite + Send + Unpin, shared
 }
 
 /// Answers a request: reads it, has the operation carried out, and writes the answer.
-pub(super) async fn answer(
-    ConnectionContext {
-        context,
-        until,
-        is_full,
-        name: _,
-    }: &ConnectionContext,
-    request: Request<Incoming>,
-) -> Reply {
+pub(super) async fn answer(shared: &ConnectionContext, request: Request<Incoming>) -> Reply {
+    let (context, until) = (&shared.context, &shared.until);
     let is_head = request.method() == Method::HEAD;
-    let reply = if *is_full {
+    let reply = if shared.is_full {
         refused(&Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "this member has as many clients as it may have (connectionsMax): ask another one",
@@ -187,7 +195,7 @@ pub(super) async fn answer(
     } else if request.uri().path() == "/v1/openapi.json" && (is_head || request.method() == Method::GET) {
         reply(StatusCode::OK, JSON, DESCRIPTION.as_bytes())
     } else if etcd::is_json_path(request.uri().path()) {
-        etcd::answer_json(&ConnectionContext::new(context.clone(), until.clone()), request).await
+        etcd::answer_json(shared, request).await
     } else {
         let (began, mut label, mut is_raw) = (Instant::now(), metrics::REFUSED, false);
         let mut arriving = Arriving::new(request, &context.bodies);
@@ -200,7 +208,7 @@ pub(super) async fn answer(
             match &mut operation {
                 // A subscriber that leaves at once would be given messages, and lose them.
                 Operation::Subscribe { .. } if is_head => {
-                    return Ok(perform::Reply::Events(stream::empty().boxed()));
+                    return Ok((perform::Reply::Events(stream::empty().boxed()), None));
                 }
                 Operation::Watch { from, .. } => {
                     *from =
@@ -209,7 +217,7 @@ pub(super) async fn answer(
                 _ => {}
             }
             if let Some(bytes_max) = body_bytes_max(&operation, context.value_bytes_max) {
-                let body = arriving.body(bytes_max).await?;
+                let body = arriving.body(bytes_max, |_| Ok(())).await?;
                 let body = if is_json(&operation) {
                     without_mark(body)
                 } else {
@@ -217,28 +225,52 @@ pub(super) async fn answer(
                 };
                 read_body(&mut operation, &body, context.value_bytes_max)?;
             }
-            context.perform(operation, &terms, &grant, until.clone()).await
+            context.respond(operation, &terms, &grant, until).await
         };
         let performed = performing.await;
         context.metrics.answered(label, &performed, began.elapsed());
-        written(performed, is_raw)
+        written(performed, is_raw, &shared.cutoff)
     };
     if is_head { without_body(reply) } else { reply }
 }
 
 /// The answer as HTTP; with `is_raw` the value alone.
-fn written(performed: Result<perform::Reply, Refusal>, is_raw: bool) -> Reply {
-    match performed {
-        Ok(perform::Reply::Events(stream)) => events(stream),
-        Ok(perform::Reply::Answer(answer)) => match status(&answer) {
-            StatusCode::OK if is_raw && answer.valid => reply(StatusCode::OK, BYTES, answer.value),
+fn written(performed: Result<(perform::Reply, Taken), Refusal>, is_raw: bool, cutoff: &Cutoff) -> Reply {
+    let (performed, hold) = match performed {
+        Ok((performed, room)) => (performed, room.map(|room| cutoff.hold(room))),
+        Err(refusal) => return refused(&refusal),
+    };
+    let (status, kind, body) = match performed {
+        perform::Reply::Events(stream) => return events(stream, cutoff),
+        perform::Reply::Outbox(outbox) => (StatusCode::OK, JSON, Outgoing::from(outbox.to_json())),
+        perform::Reply::Answer(answer) => match status(&answer) {
+            StatusCode::OK if is_raw && answer.valid && hold.is_none() => {
+                return reply(StatusCode::OK, BYTES, answer.value);
+            }
+            StatusCode::OK if is_raw && answer.valid => {
+                let mut value = Outgoing::default();
+                value.share(answer.value);
+                (StatusCode::OK, BYTES, value)
+            }
             // Without the JSON only the status can say that there is no value.
-            StatusCode::OK if is_raw => reply(StatusCode::NOT_FOUND, JSON, answer.to_json()),
-            status => reply(status, JSON, answer.to_json()),
+            StatusCode::OK if is_raw => return reply(StatusCode::NOT_FOUND, JSON, answer.to_json()),
+            status if hold.is_none() => return reply(status, JSON, answer.to_json()),
+            status => (status, JSON, json::answer(answer)),
         },
-        Ok(perform::Reply::Outbox(outbox)) => reply(StatusCode::OK, JSON, outbox.to_json()),
-        Err(refusal) => refused(&refusal),
-    }
+    };
+    let length = body.len();
+    let mut response = streamed(stream::iter([body.holding(hold)]));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CONTENT_LENGTH, length.into());
+    response
+}
+
+/// A response whose body is encoded while it is sent.
+fn streamed(messages: impl Stream<Item = Outgoing> + Send + 'static) -> Reply {
+    let frames = chunks(messages.map(Ok::<_, Infallible>)).map(|chunk| chunk.map(Frame::data));
+    Response::new(Either::Right(StreamBody::new(frames.boxed())))
 }
 
 const fn status(answer: &Answer) -> StatusCode {
@@ -275,9 +307,13 @@ fn refused(refusal: &Refusal) -> Reply {
 }
 
 /// An answer of server-sent events, which goes on until the client or the service ends it.
-fn events(stream: EventStream) -> Reply {
-    let frames = stream.map(|event| Ok(Frame::data(event.to_events())));
-    let mut response = Response::new(Either::Right(StreamBody::new(frames.boxed())));
+fn events(stream: EventStream, cutoff: &Cutoff) -> Reply {
+    let transfer = cutoff.transfer();
+    let messages = stream.map(move |event| {
+        let hold = event.room().map(|room| transfer.hold(room));
+        event.into_events().holding(hold)
+    });
+    let mut response = streamed(messages);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));

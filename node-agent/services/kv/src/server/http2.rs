@@ -33,6 +33,8 @@ const STREAM_WINDOW: u32 = 65_535;
 /// sends GOAWAY once these reach half of this window. At 512 times a stream's window, flow control stops a stream before
 /// that, even if each of its frames has one byte. Seven streams full of lease renewals fit.
 const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
+/// Bytes of one response that wait in the connection. The rest is not encoded yet.
+const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Bytes in the head of a request.
 const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 /// How often a client is asked whether it is still there, and how long it may take to say so.
@@ -70,13 +72,9 @@ pub(super) async fn conversation(
         if !grpc::is_grpc(&request) || shared.is_full {
             async move { Ok(http::answer(&shared, request).await.map(Either::Left)) }.boxed()
         } else if etcd::is_called(request.uri().path()) {
-            etcd::answer(shared.context, request, shared.until)
-                .map(as_grpc)
-                .boxed()
+            etcd::answer(shared, request).map(as_grpc).boxed()
         } else {
-            grpc::answer(shared.context, request, shared.until)
-                .map(as_grpc)
-                .boxed()
+            grpc::answer(shared, request).map(as_grpc).boxed()
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())
@@ -84,6 +82,7 @@ pub(super) async fn conversation(
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_send_buf_size(SEND_BUFFER_BYTES_MAX)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)

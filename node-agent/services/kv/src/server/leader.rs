@@ -10,6 +10,7 @@ use replication::{AskError, NodeId, ProposeError, ReadError, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::budget::Budget;
 use super::bus;
 use super::deadline::now;
 use super::outcomes::Outcomes;
@@ -56,14 +57,14 @@ pub(super) struct LeaderClient {
 }
 
 impl LeaderClient {
-    pub(super) fn new(replica: Replica<KvState>) -> Self {
+    pub(super) fn new(replica: Replica<KvState>, responses: Budget) -> Self {
         let confirmed = watch::channel(None).0;
         Self {
             peers: Peers::new(replica.clone(), REPLY_BYTES_MAX),
             replica,
             confirmed,
             latest_ms: watch::channel(0).0,
-            bus: Arc::default(),
+            bus: Arc::new(bus::Local::new(responses)),
             outcomes: Arc::default(),
         }
     }
@@ -75,7 +76,10 @@ impl LeaderClient {
         let reply = match question {
             Question::ReadIndex => index_reply(self.index_here(Duration::ZERO).await),
             Question::Confirm => index_reply(self.index_here(CONFIRMED_AGE_MAX).await),
-            Question::Bus(question) => Reply::Delivered(self.bus.answer(question)),
+            Question::Bus(question) => {
+                let delivered = self.bus.answer(question).await;
+                Reply::Delivered(delivered.map_err(|busy| AskError(busy.to_string()))?)
+            }
             Question::Order { confirmed, command } => {
                 let is_led = match confirmed {
                     true => self.confirm_here().await.map_err(NoOutcome::NotOrdered),

@@ -5,9 +5,10 @@ use std::time::Duration;
 use kv_api::{Answer, Operation, Refusal};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 use super::Shown;
+use super::budget::Taken;
 use super::outbox::Outbox;
 use super::perform::Reply;
 
@@ -16,6 +17,50 @@ use super::perform::Reply;
 pub struct Metrics {
     requests: IntCounterVec,
     seconds: HistogramVec,
+    pub(super) bodies: BudgetMetrics,
+    pub(super) responses: BudgetMetrics,
+}
+
+/// The metrics of one memory budget.
+#[derive(Clone)]
+pub(super) struct BudgetMetrics {
+    pub(super) bytes: IntGauge,
+    pub(super) bytes_max: IntGauge,
+    pub(super) waiting: IntGauge,
+    pub(super) refused: IntCounter,
+    pub(super) evicted: IntCounter,
+}
+
+impl BudgetMetrics {
+    fn register(registry: &Registry, budget: &str) -> Result<Self, prometheus::Error> {
+        let opts = |name: &str, help: &str| {
+            Opts::new(format!("quorate_kv_budget_{name}"), help).const_label("budget", budget)
+        };
+        let gauge = |name: &str, help: &str| {
+            let gauge = IntGauge::with_opts(opts(name, help))?;
+            registry.register(Box::new(gauge.clone())).map(|()| gauge)
+        };
+        let counter = |name: &str, help: &str| {
+            let counter = IntCounter::with_opts(opts(name, help))?;
+            registry.register(Box::new(counter.clone())).map(|()| counter)
+        };
+        Ok(Self {
+            bytes: gauge("bytes", "Bytes of the memory budget that are taken.")?,
+            bytes_max: gauge("bytes_max", "Size of the memory budget, in bytes.")?,
+            waiting: gauge(
+                "waiting",
+                "Requests and streams that wait for room in the memory budget.",
+            )?,
+            refused: counter(
+                "refused_total",
+                "Requests that were refused for lack of room in the memory budget.",
+            )?,
+            evicted: counter(
+                "evicted_total",
+                "Slow transfers that were ended because other requests needed their room.",
+            )?,
+        })
+    }
 }
 
 impl std::fmt::Debug for Metrics {
@@ -42,6 +87,8 @@ impl Metrics {
         let metrics = Self {
             requests: IntCounterVec::new(requests, &["operation", "outcome"])?,
             seconds: HistogramVec::new(seconds, &["operation"])?,
+            bodies: BudgetMetrics::register(registry, "requests")?,
+            responses: BudgetMetrics::register(registry, "responses")?,
         };
         // The usual series begin with 0. If a series began with its first event, it would show no increase,
         // and alerts would miss that event.
@@ -56,9 +103,9 @@ impl Metrics {
         Ok(metrics)
     }
 
-    pub(super) fn answered(&self, operation: &str, reply: &Result<Reply, Refusal>, took: Duration) {
+    pub(super) fn answered(&self, operation: &str, reply: &Result<(Reply, Taken), Refusal>, took: Duration) {
         let outcome = match reply {
-            Ok(Reply::Answer(answer)) => outcome(answer),
+            Ok((Reply::Answer(answer), _)) => outcome(answer),
             Ok(_) => "ok",
             Err(_) => "refused",
         };

@@ -181,7 +181,7 @@ impl Context {
             Operation::RemoveJournal { journal } => {
                 self.change(Change::RemoveJournal { journal }, client).await?
             }
-            Operation::Publish { address, message } => self.publish(address, message).await,
+            Operation::Publish { address, message } => self.publish(address, message, client).await?,
             Operation::Send { address, message } => self.send(address, message, client.deadline).await?,
             Operation::Subscribe { address } => return Ok(Reply::Events(self.subscribe(address, until))),
             Operation::Reply { token, reply } => self.reply(token, reply).await?,

@@ -241,7 +241,7 @@ impl Front {
         let deadline = Deadline::new(TIMEOUT, DOUBT);
         let events = self.0.watch("".into(), false, from, deadline, Shutdown::new());
         let changes = events.await?.filter_map(async |event| match event {
-            StreamEvent::Changes(events) => Some(Ok(events)),
+            StreamEvent::Changes(changes) => Some(Ok(changes.into_events().collect())),
             StreamEvent::Compacted { oldest } => Some(Err(Compacted { oldest })),
             _ => None,
         });

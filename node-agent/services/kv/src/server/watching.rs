@@ -16,28 +16,22 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::Context;
+use super::changes::{self, Batch, Changes, Next};
 use super::deadline::{Deadline, now};
 use super::events::{EventStream, StreamEvent};
-use crate::state::{Compacted, Event, KvState};
+use crate::state::etcd::Span;
+use crate::state::{Compacted, KvState};
 
 /// How long a stream is silent before it tells its position. So both ends notice when the other has gone, and
 /// a client whose keys never change does not resume from a revision that is forgotten.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Events that are looked at in one go, under the state's lock.
 const LOOKED_AT_MAX: usize = 1024;
-/// Bytes of events that are sent in one piece, beyond which no further event is added.
-const PIECE_BYTES_MAX: usize = 256 << 10;
-
-/// Which keys are watched.
-struct Keys {
-    prefix: Arc<str>,
-    exact: bool,
-}
 
 struct Watcher {
     context: Arc<Context>,
     until: Shutdown,
-    keys: Keys,
+    span: Span,
     /// The revision to look at next.
     next: u64,
     applied: watch::Receiver<u64>,
@@ -78,7 +72,10 @@ impl Context {
         let watcher = Watcher {
             context: self.clone(),
             until,
-            keys: Keys { prefix, exact },
+            span: match exact {
+                true => Span::one(prefix.into()),
+                false => Span::of_prefix(prefix.as_bytes()),
+            },
             next,
             applied,
             beat_at: now() + HEARTBEAT,
@@ -103,36 +100,37 @@ fn gone(from: u64, oldest: u64) -> Refusal {
     }
 }
 
-impl Keys {
-    fn have(&self, key: &[u8]) -> bool {
-        if self.exact {
-            key == self.prefix.as_bytes()
-        } else {
-            key.starts_with(self.prefix.as_bytes())
-        }
-    }
-}
-
-struct Found {
-    events: Vec<Event>,
-    /// Whether the search stopped at a limit, so that there may be further events right now.
-    is_cut: bool,
-}
-
 impl Watcher {
     async fn next_event(&mut self) -> Option<StreamEvent> {
         while !self.is_over {
             self.applied.mark_unchanged();
-            match self.look() {
-                Ok(Found { events, .. }) if !events.is_empty() => {
-                    self.beat_at = now() + HEARTBEAT;
-                    return Some(StreamEvent::Changes(events));
+            let look = |state: &KvState| {
+                let found = changes::look(state, self.next, LOOKED_AT_MAX, |event| self.span.has(&event.key));
+                (found, state.revision())
+            };
+            let (found, newest) = self.context.replica.local(look);
+            match found {
+                Ok(Next::Small { events, next }) if !events.is_empty() => {
+                    return Some(self.tell(Batch::new(events, None), next));
                 }
-                Ok(Found { is_cut: true, .. }) => {
-                    tokio::task::yield_now().await;
-                    continue;
+                Ok(Next::Large(revision)) => {
+                    let batch = tokio::select! {
+                        biased;
+                        batch = Box::pin(self.context.large_revision(revision)) => batch,
+                        () = self.until.requested() => return None,
+                    };
+                    match batch {
+                        Some(batch) => return Some(self.tell(batch, revision + 1)),
+                        None => continue,
+                    }
                 }
-                Ok(_) => {}
+                Ok(Next::Small { next, .. }) => {
+                    self.next = next;
+                    if next <= newest {
+                        tokio::task::yield_now().await;
+                        continue;
+                    }
+                }
                 Err(Compacted { oldest }) => {
                     self.is_over = true;
                     return Some(StreamEvent::Compacted { oldest });
@@ -150,31 +148,9 @@ impl Watcher {
         None
     }
 
-    fn look(&mut self) -> Result<Found, Compacted> {
-        let (keys, mut next) = (&self.keys, self.next);
-        let found = self.context.replica.local(|state| {
-            let (mut events, mut looked_at, mut bytes) = (Vec::new(), 0, 0);
-            for event in state.changes(next)? {
-                // Changes that were made together are sent together.
-                let begins_revision = event.revision >= next;
-                if begins_revision && (looked_at >= LOOKED_AT_MAX || bytes >= PIECE_BYTES_MAX) {
-                    return Ok(Found { events, is_cut: true });
-                }
-                looked_at += 1;
-                next = event.revision + 1;
-                if keys.have(&event.key) {
-                    bytes += event.bytes();
-                    events.push(event.clone());
-                }
-            }
-            // A cache has no events for changes that it was not told.
-            next = next.max(state.revision() + 1);
-            Ok(Found {
-                events,
-                is_cut: false,
-            })
-        })?;
-        self.next = next;
-        Ok(found)
+    /// The event for a batch, after which the watcher continues at the revision `next`.
+    fn tell(&mut self, batch: Batch, next: u64) -> StreamEvent {
+        (self.next, self.beat_at) = (next, now() + HEARTBEAT);
+        StreamEvent::Changes(Changes::new(batch, Some(self.span.clone())))
     }
 }

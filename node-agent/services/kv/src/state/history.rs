@@ -236,6 +236,12 @@ impl Event {
         self.key.len() + self.value.as_ref().map_or(0, |value| value.as_ref().len())
     }
 
+    /// Bytes of memory that a copy of the event takes or keeps from being freed.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        size_of::<Self>() + usize::try_from(self.cost()).unwrap_or_default()
+    }
+
     /// Bytes that the event counts against the limit of the history.
     fn cost(&self) -> u64 {
         let before = |trace: &Arc<Trace>| {

@@ -430,7 +430,8 @@ impl Events {
     /// Asks for a stream of events.
     pub(crate) async fn of(address: SocketAddr, path: &str, headers: &str) -> Self {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\n{headers}\r\n");
+        // HTTP/1.0 has no chunks, which may end within a line.
+        let request = format!("GET {path} HTTP/1.0\r\nHost: x\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         Self {
             stream,

@@ -8,8 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kv_api::Token;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use crate::server::budget::{Backlog, BacklogSender, Budget, Busy, Taken};
 use crate::state::Value;
 
 /// Messages that wait for a subscriber to take them; one that lets more wait is cut off.
@@ -25,11 +27,14 @@ pub(in crate::server) struct Message {
     pub(in crate::server) value: Value,
     /// The token for a reply; none for a published message.
     pub(in crate::server) token: Option<Token>,
+    /// The room that the value takes in the budget of responses, once for all subscribers.
+    #[serde(skip)]
+    pub(in crate::server) room: Taken,
 }
 
 struct Subscriber {
     id: u64,
-    queue: mpsc::Sender<Message>,
+    queue: BacklogSender<Message>,
 }
 
 struct Waiting {
@@ -37,8 +42,8 @@ struct Waiting {
     reply: oneshot::Sender<Value>,
 }
 
-#[derive(Default)]
 pub(in crate::server) struct Local {
+    responses: Budget,
     subscribers: Mutex<BTreeMap<Arc<str>, Vec<Subscriber>>>,
     waiting: Mutex<BTreeMap<u64, Waiting>>,
     turns: Mutex<BTreeMap<Arc<str>, u64>>,
@@ -50,7 +55,7 @@ pub(super) struct Subscription {
     local: Arc<Local>,
     address: Arc<str>,
     id: u64,
-    pub(super) messages: mpsc::Receiver<Message>,
+    pub(super) messages: Backlog<Message>,
 }
 
 /// A sender's wait for a reply, which ends when this is dropped.
@@ -66,12 +71,34 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Local {
+    pub(in crate::server) fn new(responses: Budget) -> Self {
+        Self {
+            responses,
+            subscribers: Mutex::default(),
+            waiting: Mutex::default(),
+            turns: Mutex::default(),
+            last: AtomicU64::new(0),
+        }
+    }
+
+    /// A message for subscribers of an address here, once there is room for it.
+    pub(super) async fn message(
+        &self,
+        address: &str,
+        (value, token): (Value, Option<Token>),
+        deadline: Option<Instant>,
+    ) -> Result<Message, Busy> {
+        let bytes = if self.count(address) == 0 { 0 } else { value.len() };
+        let room = self.responses.take_by(bytes, deadline).await?;
+        Ok(Message { value, token, room })
+    }
+
     fn next(&self) -> u64 {
         self.last.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     pub(super) fn subscribe(self: &Arc<Self>, address: Arc<str>) -> Subscription {
-        let (queue, messages) = mpsc::channel(QUEUE_MAX);
+        let (queue, messages) = Backlog::new(QUEUE_MAX);
         let id = self.next();
         locked(&self.subscribers)
             .entry(address.clone())
@@ -93,17 +120,13 @@ impl Local {
     }
 
     /// Gives a message to all subscribers of an address here. Returns how many took it.
-    pub(super) fn publish(&self, address: &str, value: &Value) -> u64 {
-        let message = Message {
-            value: value.clone(),
-            token: None,
-        };
+    pub(super) fn publish(&self, address: &str, message: &Message) -> u64 {
         let mut subscribers = locked(&self.subscribers);
         let Some(all) = subscribers.get_mut(address) else {
             return 0;
         };
         // A subscriber whose queue is full is cut off, so that it does not get some messages and miss others.
-        all.retain(|one| one.queue.try_send(message.clone()).is_ok());
+        all.retain(|one| one.queue.push(message.clone(), message.room.clone()));
         all.len() as u64
     }
 
@@ -118,7 +141,8 @@ impl Local {
         let Some(one) = all.get(place) else {
             return false;
         };
-        let is_taken = one.queue.try_send(message).is_ok();
+        let room = message.room.clone();
+        let is_taken = one.queue.push(message, room);
         if !is_taken {
             all.remove(place);
         }
@@ -201,54 +225,73 @@ impl Drop for Wait {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
+    use crate::server::budget::tests::budget;
+
+    /// The next message; none if the subscriber would have to wait.
+    fn next(subscription: &Subscription) -> Option<Option<Message>> {
+        subscription.messages.next().now_or_never()
+    }
 
     fn message(text: &str) -> Message {
         Message {
             value: text.into(),
             token: None,
+            room: None,
         }
     }
 
     #[test]
     fn published_messages_reach_all_and_sent_ones_one() {
-        let local = Arc::new(Local::default());
-        let mut first = local.subscribe("a".into());
-        let mut second = local.subscribe("a".into());
+        let local = Arc::new(Local::new(budget()));
+        let first = local.subscribe("a".into());
+        let second = local.subscribe("a".into());
         let _other = local.subscribe("b".into());
-        assert_eq!(local.publish("a", &"all".into()), 2);
+        assert_eq!(local.publish("a", &message("all")), 2);
         assert!(local.send("a", 1, message("one")));
         assert!(!local.send("a", 2, message("one")));
-        assert_eq!(first.messages.try_recv(), Ok(message("all")));
-        assert_eq!(second.messages.try_recv(), Ok(message("all")));
-        assert_eq!(second.messages.try_recv(), Ok(message("one")));
-        assert!(first.messages.try_recv().is_err());
+        assert_eq!(next(&first), Some(Some(message("all"))));
+        assert_eq!(next(&second), Some(Some(message("all"))));
+        assert_eq!(next(&second), Some(Some(message("one"))));
+        assert_eq!(next(&first), None);
         drop(first);
         assert_eq!(local.count("a"), 1);
         drop(second);
-        assert_eq!((local.count("a"), local.publish("a", &"all".into())), (0, 0));
+        assert_eq!((local.count("a"), local.publish("a", &message("all"))), (0, 0));
     }
 
     #[test]
     fn subscriber_that_takes_nothing_is_cut_off() {
-        let local = Arc::new(Local::default());
-        let mut slow = local.subscribe("a".into());
+        let local = Arc::new(Local::new(budget()));
+        let slow = local.subscribe("a".into());
         for _ in 0..QUEUE_MAX {
-            assert_eq!(local.publish("a", &"x".into()), 1);
+            assert_eq!(local.publish("a", &message("x")), 1);
         }
-        assert_eq!(local.publish("a", &"x".into()), 0);
+        assert_eq!(local.publish("a", &message("x")), 0);
         for _ in 0..QUEUE_MAX {
-            assert!(slow.messages.try_recv().is_ok());
+            assert_eq!(next(&slow), Some(Some(message("x"))));
         }
-        assert_eq!(
-            slow.messages.try_recv(),
-            Err(mpsc::error::TryRecvError::Disconnected)
-        );
+        assert_eq!(next(&slow), Some(None));
+    }
+
+    #[tokio::test]
+    async fn a_large_message_takes_room_once_until_its_last_subscriber_has_it() {
+        let local = Arc::new(Local::new(budget()));
+        let subscribers = [(); 2].map(|()| local.subscribe("a".into()));
+        let value = Value::from(&vec![0; 1 << 20][..]);
+        local.publish("a", &local.message("a", (value, None), None).await.unwrap());
+        for subscriber in &subscribers {
+            assert_eq!(local.responses.used(), 1 << 20);
+            subscriber.messages.next().await.unwrap();
+        }
+        assert_eq!(local.responses.used(), 0);
     }
 
     #[test]
     fn reply_needs_the_token_and_comes_once() {
-        let local = Arc::new(Local::default());
+        let local = Arc::new(Local::new(budget()));
         let mut wait = local.wait(7).unwrap();
         let guessed = Token {
             secret: wait.token.secret ^ 1,
@@ -266,7 +309,7 @@ mod tests {
 
     #[test]
     fn turns_go_round() {
-        let local = Local::default();
+        let local = Local::new(budget());
         let address: Arc<str> = "a".into();
         assert_eq!([(); 3].map(|()| local.turn(&address) % 2), [0, 1, 0]);
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::ResponseHeader;
 use futures::stream::BoxStream;
@@ -17,7 +18,10 @@ use super::messages::{declined, signed};
 use crate::access::{self, Grant, Level};
 use crate::server::Context;
 use crate::server::access::{ETCD_TOKEN, ended_by};
+use crate::server::bodies::Arriving;
+use crate::server::budget::Cutoff;
 use crate::server::deadline::{Deadline, now, reached};
+use crate::server::http::ConnectionContext;
 use crate::server::past::NoPast;
 use crate::server::perform::Client;
 use crate::server::writes::Settled;
@@ -38,6 +42,7 @@ const KEEP_PAST_WAIT: Duration = Duration::from_millis(500);
 pub(super) struct Calls {
     pub(super) context: Arc<Context>,
     pub(super) until: Shutdown,
+    pub(super) cutoff: Cutoff,
 }
 
 /// Who calls, and until when.
@@ -77,8 +82,26 @@ pub(super) fn shown(revision: u64) -> u64 {
 }
 
 impl Calls {
-    pub(super) const fn new(context: Arc<Context>, until: Shutdown) -> Self {
-        Self { context, until }
+    pub(super) fn new(shared: ConnectionContext) -> Self {
+        Self {
+            context: shared.context,
+            until: shared.until,
+            cutoff: shared.cutoff,
+        }
+    }
+
+    /// The body of a request. Only a caller with a token gets room for a large one; the calls that need none are small.
+    pub(super) async fn body(&self, arriving: &mut Arriving<'_>) -> Result<Bytes, Status> {
+        let admit = |headers: &HeaderMap| match self.grant(headers) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(Refusal::new(StatusCode::UNAUTHORIZED, error.text())),
+        };
+        let body = arriving.body(self.request_bytes_max(), admit).await;
+        body.map_err(|refusal| match refusal.status {
+            StatusCode::PAYLOAD_TOO_LARGE => Error::RequestTooLarge.into(),
+            _ if refusal.sentence == Error::UserEmpty.text() => Error::UserEmpty.into(),
+            _ => refused(refusal),
+        })
     }
 
     /// Bytes that a request may have. Transactions have room for two of the largest values, as over HTTP.

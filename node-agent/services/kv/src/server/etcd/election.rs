@@ -5,7 +5,6 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use etcd_api::Error;
-use etcd_api::etcdserverpb::{KeyValue, ResponseHeader};
 use etcd_api::v3electionpb::election_server::Election;
 use etcd_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -20,8 +19,11 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::calls::{Caller, Calls, unexpected};
-use super::{messages, requests};
+use super::{large, messages, requests};
 use crate::access::{Grant, Level};
+use crate::server::budget::Taken;
+use crate::server::outgoing::Outgoing;
+use crate::server::outgoing::protobuf::{streamed, streamed_all};
 use crate::state::etcd::{
     Compare, Delete, Field, Order, Pair, Put, Range, Relation, Span, Step, StepDone, Target, Txn, TxnDone,
 };
@@ -149,12 +151,10 @@ impl Election for Calls {
         let prefix = prefix(&request.into_inner().name)?;
         caller.check(Level::Read, &Span::of_prefix(&prefix))?;
         let read = |state: &KvState| (first(state, &prefix), state.revision());
-        let (leader, revision) = self.read(&caller, read).await?;
+        let memory = |(leader, _): &(Option<Pair>, u64)| leader.as_ref().map_or(0, Pair::memory);
+        let ((leader, revision), room) = self.read_with_room(&caller, read, memory).await?;
         let leader = leader.ok_or_else(|| Status::unknown(NO_LEADER))?;
-        Ok(Response::new(leads(
-            self.header(revision),
-            messages::pair(leader),
-        )))
+        Ok(streamed(self.leads(leader, revision, room)))
     }
 
     type ObserveStream = BoxStream<'static, Result<LeaderResponse, Status>>;
@@ -184,13 +184,14 @@ impl Election for Calls {
                     let (leader, revision) = calls.context.replica.local(read);
                     if let Some(leader) = leader.filter(|leader| leader.record.modified != told) {
                         told = leader.record.modified;
-                        let answer = leads(calls.header(revision), messages::pair(leader));
+                        let room = calls.context.responses.take(leader.memory()).await;
+                        let answer = calls.leads(leader, revision, room);
                         return Some((Ok(answer), (calls, applied, told)));
                     }
                 }
             }
         });
-        Ok(Response::new(self.while_allowed(
+        Ok(streamed_all(self.while_allowed(
             caller.grant,
             may_read,
             told.boxed(),
@@ -209,6 +210,15 @@ impl Election for Calls {
 }
 
 impl Calls {
+    /// A `LeaderResponse`.
+    fn leads(&self, leader: Pair, revision: u64, room: Taken) -> Outgoing {
+        let header = Some(self.header(revision));
+        self.holding(
+            large::with_pairs(&LeaderResponse { header, kv: None }, 2, vec![leader]),
+            room,
+        )
+    }
+
     /// Takes a place behind all keys with the prefix `NAME/`, and waits until these are gone. The client's deadline is no
     /// limit: whoever stops waiting leaves.
     async fn wait_for_turn(
@@ -416,11 +426,4 @@ fn named(leader: Option<LeaderKey>) -> Result<Place, Status> {
         created: requests::natural(leader.rev),
         lease: leader.lease.cast_unsigned(),
     })
-}
-
-fn leads(header: ResponseHeader, leader: KeyValue) -> LeaderResponse {
-    LeaderResponse {
-        header: Some(header),
-        kv: Some(leader),
-    }
 }

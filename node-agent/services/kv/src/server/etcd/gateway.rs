@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use etcd_api::{Method, gateway, json};
 use futures::StreamExt as _;
 use futures::stream;
@@ -10,7 +10,6 @@ use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode, Uri};
-use kv_api::Refusal;
 use replication::Leadership;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -31,7 +30,7 @@ pub(crate) fn is_path(path: &str) -> bool {
 
 /// Answers a request to such a path.
 pub(crate) async fn answer(shared: &ConnectionContext, request: Request<Incoming>) -> Reply {
-    let calls = Calls::new(shared.context.clone(), shared.until.clone());
+    let calls = Calls::new(shared.clone());
     let path = request.uri().path();
     match path {
         "/version" => {
@@ -62,7 +61,7 @@ pub(crate) async fn answer(shared: &ConnectionContext, request: Request<Incoming
 
 /// Calls the gRPC service in this process, and translates both messages.
 async fn call(calls: Calls, method: Method, arriving: &mut Arriving<'_>) -> Result<Reply, Status> {
-    let body = arriving.body(calls.request_bytes_max()).await.map_err(unread)?;
+    let body = calls.body(arriving).await?;
     let (mut body, mut messages) = (&body[..], BytesMut::new());
     let bad = |error: serde_json::Error| Status::invalid_argument(error.to_string());
     loop {
@@ -94,14 +93,18 @@ async fn call(calls: Calls, method: Method, arriving: &mut Arriving<'_>) -> Resu
         body: answer.into_body(),
         arrived: BytesMut::new(),
         method,
+        writer: None,
     };
     if method.streams_responses() {
-        return Ok(streamed(answers));
+        return Ok(streamed(None, answers));
     }
     let Some(answer) = answers.next().await else {
         return Err(Status::internal("the store answered nothing"));
     };
-    let mut reply = whole(StatusCode::OK, answer?);
+    let mut reply = match answers.writer {
+        None => whole(StatusCode::OK, answer?),
+        Some(_) => streamed(Some(answer?), answers),
+    };
     if let Some(remembered) = remembered {
         reply.headers_mut().insert(REMEMBERED, remembered);
     }
@@ -119,15 +122,18 @@ struct Answers {
     body: Body,
     arrived: BytesMut,
     method: Method,
+    /// Writes the message that has begun and not ended.
+    writer: Option<json::Writer>,
 }
 
 impl Answers {
-    /// The next message in JSON.
+    /// The JSON of the next bytes that arrive.
     async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
-            if let Some(message) = self.take_message() {
-                let json = json::from_protobuf(self.method.response(), &message);
-                return Some(json.ok_or_else(|| Status::internal("the answer cannot be written as JSON")));
+            match self.translate() {
+                None => return Some(Err(Status::internal("the answer cannot be written as JSON"))),
+                Some(text) if text.is_empty() => {}
+                Some(text) => return Some(Ok(text)),
             }
             match self.body.frame().await? {
                 Ok(frame) => match frame.into_data() {
@@ -143,24 +149,49 @@ impl Answers {
         }
     }
 
-    fn take_message(&mut self) -> Option<Bytes> {
-        let head = self.arrived.get(1..HEAD_BYTES)?;
-        let length = u32::from_be_bytes(head.try_into().ok()?) as usize;
-        let end = HEAD_BYTES.checked_add(length)?;
-        (self.arrived.len() >= end).then(|| self.arrived.split_to(end).freeze().slice(HEAD_BYTES..))
+    /// Translates as much as has arrived; none if it is not the method's response. In a stream each message has a line.
+    fn translate(&mut self) -> Option<String> {
+        let (before, after) = match self.method.streams_responses() {
+            true => (gateway::RESULT_BEGIN, gateway::RESULT_END),
+            false => ("", ""),
+        };
+        let mut text = String::new();
+        loop {
+            let writer = match &mut self.writer {
+                Some(writer) => writer,
+                None if self.arrived.len() < HEAD_BYTES => return Some(text),
+                none => {
+                    self.arrived.advance(1);
+                    text.push_str(before);
+                    let bytes = self.arrived.get_u32() as usize;
+                    none.insert(json::Writer::begin(self.method.response(), bytes, &mut text))
+                }
+            };
+            let mut unread = &self.arrived[..];
+            writer.write(&mut unread, &mut text)?;
+            let used = self.arrived.len() - unread.len();
+            self.arrived.advance(used);
+            if !writer.is_done() {
+                return Some(text);
+            }
+            text.push_str(after);
+            self.writer = None;
+        }
     }
 }
 
-/// An answer of many messages, a line each.
-fn streamed(answers: Answers) -> Reply {
-    let lines = stream::unfold(Some(answers), |answers| async move {
+/// A response that is translated while it is sent, after its `first` bytes.
+fn streamed(first: Option<String>, answers: Answers) -> Reply {
+    let rest = stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;
-        let (line, answers) = match answers.next().await? {
-            Ok(answer) => (gateway::result_line(&answer), Some(answers)),
+        Some(match answers.next().await? {
+            Ok(text) => (text, Some(answers)),
             Err(status) => (gateway::error_line(&status), None),
-        };
-        Some((Ok::<_, Infallible>(Frame::data(Bytes::from(line))), answers))
+        })
     });
+    let lines = stream::iter(first)
+        .chain(rest)
+        .map(|text| Ok::<_, Infallible>(Frame::data(Bytes::from(text))));
     let mut response = Response::new(Either::Right(StreamBody::new(lines.boxed())));
     response
         .headers_mut()
@@ -212,13 +243,6 @@ fn refused(status: &Status) -> Reply {
             .insert(WWW_AUTHENTICATE, HeaderValue::from_static(access::SCHEME));
     }
     reply
-}
-
-fn unread(refusal: Refusal) -> Status {
-    match refusal.status {
-        StatusCode::PAYLOAD_TOO_LARGE => etcd_api::Error::RequestTooLarge.into(),
-        _ => Status::unavailable(refusal.sentence),
-    }
 }
 
 /// Whether this member can serve. A member without a leader still answers what it knows, and so is alive.

@@ -14,7 +14,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
 use super::calls::{self, Caller, Calls, unexpected};
-use super::{messages, requests};
+use super::responses::response_bytes;
+use super::{large, messages, requests};
 use crate::access::Level;
 use crate::outbox::Shown;
 use crate::state::etcd::{Declined, Found, Pair, Put, Range, Record, Span, Step, StepDone, Txn, TxnDone};
@@ -23,25 +24,28 @@ use crate::state::{Change, Key, KvState, Lifetime, Outcome};
 /// Metadata of a put that need not wait for a quorum, and of the answer to one that a member remembers.
 const CONSISTENT: &str = "quorate-consistent";
 pub(super) const REMEMBERED: &str = "quorate-remembered";
-/// The refusal of a transaction beyond [`KvState::pairs_max`].
-const READS_TOO_MUCH: &str = "the transaction would read 250,000 keys more than the store holds: nothing was done; split it, or give its ranges a limit";
 
 #[tonic::async_trait]
 impl Kv for Calls {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let range = requests::range(request.get_ref())?;
-        let (found, revision) = if request.get_ref().serializable {
+        let ((found, revision), room) = if request.get_ref().serializable {
             let caller = self.begin_here(request.metadata()).await?;
             caller.check(Level::Read, &range.span)?;
-            self.find_here(&range).await
+            self.read_here(&caller, || self.find_here(&range), found_memory)
+                .await?
         } else {
             let caller = self.begin(request.metadata()).await?;
             caller.check(Level::Read, &range.span)?;
             let read = |state: &KvState| (state.find(&range), state.revision());
-            self.read(&caller, read).await?
+            self.read_with_room(&caller, read, |(found, _)| found_memory(found))
+                .await?
         };
-        let found = found.map_err(messages::declined)?;
-        Ok(Response::new(messages::found(found, self.header(revision))))
+        let (found, header) = (found.map_err(messages::declined)?, self.header(revision));
+        Ok(match room {
+            None => Response::new(messages::found(found, header)),
+            room => self.streamed(large::found(found, header), room),
+        })
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
@@ -56,7 +60,8 @@ impl Kv for Calls {
         let caller = self.begin(request.metadata()).await?;
         caller.check(Level::Write, &Span::one(put.key.clone()))?;
         self.check_size(put.value.as_ref().map_or(0, |value| value.len()))?;
-        let (revision, previous) = match self.change(&caller, stored(put)).await? {
+        let (outcome, room) = self.change_with_room(&caller, stored(put)).await?;
+        let (revision, previous) = match outcome {
             Outcome::Done { revision } => (revision, None),
             Outcome::Txn { done, revision } => match only_step(done) {
                 Some(StepDone::Put { previous }) => (revision, previous),
@@ -64,6 +69,9 @@ impl Kv for Calls {
             },
             other => return Err(unexpected(&other)),
         };
+        if room.is_some() {
+            return Ok(self.streamed(large::put(previous, self.header(revision)), room));
+        }
         Ok(Response::new(PutResponse {
             header: Some(self.header(revision)),
             prev_kv: previous.map(messages::pair),
@@ -77,12 +85,18 @@ impl Kv for Calls {
         let delete = requests::delete(request.get_ref())?;
         let caller = self.begin(request.metadata()).await?;
         caller.check(Level::Write, &delete.span)?;
-        match self.change(&caller, alone(Step::Delete(delete))).await? {
+        let (outcome, room) = self
+            .change_with_room(&caller, alone(Step::Delete(delete)))
+            .await?;
+        match outcome {
             Outcome::Txn { done, revision } => {
                 let (deleted, previous) = match only_step(done) {
                     Some(StepDone::Delete { deleted, previous }) => (deleted, previous),
                     _ => (0, Vec::new()),
                 };
+                if room.is_some() {
+                    return Ok(self.streamed(large::deleted(deleted, previous, self.header(revision)), room));
+                }
                 Ok(Response::new(DeleteRangeResponse {
                     header: Some(self.header(revision)),
                     deleted: messages::signed(deleted),
@@ -101,30 +115,32 @@ impl Kv for Calls {
             false => self.begin(request.metadata()).await?,
         };
         check(&caller, &txn)?;
-        if self
-            .context
-            .replica
-            .local(|state| state.response_bytes(&txn))
-            .is_none()
-        {
-            return Err(Status::resource_exhausted(READS_TOO_MUCH));
-        }
-        let read = |state: &KvState| (state.answer_txn(&txn), state.revision());
-        let (done, revision) = if is_serializable {
-            let (done, revision) = self.context.replica.local(read);
-            self.context.reads.may_show(revision).await;
-            (done.map_err(messages::declined)?, calls::shown(revision))
+        let read = |state: &KvState| {
+            let answer = |_| {
+                state
+                    .answer_txn(&txn)
+                    .map_err(|why| Status::from(messages::declined(why)))
+            };
+            (response_bytes(state, &txn).and_then(answer), state.revision())
+        };
+        let memory = |done: &Result<TxnDone, Status>| done.as_ref().map_or(0, TxnDone::memory);
+        let ((done, revision), room) = if is_serializable {
+            self.read_here(&caller, || self.context.replica.local(read), memory)
+                .await?
         } else if txn.only_reads() {
-            let (done, revision) = self.read(&caller, read).await?;
-            (done.map_err(messages::declined)?, revision)
+            self.read_with_room(&caller, read, |(done, _)| memory(done))
+                .await?
         } else {
             self.check_size(txn.bytes() / 2)?;
-            match self.change(&caller, Change::Txn(Box::new(txn))).await? {
-                Outcome::Txn { done, revision } => (done, revision),
-                other => return Err(unexpected(&other)),
+            match self.change_with_room(&caller, Change::Txn(Box::new(txn))).await? {
+                (Outcome::Txn { done, revision }, room) => ((Ok(done), revision), room),
+                (other, _) => return Err(unexpected(&other)),
             }
         };
-        Ok(Response::new(messages::txn(done, self.header(revision))))
+        Ok(match room {
+            None => Response::new(messages::txn(done?, self.header(revision))),
+            room => self.streamed(large::txn(done?, self.header(revision)), room),
+        })
     }
 
     async fn compact(
@@ -148,7 +164,7 @@ impl Kv for Calls {
 impl Calls {
     /// What this member knows by itself, with the writes that it remembers. Their revisions are those of the last write that
     /// a quorum has stored.
-    async fn find_here(&self, range: &Range) -> (Result<Found, Declined>, u64) {
+    fn find_here(&self, range: &Range) -> (Result<Found, Declined>, u64) {
         let context = &self.context;
         let remembered = match range.revision {
             0 => context.outbox.keys(|key| range.span.has(key.as_bytes())),
@@ -163,16 +179,14 @@ impl Calls {
             let found = is_exact(state).then(|| state.find(range));
             (found, state.revision())
         });
-        let (found, revision) = match found {
+        match found {
             (Some(found), revision) => (found, revision),
             // The store may have changed since.
             (None, _) => {
                 let (pairs, revision) = self.alive_here(&range.span, remembered);
                 (Ok(range.of(pairs)), revision)
             }
-        };
-        context.reads.may_show(revision).await;
-        (found, calls::shown(revision))
+        }
     }
 
     /// The keys of a span without what has ended by now, and with remembered writes in the place of what a quorum has
@@ -238,6 +252,10 @@ impl Calls {
             false => Ok(()),
         }
     }
+}
+
+fn found_memory(found: &Result<Found, Declined>) -> usize {
+    found.as_ref().map_or(0, Found::memory)
 }
 
 /// The change that stores a value. One that answers nothing has the same form as over HTTP, which takes fewer bytes.

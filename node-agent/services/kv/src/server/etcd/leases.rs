@@ -111,8 +111,15 @@ impl Lease for Calls {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let caller = self.begin(request.metadata()).await?;
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        let read = |state: &KvState| (state.lease(id.cast_unsigned()), state.revision());
-        let (lease, revision) = self.read(&caller, read).await?;
+        let read = |state: &KvState| {
+            let lease = state.lease(id.cast_unsigned());
+            let lease =
+                lease.map(|(ttl_ms, ends_ms, all)| (ttl_ms, ends_ms, if keys { all } else { Vec::new() }));
+            let listed = lease.iter().flat_map(|(_, _, all)| all);
+            let bytes = listed.map(|key| size_of_val(key) + key.len()).sum::<usize>();
+            (lease, state.revision(), bytes)
+        };
+        let ((lease, revision, _), room) = self.read_with_room(&caller, read, |found| found.2).await?;
         let answer = LeaseTimeToLiveResponse {
             header: Some(self.header(revision)),
             id,
@@ -123,13 +130,14 @@ impl Lease for Calls {
             return Ok(Response::new(answer));
         };
         let may_read = |key: &crate::state::Key| caller.check(Level::Read, &Span::one(key.clone())).is_ok();
-        let shown = attached.iter().filter(|key| keys && may_read(key));
-        Ok(Response::new(LeaseTimeToLiveResponse {
+        let shown = attached.iter().filter(|key| may_read(key));
+        let response = LeaseTimeToLiveResponse {
             ttl: seconds(ends_ms.saturating_sub(self.context.replica.unix_ms())),
             granted_ttl: seconds(ttl_ms),
             keys: shown.map(messages::key).collect(),
             ..answer
-        }))
+        };
+        Ok(self.copied(response, room))
     }
 
     async fn lease_leases(
@@ -138,14 +146,16 @@ impl Lease for Calls {
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let caller = self.begin(request.metadata()).await?;
         let read = |state: &KvState| (state.lease_ids(), state.revision());
-        let (leases, revision) = self.read(&caller, read).await?;
+        let memory = |(leases, _): &(Vec<u64>, u64)| 2 * size_of_val(&leases[..]);
+        let ((leases, revision), room) = self.read_with_room(&caller, read, memory).await?;
         let status = |lease: u64| LeaseStatus {
             id: lease.cast_signed(),
         };
-        Ok(Response::new(LeaseLeasesResponse {
+        let response = LeaseLeasesResponse {
             header: Some(self.header(revision)),
             leases: leases.into_iter().map(status).collect(),
-        }))
+        };
+        Ok(self.copied(response, room))
     }
 }
 

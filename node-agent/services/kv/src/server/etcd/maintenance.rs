@@ -129,11 +129,15 @@ impl Maintenance for Calls {
         let caller = self.begin(request.metadata()).await?;
         check_administrator(&caller)?;
         let now_ms = self.context.replica.unix_ms();
+        let memory = |held: &Held| held.pairs.iter().map(Pair::memory).sum();
+        let (all, room) = self
+            .read_with_room(&caller, |state| held(state, now_ms), memory)
+            .await?;
         let Held {
             revision,
             leases,
             mut pairs,
-        } = self.read(&caller, |state| held(state, now_ms)).await?;
+        } = all;
         // Here, where the state is not locked.
         pairs.sort_by_key(|pair| pair.record.modified);
         let pairs: Arc<[Pair]> = pairs.into();
@@ -141,8 +145,10 @@ impl Maintenance for Calls {
         let file = SnapshotFile::try_new(revision, leases, keys);
         let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let (header, left) = (self.header(revision), file.bytes());
+        let hold = room.map(|room| self.cutoff.hold(room));
         let pieces = stream::iter(file).scan(left, move |left, piece| {
             let answer = piece.map(|blob| {
+                hold.iter().for_each(|hold| hold.moved(blob.len()));
                 *left = left.saturating_sub(blob.len() as u64);
                 SnapshotResponse {
                     header: Some(header),

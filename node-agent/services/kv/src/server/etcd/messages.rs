@@ -2,14 +2,13 @@
 
 use bytes::Bytes;
 use etcd_api::Error;
-use etcd_api::etcdserverpb::event::EventType;
 use etcd_api::etcdserverpb::response_op::Response;
 use etcd_api::etcdserverpb::{
-    DeleteRangeResponse, Event, KeyValue, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
+    DeleteRangeResponse, KeyValue, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 
+use crate::state::Key;
 use crate::state::etcd::{Declined, Found, Pair, Record, StepDone, TxnDone};
-use crate::state::{self, Key};
 
 /// A number of the store as protobuf has it.
 pub(super) fn signed(number: u64) -> i64 {
@@ -70,28 +69,6 @@ pub(super) fn txn(done: TxnDone, header: ResponseHeader) -> TxnResponse {
         succeeded: done.holds,
         responses: done.steps.into_iter().map(step).collect(),
     }
-}
-
-/// An event of a watch; none for a change that was made before the store kept its past.
-pub(super) fn event(event: &state::Event, previous: bool) -> Option<Event> {
-    let trace = event.trace.as_ref()?;
-    let record = Record {
-        value: event.value.clone().unwrap_or_default(),
-        created: trace.created,
-        modified: event.revision,
-        version: trace.version,
-        lease: trace.lease,
-    };
-    let kind = match event.value {
-        Some(_) => EventType::Put,
-        None => EventType::Delete,
-    };
-    let before = trace.before.clone().filter(|_| previous);
-    Some(Event {
-        r#type: kind.into(),
-        kv: Some(key_value(&event.key, record)),
-        prev_kv: before.map(|record| key_value(&event.key, record)),
-    })
 }
 
 /// Why nothing was done, in etcd's words.

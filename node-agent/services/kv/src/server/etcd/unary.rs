@@ -17,6 +17,7 @@ use tonic::{Extensions, Status};
 
 use super::HEAD_BYTES;
 use super::calls::Calls;
+use crate::server::outgoing::protobuf::streamed_body;
 
 /// Answers the call; none if it is left, unchanged, to the generated server.
 pub(super) async fn answer(calls: &Calls, request: &mut Request<Bytes>) -> Option<Response<Body>> {
@@ -42,13 +43,18 @@ fn decode<M: Message + Default>(request: &mut Request<Bytes>) -> Option<tonic::R
 }
 
 fn encode(answer: Result<tonic::Response<impl Message>, Status>) -> Response<Body> {
-    let (metadata, message, _) = match answer {
+    let (metadata, message, mut extensions) = match answer {
         Ok(answer) => answer.into_parts(),
         Err(status) => return status.into_http(),
     };
-    let Ok(length) = u32::try_from(message.encoded_len()) else {
-        return Status::resource_exhausted("the answer is larger than 4 GiB: ask for fewer keys").into_http();
-    };
+    let mut response = Response::new(streamed_body(&mut extensions).unwrap_or_else(|| whole(&message)));
+    *response.headers_mut() = metadata.into_headers();
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    response
+}
+
+fn whole(message: &impl Message) -> Body {
+    let length = u32::try_from(message.encoded_len()).expect("large responses are streamed");
     let mut body = Vec::with_capacity(HEAD_BYTES + length as usize);
     body.put_u8(0);
     body.put_u32(length);
@@ -60,10 +66,7 @@ fn encode(answer: Result<tonic::Response<impl Message>, Status>) -> Response<Bod
     );
     // `map_frame` hides the length: gRPC's answers have no `content-length`.
     let body = Full::<Bytes>::from(body).map_frame(|frame| frame);
-    let mut response = Response::new(Body::new(body.with_trailers(ready(Some(Ok(trailers))))));
-    *response.headers_mut() = metadata.into_headers();
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    response
+    Body::new(body.with_trailers(ready(Some(Ok(trailers)))))
 }
 
 #[cfg(test)]

@@ -4,35 +4,38 @@
 //! for are ended with the oldest revision that is kept.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_api::Error;
 use etcd_api::etcdserverpb::watch_create_request::FilterType;
 use etcd_api::etcdserverpb::watch_request::RequestUnion;
 use etcd_api::etcdserverpb::watch_server::Watch;
-use etcd_api::etcdserverpb::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::calls::{Caller, Calls};
-use super::{messages, requests};
+use super::{large, messages, requests};
 use crate::access::Level;
+use crate::server::budget::Transfer;
+use crate::server::changes::{self, Batch, Next};
 use crate::server::deadline::{now, reached};
+use crate::server::outgoing::Outgoing;
+use crate::server::outgoing::protobuf::streamed_all;
 use crate::state::etcd::{End, Span};
-use crate::state::{self, Key, KvState};
+use crate::state::{Event, Key, KvState};
 
 /// Watches of one stream.
 const WATCHES_MAX: usize = 65_536;
 /// Answers that wait until the client takes them. Meanwhile, events wait in the history.
-const ANSWERS_MAX: usize = 16;
+const ANSWERS_MAX: usize = 4;
 /// Events times watches that are compared in one go, under the state's lock.
 const COMPARED_MAX: usize = 1 << 17;
-/// Bytes of events that are gathered in one go, beyond which no further revision is looked at.
-const GATHERED_BYTES_MAX: usize = 1 << 20;
 /// A client that takes fragments gets no more bytes of events than this in one answer, but for the last event.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// How often a quiet watch tells the revision up to which it has told everything, if its client wants that.
@@ -52,11 +55,11 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const TOO_MANY: &str = "etcdserver: too many watches on one stream";
 
-type Answer = Result<WatchResponse, Status>;
+type Answer = Result<Outgoing, Status>;
 
 #[tonic::async_trait]
 impl Watch for Calls {
-    type WatchStream = BoxStream<'static, Answer>;
+    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 
     async fn watch(
         &self,
@@ -83,6 +86,7 @@ impl Watch for Calls {
             next_id: 0,
             asked_for_progress: false,
             answers: answers.clone(),
+            transfer: self.cutoff.transfer(),
             applied,
         };
         let working = watcher.run(request.into_inner());
@@ -96,7 +100,7 @@ impl Watch for Calls {
             told.recv().await.map(|answer| (answer, told))
         });
         // The stream ends with its token. If the token only loses a prefix, the watches there end.
-        Ok(Response::new(self.while_allowed(grant, |_| true, told.boxed())))
+        Ok(streamed_all(self.while_allowed(grant, |_| true, told.boxed())))
     }
 }
 
@@ -113,9 +117,12 @@ struct Watcher {
     /// Whether the client wants to know once all watches have told everything.
     asked_for_progress: bool,
     answers: mpsc::Sender<Answer>,
+    /// The pace at which the client takes large revisions.
+    transfer: Arc<Transfer>,
     applied: watch::Receiver<u64>,
 }
 
+#[derive(Clone)]
 struct Watched {
     span: Span,
     /// The first revision that is still to be told.
@@ -132,14 +139,14 @@ struct Watched {
 struct Found {
     /// The revision of the store.
     revision: u64,
-    /// The events of each watch.
-    events: BTreeMap<i64, Vec<Event>>,
+    /// The next events that any watch wants; none without watches.
+    next: Option<Next>,
     /// Watches that were removed, because their next events are not kept any more.
     late: Vec<i64>,
     /// The oldest revision that can be watched.
     oldest: u64,
-    /// Whether there are further events right now.
-    is_cut: bool,
+    /// The first revision whose changes can tell what they replaced. That is of an earlier revision, which may be compacted.
+    previous_from: u64,
 }
 
 /// The client has gone.
@@ -196,7 +203,10 @@ impl Watcher {
     }
 
     async fn send(&self, answer: WatchResponse) -> Result<(), Gone> {
-        self.answers.send(Ok(answer)).await.map_err(|_| Gone)
+        self.answers
+            .send(Ok(Outgoing::of(&answer)))
+            .await
+            .map_err(|_| Gone)
     }
 
     fn answer(&self, revision: u64, watch_id: i64) -> WatchResponse {
@@ -230,6 +240,13 @@ impl Watcher {
                 ..answer
             })
             .await?;
+        }
+        Ok(())
+    }
+
+    async fn follow_tokens(&mut self) -> Result<(), Gone> {
+        while self.tokens.has_changed().unwrap_or_default() {
+            self.cancel_forbidden().await?;
         }
         Ok(())
     }
@@ -340,7 +357,7 @@ impl Watcher {
     /// Tells a new watch the first revision that can be read, if it begins there: Patroni watches from the revision that it
     /// has just read.
     async fn tell_beginning(&mut self, id: i64) -> Result<(), Gone> {
-        let Some(watched) = self.watches.get_mut(&id) else {
+        let Some(watched) = self.watches.get(&id) else {
             return Ok(());
         };
         let (changes, revision) = self.calls.context.replica.local(|state| {
@@ -350,24 +367,23 @@ impl Watcher {
         let Some(changes) = changes else {
             return Ok(());
         };
-        let wanted = changes.iter().filter(|change| watched.wants(change));
-        let events: Vec<_> = wanted
-            .filter_map(|change| messages::event(change, false))
-            .collect();
-        watched.next += 1;
-        match events.is_empty() {
-            true => Ok(()),
-            false => self.tell_events(id, revision, events).await,
-        }
+        let next = watched.next + 1;
+        let room = self
+            .calls
+            .context
+            .responses
+            .overdraw(changes.iter().map(Event::memory).sum());
+        self.tell_events(id, &Batch::new(changes, room), (revision, u64::MAX))
+            .await?;
+        self.watches.entry(id).and_modify(|watched| watched.next = next);
+        Ok(())
     }
 
     /// Tells all watches what is new.
     async fn tell(&mut self) -> Result<(), Gone> {
         loop {
             // A slow client keeps this loop running for as long as there are changes.
-            while self.tokens.has_changed().unwrap_or_default() {
-                self.cancel_forbidden().await?;
-            }
+            self.follow_tokens().await?;
             self.applied.mark_unchanged();
             let found = self.look();
             for id in found.late {
@@ -379,10 +395,33 @@ impl Watcher {
                 })
                 .await?;
             }
-            for (id, events) in found.events {
-                self.tell_events(id, found.revision, events).await?;
+            let (batch, next) = match found.next {
+                None => (None, found.revision + 1),
+                Some(Next::Small { events, next }) => {
+                    ((!events.is_empty()).then(|| Batch::new(events, None)), next)
+                }
+                Some(Next::Large(revision)) => {
+                    match Box::pin(self.calls.context.large_revision(revision)).await {
+                        // The tokens may have changed during the wait for room.
+                        Some(batch) if !self.tokens.has_changed().unwrap_or_default() => {
+                            (Some(batch), revision + 1)
+                        }
+                        _ => continue,
+                    }
+                }
+            };
+            if let Some(batch) = batch {
+                let is_told = |watched: &Watched| batch.events().iter().any(|event| watched.wants(event));
+                let told = self.watches.iter().filter(|(_, watched)| is_told(watched));
+                for id in told.map(|(id, _)| *id).collect::<Vec<_>>() {
+                    self.tell_events(id, &batch, (found.revision, found.previous_from))
+                        .await?;
+                }
             }
-            if !found.is_cut {
+            for watched in self.watches.values_mut() {
+                watched.next = watched.next.max(next);
+            }
+            if next > found.revision {
                 let is_told = |watched: &Watched| watched.is_at(found.revision);
                 if self.asked_for_progress && !self.watches.is_empty() && self.watches.values().all(is_told) {
                     self.asked_for_progress = false;
@@ -394,23 +433,37 @@ impl Watcher {
         }
     }
 
-    async fn tell_events(&mut self, id: i64, revision: u64, events: Vec<Event>) -> Result<(), Gone> {
-        let mut fragments = false;
-        if let Some(watched) = self.watches.get_mut(&id) {
-            watched.progress_at = watched.progress_at.map(|_| now() + PROGRESS_EVERY);
-            fragments = watched.fragments;
-        }
-        let mut pieces = if fragments { pieces(events) } else { vec![events] }
+    /// Sends a watch the events of a batch that it wants. `revision` and `previous_from` are those of [`Found`].
+    async fn tell_events(
+        &mut self,
+        id: i64,
+        batch: &Batch,
+        (revision, previous_from): (u64, u64),
+    ) -> Result<(), Gone> {
+        let Some(watched) = self.watches.get_mut(&id) else {
+            return Ok(());
+        };
+        watched.progress_at = watched.progress_at.map(|_| now() + PROGRESS_EVERY);
+        let watched = watched.clone();
+        let previous_from = if watched.previous { previous_from } else { u64::MAX };
+        let mut fragments = watched
+            .fragments(batch.events(), previous_from)
             .into_iter()
             .peekable();
-        while let Some(events) = pieces.next() {
-            let answer = self.answer(revision, id);
-            self.send(WatchResponse {
-                fragment: pieces.peek().is_some(),
-                events,
-                ..answer
-            })
-            .await?;
+        while let Some(places) = fragments.next() {
+            let head = WatchResponse {
+                fragment: fragments.peek().is_some(),
+                ..self.answer(revision, id)
+            };
+            let filter = watched.clone();
+            let message = large::events(
+                &head,
+                (batch, places),
+                move |event| filter.wants(event),
+                previous_from,
+            );
+            let message = message.holding(batch.room().map(|room| self.transfer.hold(room)));
+            self.answers.send(Ok(message)).await.map_err(|_| Gone)?;
         }
         Ok(())
     }
@@ -435,39 +488,19 @@ impl Watcher {
     fn look(&mut self) -> Found {
         let watches = &mut self.watches;
         self.calls.context.replica.local(|state| {
-            let mut found = Found {
+            let oldest = state.watchable_from();
+            let late = watches.extract_if(.., |_, watched| watched.next < oldest);
+            let late = late.map(|(id, _)| id).collect();
+            let wants = |event: &Event| watches.values().any(|watched| watched.wants(event));
+            let first = watches.values().map(|watched| watched.next).min();
+            Found {
                 revision: state.revision(),
-                events: BTreeMap::new(),
-                late: Vec::new(),
-                oldest: state.watchable_from(),
-                is_cut: false,
-            };
-            let late = watches.extract_if(.., |_, watched| watched.next < found.oldest);
-            found.late = late.map(|(id, _)| id).collect();
-            let Some(first) = watches.values().map(|watched| watched.next).min() else {
-                return found;
-            };
-            let mut told_to = found.revision;
-            let (mut compared, mut bytes, mut revision) = (0, 0, 0);
-            for event in state.changes(first).into_iter().flatten() {
-                // Changes that were made together are told together.
-                if event.revision > revision && (compared >= COMPARED_MAX || bytes >= GATHERED_BYTES_MAX) {
-                    (found.is_cut, told_to) = (true, revision);
-                    break;
-                }
-                (compared, revision) = (compared + watches.len(), event.revision);
-                // What a change replaced is of an earlier revision, which may be compacted.
-                let has_previous = revision > state.compacted();
-                for (id, watched) in watches.iter().filter(|(_, watched)| watched.wants(event)) {
-                    let message = messages::event(event, watched.previous && has_previous);
-                    bytes += message.as_ref().map_or(0, Event::encoded_len);
-                    found.events.entry(*id).or_default().extend(message);
-                }
+                next: first
+                    .and_then(|first| changes::look(state, first, COMPARED_MAX / watches.len(), wants).ok()),
+                late,
+                oldest,
+                previous_from: state.compacted() + 1,
             }
-            for watched in watches.values_mut() {
-                watched.next = watched.next.max(told_to + 1);
-            }
-            found
         })
     }
 }
@@ -479,28 +512,30 @@ impl Watched {
         self.next == revision + 1
     }
 
-    fn wants(&self, event: &state::Event) -> bool {
+    fn wants(&self, event: &Event) -> bool {
         let is_left_out = match event.value {
             Some(_) => self.leaves_out.0,
             None => self.leaves_out.1,
         };
         event.revision >= self.next && !is_left_out && self.span.has(&event.key)
     }
-}
 
-/// Cuts events into pieces that clients with a small limit can take.
-fn pieces(events: Vec<Event>) -> Vec<Vec<Event>> {
-    let (mut pieces, mut bytes) = (vec![Vec::new()], 0);
-    for event in events {
-        let size = event.encoded_len();
-        if bytes > 0 && bytes + size > FRAGMENT_BYTES_MAX {
-            pieces.push(Vec::new());
-            bytes = 0;
+    /// The places of the events for each message: one for all, or pieces that clients with a small limit can take. None if no
+    /// event is wanted.
+    fn fragments(&self, events: &[Event], previous_from: u64) -> Vec<Range<usize>> {
+        let (mut fragments, mut bytes) = (Vec::<Range<usize>>::new(), 0);
+        for (place, event) in events.iter().enumerate().filter(|(_, event)| self.wants(event)) {
+            let size = large::event_len(event, previous_from);
+            match fragments.last_mut() {
+                Some(last) if !self.fragments || bytes + size <= FRAGMENT_BYTES_MAX => {
+                    (last.end, bytes) = (place + 1, bytes + size);
+                }
+                _ => {
+                    fragments.push(place..place + 1);
+                    bytes = size;
+                }
+            }
         }
-        bytes += size;
-        if let Some(piece) = pieces.last_mut() {
-            piece.push(event);
-        }
+        fragments
     }
-    pieces
 }

@@ -11,8 +11,10 @@ use hyper::StatusCode;
 use kv_api::{Fate, LIMIT, LIMIT_MAX, Lifetime, Refusal, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Ticket, within};
 use tonic::{Code, Status};
 
+use super::large;
 use crate::proto::{self, Answer, Change, Entry, Message, Row, TicketRequest, WatchResponse};
 use crate::server::events::StreamEvent;
+use crate::server::outgoing::Outgoing;
 use crate::state::Event;
 
 /// Metadata of a refusal: the oldest revision or journal entry that is still kept.
@@ -153,16 +155,13 @@ impl From<Event> for Change {
 }
 
 /// An event of a watch as a gRPC message.
-pub(super) fn watched(event: StreamEvent) -> Result<WatchResponse, Status> {
+pub(super) fn watched(event: StreamEvent) -> Result<Outgoing, Status> {
     match event {
-        StreamEvent::Watching { next } => Ok(WatchResponse {
+        StreamEvent::Watching { next } => Ok(Outgoing::of(&WatchResponse {
             next,
             changes: Vec::new(),
-        }),
-        StreamEvent::Changes(events) => Ok(WatchResponse {
-            next: events.last().map_or(0, |event| event.revision + 1),
-            changes: events.into_iter().map(Change::from).collect(),
-        }),
+        })),
+        StreamEvent::Changes(changes) => Ok(large::changes(changes)),
         StreamEvent::Compacted { oldest } => Err(forgotten(
             "this watch was too slow: what comes next is forgotten; read the keys anew",
             oldest,
@@ -175,12 +174,12 @@ pub(super) fn watched(event: StreamEvent) -> Result<WatchResponse, Status> {
 }
 
 /// An event of a subscription as a gRPC message; none for events that gRPC clients do not need.
-pub(super) fn received(event: StreamEvent) -> Option<Result<Message, Status>> {
+pub(super) fn received(event: StreamEvent) -> Option<Result<Outgoing, Status>> {
     match event {
-        StreamEvent::Message(message) => Some(Ok(Message {
+        StreamEvent::Message(message) => Some(Ok(large::message(Message {
             value: message.value.into(),
             token: message.token.map(|token| token.to_string()).unwrap_or_default(),
-        })),
+        }))),
         StreamEvent::Overrun => Some(Err(Status::resource_exhausted(
             "this subscriber let too many messages wait: further ones are lost",
         ))),

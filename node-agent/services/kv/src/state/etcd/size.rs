@@ -129,6 +129,14 @@ impl Pair {
     }
 }
 
+impl Found {
+    /// [`Pair::memory`] of all pairs.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.pairs.iter().map(Pair::memory).sum()
+    }
+}
+
 impl TxnDone {
     /// Size of the keys and values that were read.
     #[must_use]
