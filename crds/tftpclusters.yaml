@@ -1335,7 +1335,7 @@ spec:
                           pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                           x-kubernetes-int-or-string: true
                         caConfigMapRef:
-                          description: 'A ConfigMap with `ca.crt`: the authorities that may have signed the server''s certificate. `https://` needs it, unless the members'' image has authorities of its own.'
+                          description: 'A ConfigMap with `ca.crt`: the CAs that may have signed the server''s certificate. Default: the public CAs of the members'' image.'
                           properties:
                             name:
                               description: The object's name.

@@ -7,6 +7,8 @@ RUN cargo rustc --locked --profile dist -p node-agent --bin quorate-agent -- -C 
     -C link-arg=-Wl,-z,pack-relative-relocs
 
 FROM scratch
+# The public CAs, for HTTPS servers without a CA file of their own.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /src/target/dist/quorate-agent /bin/quorate-agent
 USER 65532:65532
 ENTRYPOINT ["/bin/quorate-agent"]

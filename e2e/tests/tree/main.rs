@@ -2,4 +2,5 @@
 
 mod chart;
 mod harness;
+mod images;
 mod tidy;

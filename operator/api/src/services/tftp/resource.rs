@@ -237,8 +237,8 @@ pub struct HttpFile {
     /// Size of the largest file that is taken. Default: 1Gi.
     #[serde(default = "default_bytes_max")]
     pub bytes_max: Bytes,
-    /// A ConfigMap with `ca.crt`: the authorities that may have signed the server's certificate. `https://`
-    /// needs it, unless the members' image has authorities of its own.
+    /// A ConfigMap with `ca.crt`: the CAs that may have signed the server's certificate. Default: the public CAs
+    /// of the members' image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_config_map_ref: Option<LocalName>,
 }
