@@ -91,6 +91,7 @@ impl Directory {
                 tokio::select! {
                     () = watch.changed() => {}
                     () = self.is_elsewhere(*watched) => {}
+                    () = self.file_changed_unreported() => {}
                     () = tokio::time::sleep(LOOK_EVERY_WATCHED) => {}
                 }
                 tokio::time::sleep(BURST).await;
@@ -111,6 +112,22 @@ impl Directory {
         }
     }
 
+    /// Resolves when a known file has changed. inotify misses writes through a hard link outside of the directory, a
+    /// bind mount or a memory map.
+    async fn file_changed_unreported(&self) {
+        let mut pause = LOOK_EVERY;
+        loop {
+            tokio::time::sleep(pause).await;
+            let (found, began) = (Arc::clone(&self.found), Instant::now());
+            let is_same = |found: &Found| Stamp::of(&found.source).is_ok_and(|stamp| stamp == found.stamp);
+            let compared = tokio::task::spawn_blocking(move || found.values().all(is_same));
+            if !compared.await.unwrap_or(false) {
+                return;
+            }
+            pause = LOOK_EVERY.max(began.elapsed() * COMPARING_PART);
+        }
+    }
+
     /// Sees to it that changes from now on are told, also when another directory has taken the place of the former.
     async fn begin_to_watch(&mut self) {
         let place = Place::of(&self.directory).ok();
@@ -120,6 +137,8 @@ impl Directory {
         {
             return;
         }
+        // The old watch must not count towards the kernel's limit.
+        self.watch = None;
         let directory = self.directory.clone();
         let started = tokio::task::spawn_blocking(move || Watch::start(&directory)).await;
         let watch = match started.context("watching").flatten() {
@@ -345,6 +364,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Such looks take at most one part in so many of the time, however many files there are.
 const IDLE_PART: u32 = 20;
 
+/// Comparing the stamps of a watched directory's files takes at most one part in so many of the time.
+const COMPARING_PART: u32 = 200;
+
 /// How often a directory is looked at whose changes the kernel tells: something else may be mounted below it.
 const LOOK_EVERY_WATCHED: Duration = Duration::from_secs(300);
 
@@ -461,6 +483,19 @@ mod tests {
         fs::remove_file(root.path().join("a")).unwrap();
         symlink(outside.path().join("secret"), root.path().join("a")).unwrap();
         assert!(directory.open(&FilePath::try_new("a").unwrap()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn write_through_a_hard_link_outside_is_noticed() {
+        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::write(root.path().join("a"), "old").unwrap();
+        let mut directory = Directory::new(root.path(), "");
+        assert_eq!(look(&mut directory).await, pairs(&[("a", "old")]));
+        fs::hard_link(root.path().join("a"), outside.path().join("link")).unwrap();
+        fs::write(outside.path().join("link"), "newer").unwrap();
+        let noticed = tokio::time::timeout(LOOK_EVERY_WATCHED / 10, directory.changed());
+        noticed.await.unwrap();
+        assert_eq!(look(&mut directory).await, pairs(&[("a", "newer")]));
     }
 
     #[tokio::test]

@@ -40,7 +40,7 @@ impl Watch {
         let (changed, is_over) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
         let (tell, end, root) = (changed.clone(), is_over.clone(), directory.to_owned());
         let handler = move |event: notify::Result<notify::Event>| {
-            if event.is_ok_and(|event| event.kind.is_remove() && event.paths.contains(&root)) {
+            if ends_watch(&event, &root) {
                 end.store(true, Ordering::Release);
             }
             // Whatever it was, an error included: a look finds out.
@@ -60,7 +60,7 @@ impl Watch {
         })
     }
 
-    /// Whether the directory was removed, which ends its watch. A new one in its place may have the same inode.
+    /// Whether changes may go unreported from now on, so that a new watch is needed.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }
@@ -69,6 +69,13 @@ impl Watch {
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
+}
+
+/// A folder has no watch if it was made while the kernel's queue overflowed, or when the limit of watches is reached.
+/// A removed directory loses its watch, and a new one in its place may have the same inode.
+fn ends_watch(event: &notify::Result<notify::Event>, root: &Path) -> bool {
+    let Ok(event) = event else { return true };
+    event.need_rescan() || event.kind.is_remove() && event.paths.iter().any(|path| path == root)
 }
 
 #[cfg(test)]
@@ -99,6 +106,17 @@ mod tests {
         std::fs::remove_dir(root.path()).unwrap();
         watch.changed().await;
         assert!(watch.is_over());
+    }
+
+    #[test]
+    fn watch_ends_when_it_may_have_missed_a_folder() {
+        let (root, event) = (Path::new("/boot"), notify::Event::new(notify::EventKind::Other));
+        assert!(!ends_watch(&Ok(event.clone()), root));
+        assert!(ends_watch(&Ok(event.set_flag(notify::event::Flag::Rescan)), root));
+        assert!(ends_watch(
+            &Err(notify::Error::new(notify::ErrorKind::MaxFilesWatch)),
+            root
+        ));
     }
 
     #[test]
