@@ -10,10 +10,12 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use crate::Reports;
 use crate::addresses::Addresses;
 use crate::announcement::Announcing;
+use crate::duplicate::{Probing, Step};
 use crate::hardware::OwnInterface;
-use crate::kernel::{self, Kernel};
+use crate::kernel::{self, Kernel, Probe};
 use crate::plan::{Interface, Machine, Obstacle, left_over, plan};
 
 /// Time between two renewals. Linux removes an address 0.98 s after the last one at the earliest
@@ -30,7 +32,7 @@ pub(crate) struct Holder<MayHold> {
     addresses: Addresses,
     leads: watch::Receiver<Option<u64>>,
     may_hold: MayHold,
-    published: watch::Sender<Vec<IpNet>>,
+    reports: Reports,
     followed: Vec<Followed>,
     /// In which term the addresses were put or renewed last.
     term: Option<u64>,
@@ -38,6 +40,8 @@ pub(crate) struct Holder<MayHold> {
     is_released: bool,
     /// What went wrong last time, and is logged: two for each address at most.
     known: Vec<String>,
+    /// Why this machine could not take an address last time.
+    untaken: Option<String>,
 }
 
 /// One of the addresses.
@@ -51,6 +55,9 @@ struct Held {
     announcing: Announcing,
     /// Why neighbours may not know of the address.
     unannounced: Option<Obstacle>,
+    probing: Probing,
+    /// The probe whose responses are being collected.
+    probe: Option<Probe>,
 }
 
 impl<MayHold: Fn() -> bool> Holder<MayHold> {
@@ -58,7 +65,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         addresses: Addresses,
         leads: watch::Receiver<Option<u64>>,
         may_hold: MayHold,
-        published: watch::Sender<Vec<IpNet>>,
+        reports: Reports,
     ) -> Self {
         let networks = addresses.networks().iter();
         let followed = networks.map(|network| Followed {
@@ -70,10 +77,11 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
             addresses,
             leads,
             may_hold,
-            published,
+            reports,
             term: None,
             is_released: false,
             known: Vec::new(),
+            untaken: None,
         }
     }
 
@@ -104,8 +112,16 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
     fn publish(&self) {
         let held = self.followed.iter().filter(|followed| followed.held.is_some());
         let held: Vec<_> = held.map(|followed| followed.network).collect();
-        self.published
-            .send_if_modified(|published| std::mem::replace(published, held.clone()) != held);
+        send_if_new(&self.reports.held, held);
+        let duplicates = self.followed.iter().filter_map(|followed| {
+            let held = followed.held.as_ref()?;
+            held.probing.alarm(followed.network.addr())
+        });
+        let alarms: Vec<_> = self.untaken.clone().into_iter().chain(duplicates).collect();
+        send_if_new(
+            &self.reports.alarm,
+            (!alarms.is_empty()).then(|| alarms.join("; ")),
+        );
     }
 
     /// Puts, renews and announces the addresses. Returns when to do it again; none if this member may not.
@@ -143,7 +159,10 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         for followed in &mut self.followed {
             may_hold()?;
             followed.announce();
+            followed.probe();
         }
+        let untaken = obstacles.first().map(with_causes);
+        self.untaken = untaken.map(|why| format!("the leader cannot take its virtual IP: {why}"));
         let held = self.followed.iter().filter_map(|followed| followed.held.as_ref());
         let unannounced = held.clone().filter_map(|held| held.unannounced.as_ref());
         let all: Vec<_> = obstacles.iter().chain(unannounced).map(with_causes).collect();
@@ -175,6 +194,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
             }
         }
         self.known.clear();
+        self.untaken = None;
     }
 }
 
@@ -210,6 +230,8 @@ impl Followed {
             interface,
             announcing: Announcing::new(now()),
             unannounced: None,
+            probing: Probing::new(now()),
+            probe: None,
         });
         Ok(())
     }
@@ -223,6 +245,23 @@ impl Followed {
             held.announcing.sent(address, now());
         }
     }
+
+    fn probe(&mut self) {
+        let Some(held) = &mut self.held else { return };
+        match held.probing.step(now()) {
+            // Whatever prevents a probe also prevents announcements, and is logged for those.
+            Some(Step::Send) => held.probe = Probe::send(self.network.addr(), &held.interface).ok(),
+            Some(Step::Collect) => {
+                let claimant = held.probe.take().and_then(Probe::other_claimant);
+                held.probing.heard(claimant, now());
+            }
+            None => {}
+        }
+    }
+}
+
+fn send_if_new<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
+    channel.send_if_modified(|published| std::mem::replace(published, value) != *published);
 }
 
 fn look_around(addresses: &Addresses) -> Result<(Kernel, Machine), Obstacle> {

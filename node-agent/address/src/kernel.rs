@@ -2,6 +2,7 @@
 //! It decides nothing.
 
 mod interfaces;
+mod probe;
 mod silence;
 
 use std::io;
@@ -25,6 +26,7 @@ use rustix::net::{
 
 use crate::announcement::{advertisement, arp};
 use crate::plan::{Interface, LIFETIME_SECONDS, Machine, Obstacle, Plan, Present};
+pub(crate) use probe::Probe;
 
 /// Longest wait for an answer. Linux has it ready when a request returns.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);

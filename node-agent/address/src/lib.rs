@@ -6,6 +6,7 @@
 //! plan.rs           pure: where an address belongs, and what is in its way
 //! hardware.rs       pure: a hardware address that moves with an address
 //! announcement.rs   pure: what neighbours are told, and when
+//! duplicate.rs      pure: probes for another machine that has an address
 //! holder.rs         the thread that looks, acts and waits
 //! kernel.rs         rtnetlink, and the sockets that announcements leave from
 //! user.rs           capabilities for a process that is not root
@@ -16,13 +17,15 @@
 //! A stopped process or a paused machine cannot remove its addresses, while another member begins to lead.
 //! So an address lives for one second, the shortest time that Linux knows, and [`follow`] renews it four
 //! times a second while its member may hold it. Linux removes it 0.8 to 1.3 s after the process stopped, or
-//! later on a very busy machine.
+//! later on a very busy machine. Linux reports each renewal to programs such as `ip monitor`. Fewer renewals
+//! would need a longer lifetime, or would let a busy leader lose its address.
 //!
 //! Until then two machines answer for the address, and neighbours may believe either. Therefore the new
 //! leader announces it again after that time, and every ten seconds from then on.
 
 mod addresses;
 mod announcement;
+mod duplicate;
 mod hardware;
 mod holder;
 mod kernel;
@@ -76,12 +79,34 @@ pub fn check(addresses: &Addresses) -> Result<(), Obstacle> {
 /// machine would therefore take the addresses from each other, for up to a quarter of a second.
 pub async fn follow(
     addresses: Addresses,
-    mut leads: watch::Receiver<Option<u64>>,
+    leads: watch::Receiver<Option<u64>>,
     may_hold: impl Fn() -> bool + Send + 'static,
     held: watch::Sender<Vec<IpNet>>,
     until: impl Future<Output = ()>,
 ) {
-    let holder = Holder::new(addresses, leads.clone(), may_hold, held);
+    let alarm = watch::Sender::default();
+    follow_reporting(addresses, leads, may_hold, Reports { held, alarm }, until).await;
+}
+
+/// Where [`follow_reporting`] publishes its state.
+#[derive(Debug, Default)]
+pub struct Reports {
+    /// The addresses that this machine has.
+    pub held: watch::Sender<Vec<IpNet>>,
+    /// While this member leads: why clients may not reach it at one of the addresses, and what to do. Either the
+    /// machine cannot take the address, or another machine has it too.
+    pub alarm: watch::Sender<Option<String>>,
+}
+
+/// As [`follow`], and also reports what needs the administrator.
+pub async fn follow_reporting(
+    addresses: Addresses,
+    mut leads: watch::Receiver<Option<u64>>,
+    may_hold: impl Fn() -> bool + Send + 'static,
+    reports: Reports,
+    until: impl Future<Output = ()>,
+) {
+    let holder = Holder::new(addresses, leads.clone(), may_hold, reports);
     // Room for one: whoever wakes up looks at everything.
     let (tell, told) = mpsc::sync_channel(1);
     let holding = tokio::task::spawn_blocking(move || holder.run(&told));

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use address::Addresses;
+use address::{Addresses, Reports};
 use anyhow::{Context as _, bail, ensure};
 use tokio::sync::{oneshot, watch};
 
@@ -252,7 +252,8 @@ fn member() -> anyhow::Result<()> {
     }
     let may_hold = Arc::new(AtomicBool::new(false));
     let (leads, led) = watch::channel(None);
-    let (held, mut holds) = watch::channel(Vec::new());
+    let (held, holds) = watch::channel(Vec::new());
+    let (alarm, alarms) = watch::channel(None);
     let (stop, stopped) = oneshot::channel::<()>();
     let lease = Arc::clone(&may_hold);
     std::thread::spawn(move || {
@@ -272,11 +273,6 @@ fn member() -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let tells = async {
-            while holds.changed().await.is_ok() {
-                println!("holds {:?}", *holds.borrow_and_update());
-            }
-        };
         let until = async { drop(stopped.await) };
         let asked = AtomicUsize::new(1);
         let may_hold = move || {
@@ -286,10 +282,18 @@ fn member() -> anyhow::Result<()> {
             }
             lease.load(Ordering::SeqCst)
         };
-        let follows = address::follow(addresses, led, may_hold, held, until);
-        tokio::join!(follows, tells);
+        let follows = address::follow_reporting(addresses, led, may_hold, Reports { held, alarm }, until);
+        tokio::join!(follows, print("holds", holds), print("alarm", alarms));
     });
     Ok(())
+}
+
+/// Prints each new value of a member's report.
+async fn print<T: std::fmt::Debug>(name: &str, mut report: watch::Receiver<T>) {
+    while report.changed().await.is_ok() {
+        let line = format!("{name} {:?}\n", *report.borrow_and_update());
+        std::io::stdout().write_all(line.as_bytes()).ok();
+    }
 }
 
 /// How a machine has the group's address: the words of `ip`, or none.
@@ -575,6 +579,31 @@ fn member_that_gave_up_root_holds_addresses() -> anyhow::Result<()> {
 }
 
 #[test]
+fn duplicate_address_raises_an_alarm_until_it_is_gone() -> anyhow::Result<()> {
+    isolated("duplicate_address_raises_an_alarm_until_it_is_gone", || {
+        // A second interface of the leader's machine responds for its addresses, too. That is no duplicate.
+        run("ip link add extra type veth peer name eth1 netns first")?;
+        run("ip link set extra master client up")?;
+        run("ip -n first link set eth1 up")?;
+        run(&format!("ip -n second address add {IPV4} dev eth0"))?;
+        run(&format!("ip -n second address add {IPV6} dev eth0 nodad"))?;
+        let mac = word_after(&run("ip -n second -o link show eth0")?, "link/ether").context("it has one")?;
+        let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;
+        first.order("lead")?;
+        first.says(&format!("holds [{IPV4}, {IPV6}]"))?;
+        let alarm = first.says(&format!("{mac} also has the virtual IP fd00::2"))?;
+        ensure!(
+            alarm.contains(&format!("{mac} also has the virtual IP 10.0.0.2")),
+            "{alarm}"
+        );
+        for network in [IPV4, IPV6] {
+            run(&format!("ip -n second address del {network} dev eth0"))?;
+        }
+        first.says("alarm None").map(drop)
+    })
+}
+
+#[test]
 fn address_that_a_person_configured_stays() -> anyhow::Result<()> {
     isolated("address_that_a_person_configured_stays", || {
         let mut first = Member::start("first", IPV4)?;
@@ -605,6 +634,7 @@ fn errors_say_what_to_do_and_do_not_last() -> anyhow::Result<()> {
         first.says("Its networks are 10.0.0.0/24 on eth0")?;
         first.order("lead")?;
         first.says("this machine has no address in the network of 192.168.0.2/24")?;
+        first.says("the leader cannot take its virtual IP")?;
         run("ip -n first address add 192.168.0.1/24 dev eth0")?;
         first.says("holds [192.168.0.2/24]")?;
         Ok(())

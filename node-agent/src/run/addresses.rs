@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use address::Addresses;
+use address::{Addresses, Reports};
 use anyhow::{Context, ensure};
 use operator_api::AgentConfig;
 use operator_api::config::POD_USER;
 use replication::{Node, Shutdown};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// Goes on as the user of all members, if this process is root in a pod: a pod that holds addresses begins as root.
@@ -45,16 +44,20 @@ impl Holding {
     pub(super) fn start(addresses: Addresses, node: &Node) -> Self {
         let (mut task, stop) = (JoinSet::new(), Shutdown::new());
         let (leads, lease, stopped) = (node.listening(), node.lease(), stop.clone());
+        let (reports, health) = (Reports::default(), node.health());
+        let mut alarms = reports.alarm.subscribe();
         task.spawn(async move {
-            let held = watch::Sender::default();
-            address::follow(
-                addresses,
-                leads,
-                move || lease.is_valid(),
-                held,
-                stopped.requested(),
-            )
-            .await;
+            let may_hold = move || lease.is_valid();
+            let follow = address::follow_reporting(addresses, leads, may_hold, reports, stopped.requested());
+            let report = async {
+                while alarms.changed().await.is_ok() {
+                    match alarms.borrow_and_update().clone() {
+                        Some(alarm) => health.trouble(HEALTH_PART, alarm),
+                        None => health.well(HEALTH_PART),
+                    }
+                }
+            };
+            tokio::join!(follow, report);
         });
         Self { task, stop }
     }
@@ -67,6 +70,8 @@ impl Holding {
             .ok();
     }
 }
+
+const HEALTH_PART: &str = "virtual IP";
 
 /// Mostly it takes some milliseconds.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
