@@ -29,6 +29,12 @@ impl Storage {
     /// Sends no request, and creates no directory.
     pub(super) fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
         let place = config.place.clone();
+        // Messages and reports show the place, so it must hold no secret.
+        if has_credentials(&place) {
+            return Err(anyhow!(
+                "the archive's URL holds credentials: write s3://BUCKET/PREFIX, and pass them with --s3-credentials"
+            ));
+        }
         let kind = match place.strip_prefix("s3://") {
             Some(bucket) => Bucket::open(bucket, config).map(|bucket| Kind::Bucket(Box::new(bucket))),
             None if place.is_empty() || place.contains("://") => {
@@ -103,3 +109,38 @@ pub(super) const META: &str = "meta";
 
 /// How much of a file is read at once.
 const READ_BYTES: usize = 256 << 10;
+
+/// Whether a place is a URL with `USER:PASSWORD@` or `USER@`. A secret key may hold slashes, and a prefix an `@`.
+fn has_credentials(place: &str) -> bool {
+    let userinfo = place.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
+    userinfo.is_some_and(|(before, _)| {
+        before
+            .split_once('/')
+            .is_none_or(|(first, _)| first.contains(':'))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_in_the_place_are_refused_and_not_shown() {
+        for place in [
+            "s3://key:secret@bucket/kv",
+            "s3://key:a/secret@bucket",
+            "https://secret@host/kv",
+        ] {
+            let config = ArchiveConfig {
+                place: place.to_owned(),
+                ..ArchiveConfig::default()
+            };
+            let error = format!("{:#}", Storage::open(&config).err().unwrap());
+            assert!(
+                error.contains("holds credentials") && !error.contains("secret"),
+                "{error}"
+            );
+        }
+        assert!(!has_credentials("s3://bucket/site@1") && !has_credentials("/backups/a:b@c"));
+    }
+}
