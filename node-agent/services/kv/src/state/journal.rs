@@ -23,6 +23,10 @@ pub struct Entry {
     pub value: Value,
 }
 
+/// Where restores made a journal skip numbers: the number of a kept entry, and that of the entry after it. There is at
+/// most one gap for each entry.
+pub(super) type Gaps = BTreeMap<u64, u64>;
+
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(super) struct Journals {
     journals: BTreeMap<Arc<str>, Journal>,
@@ -34,9 +38,12 @@ pub(super) struct Journals {
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 struct Journal {
-    /// Number of the last entry that was dropped. The first one that is kept has the next number.
+    /// The number before that of the first entry that is kept.
     dropped: u64,
     entries: VecDeque<Entry>,
+    /// Snapshots hold these in a part of their own.
+    #[serde(skip)]
+    gaps: Gaps,
     #[serde(skip)]
     bytes: usize,
 }
@@ -70,11 +77,30 @@ impl Journals {
         self.journals.len()
     }
 
-    /// Numbers all entries anew, beyond `number`. Readers that come back with an old number learn that those
-    /// entries are gone.
+    /// Makes the numbers of all later entries greater than `number`. Stored entries keep theirs.
     pub(super) fn count_from(&mut self, number: u64) {
         for journal in self.journals.values_mut() {
-            journal.dropped = journal.dropped.max(number);
+            if journal.number_at(journal.entries.len()) <= number {
+                journal.gaps.insert(journal.last(), number + 1);
+            }
+        }
+    }
+
+    /// The gaps of the journals that have any.
+    pub(super) fn gaps(&self) -> BTreeMap<Arc<str>, Gaps> {
+        let restored = self
+            .journals
+            .iter()
+            .filter(|(_, journal)| !journal.gaps.is_empty());
+        restored
+            .map(|(name, journal)| (name.clone(), journal.gaps.clone()))
+            .collect()
+    }
+
+    /// The inverse of [`Journals::gaps`].
+    pub(super) fn set_gaps(&mut self, mut gaps: BTreeMap<Arc<str>, Gaps>) {
+        for (name, journal) in &mut self.journals {
+            journal.gaps = gaps.remove(name).unwrap_or_default();
         }
     }
 
@@ -126,7 +152,7 @@ impl Journals {
         let ends = self.journals.iter().flat_map(|(name, journal)| {
             let skipped = journal.entries.len().saturating_sub(most);
             let end = journal.entries.iter().enumerate().skip(skipped);
-            end.map(move |(place, entry)| (&**name, journal.dropped + 1 + place as u64, entry))
+            end.map(move |(place, entry)| (&**name, journal.number_at(place), entry))
         });
         let mut tail: Vec<_> = ends.collect();
         tail.sort_by_key(|(_, _, entry)| entry.unix_ms);
@@ -140,7 +166,19 @@ impl Journal {
     }
 
     fn last(&self) -> u64 {
-        self.dropped + self.count()
+        self.entries
+            .len()
+            .checked_sub(1)
+            .map_or(self.dropped, |place| self.number_at(place))
+    }
+
+    /// The number of the entry at this place of `entries`.
+    fn number_at(&self, place: usize) -> u64 {
+        let skip = |number, (&before, &after): (&u64, &u64)| match number > before {
+            true => number + (after - before - 1),
+            false => number,
+        };
+        self.gaps.iter().fold(self.dropped + 1 + place as u64, skip)
     }
 
     fn append(&mut self, entry: Entry) {
@@ -150,7 +188,8 @@ impl Journal {
         while self.entries.len() > ENTRIES_MAX || (self.bytes > BYTES_MAX && self.entries.len() > 1) {
             if let Some(oldest) = self.entries.pop_front() {
                 self.bytes -= oldest.bytes();
-                self.dropped += 1;
+                let number = self.dropped + 1;
+                self.dropped = self.gaps.remove(&number).map_or(number, |next| next - 1);
             }
         }
     }
@@ -158,13 +197,16 @@ impl Journal {
     fn read(&self, from: Option<u64>) -> Result<impl Iterator<Item = (u64, &Entry)>, Compacted> {
         let oldest = self.dropped + 1;
         let from = from.unwrap_or(oldest);
-        let Some(skipped) = from.checked_sub(oldest) else {
+        if from < oldest {
             return Err(Compacted { oldest });
-        };
-        let skipped = usize::try_from(skipped)
+        }
+        let gaps = self.gaps.range(..from);
+        let unused: u64 = gaps.map(|(before, after)| from.min(*after) - before - 1).sum();
+        let skipped = usize::try_from(from - oldest - unused)
             .unwrap_or(usize::MAX)
             .min(self.entries.len());
-        Ok((from..).zip(self.entries.range(skipped..)))
+        let numbers = (skipped..).map(|place| self.number_at(place));
+        Ok(numbers.zip(self.entries.range(skipped..)))
     }
 }
 
@@ -215,6 +257,33 @@ mod tests {
         assert_eq!(tail, [("j", 3), ("k", 1)]);
         assert!(journals.remove("j") && !journals.remove("j"));
         assert_eq!(journals.bytes(), 6);
+    }
+
+    #[test]
+    fn readers_continue_across_the_gaps_of_restores() {
+        let mut journals = Journals::default();
+        for restored_at in [&[100][..], &[150, 200]] {
+            append(&mut journals, "j", "x");
+            append(&mut journals, "j", "x");
+            let last = journals.last("j");
+            restored_at.iter().for_each(|at| journals.count_from(*at));
+            assert_eq!(journals.last("j"), last);
+            assert_eq!(numbers(&journals, Some(last + 1)), Ok(vec![]));
+        }
+        assert_eq!(append(&mut journals, "j", "x"), Outcome::Appended { index: 201 });
+        let all = [1, 2, 101, 102, 201];
+        for from in (1..=203).chain([u64::MAX]) {
+            let expected = all.into_iter().filter(|number| *number >= from).collect();
+            assert_eq!(numbers(&journals, Some(from)), Ok(expected), "from {from}");
+        }
+        assert_eq!(journals.tail(1)[0].1, 201);
+        // The first two entries make room, and take their gap with them.
+        for _ in 0..ENTRIES_MAX - 3 {
+            append(&mut journals, "j", "x");
+        }
+        assert_eq!(numbers(&journals, Some(2)), Err(Compacted { oldest: 101 }));
+        assert_eq!(numbers(&journals, None).unwrap()[..4], [101, 102, 201, 202]);
+        assert_eq!(journals.gaps()["j"], Gaps::from([(102, 201)]));
     }
 
     #[test]

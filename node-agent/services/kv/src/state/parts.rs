@@ -40,6 +40,8 @@ const OWNED_SESSIONS: u8 = 6;
 const OWNED_LEASES: u8 = 7;
 const EXTENT: u8 = 8;
 const PAST: u8 = 9;
+/// Only a group that this version or a later one restored has this part, so it has no older members.
+const JOURNAL_GAPS: u8 = 10;
 
 /// A state as it was at one moment. It shares keys and values with the state, which goes on.
 pub(super) struct Frozen {
@@ -73,6 +75,10 @@ impl Frozen {
         }
         if let Some(extent) = &state.extent {
             put_in(&mut after, EXTENT, extent);
+        }
+        let gaps = state.journals.gaps();
+        if !gaps.is_empty() {
+            put_in(&mut after, JOURNAL_GAPS, &gaps);
         }
         Self {
             store: Store {
@@ -143,6 +149,7 @@ pub(super) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             OWNED_SESSIONS => put(from, &mut owned)?,
             OWNED_LEASES => put(from, &mut lease_owners)?,
             EXTENT => state.extent = Some(take(from)?),
+            JOURNAL_GAPS => state.journals.set_gaps(take(from)?),
             // It is the last one: what it adds to is there.
             PAST => take::<StoredPast>(from)?.add_to(&mut state),
             other => {

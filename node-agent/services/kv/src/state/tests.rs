@@ -240,6 +240,26 @@ fn golden_bytes_of_a_cache() {
 }
 
 #[test]
+fn golden_bytes_of_restored_journals() {
+    let numbers = |bytes: &[u8]| {
+        let mut state = KvState::restore(bytes).unwrap();
+        assert_eq!(state.snapshot(), bytes);
+        let (journal, value) = ("j".into(), "e".into());
+        apply(&mut state, Change::Append { journal, value });
+        let entries = state.journal("j", None).unwrap().unwrap();
+        entries.map(|(number, _)| number).collect::<Vec<_>>()
+    };
+    const STORE: &[u8] = b"\x02\0\0\0\0\0\0";
+    // Older versions renumbered the stored entry.
+    assert_eq!(
+        numbers(&[STORE, b"\x05\x01\x01j\x64\x01\0\x01e"].concat()),
+        [101, 102]
+    );
+    let with_gap = b"\x05\x01\x01j\0\x01\0\x01e\x0a\x01\x01j\x01\x01\x65";
+    assert_eq!(numbers(&[STORE, with_gap].concat()), [1, 101]);
+}
+
+#[test]
 fn group_of_a_backup_uses_no_number_again() {
     const BEGIN: u64 = 1_800_000_000_000_000;
     let append = |journal: &str| Change::Append {
@@ -254,12 +274,15 @@ fn group_of_a_backup_uses_no_number_again() {
     let mut state = KvState::restore(&state.snapshot()).unwrap();
     // Whoever goes on from a number of the old group learns that something is missing.
     assert_eq!(state.changes(7).err(), Some(Compacted { oldest: BEGIN + 1 }));
-    let journal = state.journal("j", Some(2)).unwrap();
-    assert_eq!(journal.err(), Some(Compacted { oldest: BEGIN + 1 }));
     assert_eq!(apply(&mut state, set("a", "2")), done(BEGIN + 1));
     assert_eq!(
         apply(&mut state, append("j")),
-        Outcome::Appended { index: BEGIN + 2 }
+        Outcome::Appended { index: BEGIN + 1 }
+    );
+    let entries = state.journal("j", Some(1)).unwrap().unwrap();
+    assert_eq!(
+        entries.map(|(number, _)| number).collect::<Vec<_>>(),
+        [1, BEGIN + 1]
     );
     // The old group may have had a journal of this name after the backup, so its numbers are not used again.
     assert_eq!(
