@@ -89,7 +89,7 @@ pub(super) fn answer(
         )),
         Settled::Outcome(Outcome::Full) => Err(Refusal::new(
             StatusCode::INSUFFICIENT_STORAGE,
-            "the group holds as many of these as it can: nothing was done",
+            change.limit_reached(),
         )),
         Settled::Outcome(Outcome::NoLease) => Err(Refusal::new(
             StatusCode::NOT_FOUND,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Compacted, Outcome, Value};
 
 /// Journals that exist at a time; a further one is refused.
-const JOURNALS_MAX: usize = 1024;
+pub(super) const JOURNALS_MAX: usize = 1024;
 /// Entries that a journal keeps.
 const ENTRIES_MAX: usize = 10_000;
 /// Bytes of entries that a journal keeps.

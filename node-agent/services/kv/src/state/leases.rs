@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Key, Owner};
 
 /// Leases that exist at a time; a further one is refused.
-const LEASES_MAX: usize = 65_536;
+pub(super) const LEASES_MAX: usize = 65_536;
 
 /// All leases, and all keys that expire.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Outcome, Value};
 
 /// Servers whose logs are extracted; a log of a further one is refused.
-const SERVERS_MAX: usize = 4096;
+pub(super) const SERVERS_MAX: usize = 4096;
 /// Logs of one server that are remembered: the current one, and those that were rotated away last.
 const GENERATIONS_MAX: usize = 4;
 /// How many first lines of a log are kept, to tell it from others.

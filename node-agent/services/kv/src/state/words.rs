@@ -1,12 +1,35 @@
-//! Commands in words, for people who look at the log. Values stay out of them.
+//! Commands in words, for people who look at the log or read a refusal. Values stay out of them.
 
 use replication::Words;
 
+use super::journal::JOURNALS_MAX;
+use super::leases::LEASES_MAX;
+use super::logs::SERVERS_MAX;
 use super::{Change, Command};
 
 pub(super) fn describe(command: &Command) -> Words {
     let Command::Batch(requests) = command;
     Words::of(requests.iter().map(|request| change(&request.change)))
+}
+
+impl Change {
+    /// Which limit the change has reached if its outcome is `Full`, and what the client can do.
+    pub(crate) fn limit_reached(&self) -> String {
+        let (count, things, advice) = match self {
+            Self::Append { .. } => (
+                JOURNALS_MAX,
+                "journals",
+                "remove one, or append to an existing one",
+            ),
+            Self::Grant { .. } | Self::GrantAs { .. } => {
+                (LEASES_MAX, "leases", "revoke one, or let keys share a lease")
+            }
+            Self::Extract { .. } => (SERVERS_MAX, "server logs", "use the name of a known server"),
+            // A client reused the number of a request that had reached a limit.
+            _ => return "the request of this number reached a limit: nothing was done".to_owned(),
+        };
+        format!("the store has reached its limit of {count} {things}: {advice}")
+    }
 }
 
 /// What a change does, and the name of the key, journal or server that it does it to.
@@ -38,6 +61,18 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
 mod tests {
     use super::super::{Caller, Request};
     use super::*;
+
+    #[test]
+    fn reached_limit_is_named_with_its_number() {
+        let (journal, value) = ("j".into(), "e".into());
+        let append = Change::Append { journal, value };
+        assert!(append.limit_reached().contains("limit of 1024 journals"));
+        assert!(
+            Change::Grant { ttl_ms: 1 }
+                .limit_reached()
+                .contains("limit of 65536 leases")
+        );
+    }
 
     #[test]
     fn keys_are_named_and_values_are_not() {

@@ -263,7 +263,7 @@ impl Calls {
         match settled {
             Settled::Outcome(Outcome::Declined(why)) => Err(declined(why).into()),
             Settled::Outcome(Outcome::NoLease) => Err(declined(Declined::NoLease).into()),
-            Settled::Outcome(Outcome::Full) => Err(Error::RequestTooManyRequests.into()),
+            Settled::Outcome(Outcome::Full) => Err(Status::resource_exhausted(change.limit_reached())),
             // It took place, and what it read is not kept any more.
             Settled::Outcome(Outcome::Forgotten | Outcome::NoSession) | Settled::Unknown => {
                 Err(Error::TimeoutDueToLeaderFail.into())
