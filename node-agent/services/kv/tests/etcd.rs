@@ -696,3 +696,16 @@ async fn names_of_the_tokens_file_are_users() {
     let listed = group.ask(0, "POST", "/v3/cluster/member/list", "{}").await;
     assert_eq!(listed.status, 200, "{listed:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revision_zero_can_be_compacted_until_a_later_one_is() {
+    let group = Group::of_three().await;
+    let mut keys = KvClient::new(channel(&group, 0).await);
+    keys.put(put("k", "v")).await.unwrap();
+    let compacted = Some(Error::Compacted.text());
+    for (revision, error) in [(-1, compacted), (0, None), (2, None), (0, compacted)] {
+        let physical = false;
+        let done = keys.compact(CompactionRequest { revision, physical }).await;
+        assert_eq!(done.as_ref().err().map(Status::message), error, "{revision}");
+    }
+}

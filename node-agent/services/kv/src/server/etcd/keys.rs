@@ -151,6 +151,16 @@ impl Kv for Calls {
         if !caller.grant.allows(Level::Write, "") {
             return Err(Error::PermissionDenied.into());
         }
+        if request.get_ref().revision == 0 {
+            // There is nothing before revision 0, so the log needs no entry.
+            let read = |state: &KvState| (state.compacted(), state.revision());
+            return match self.read(&caller, read).await? {
+                (0, revision) => Ok(Response::new(CompactionResponse {
+                    header: Some(self.header(revision)),
+                })),
+                _ => Err(Error::Compacted.into()),
+            };
+        }
         let revision = requests::natural(request.get_ref().revision);
         match self.change(&caller, Change::Compact { revision }).await? {
             Outcome::Done { revision } => Ok(Response::new(CompactionResponse {

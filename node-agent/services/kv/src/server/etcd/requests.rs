@@ -17,7 +17,7 @@ use crate::state::{Key, Value};
 const OPS_MAX: usize = 128;
 /// Comparisons and steps of a transaction together with those of all within it: each step is checked against the others.
 const ALL_OPS_MAX: usize = 1024;
-/// How deep transactions may be within each other.
+/// Levels of transactions within the outermost one.
 const DEPTH_MAX: usize = 8;
 
 /// A number of which negative ones mean the same as 0.
@@ -96,7 +96,7 @@ pub(super) fn delete(message: &messages::DeleteRangeRequest) -> Result<Delete, E
 }
 
 pub(super) fn txn(message: &messages::TxnRequest) -> Result<Txn, Error> {
-    let txn = txn_within(message, DEPTH_MAX)?;
+    let txn = txn_within(message, 1 + DEPTH_MAX)?;
     if ops(&txn) > ALL_OPS_MAX {
         return Err(Error::TooManyOps);
     }
@@ -161,17 +161,29 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
         (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, target(u64::MAX)),
         (Err(_), Relation::Equal | Relation::Less) => (Relation::Less, target(0)),
     };
-    let (relation, target) = match (&message.target_union, CompareTarget::try_from(message.target)) {
-        (Some(TargetUnion::Version(version)), _) => number(Target::Version, *version),
-        (Some(TargetUnion::CreateRevision(revision)), _) => number(Target::Created, *revision),
-        (Some(TargetUnion::ModRevision(revision)), _) => number(Target::Modified, *revision),
-        (Some(TargetUnion::Value(value)), _) => (relation, Target::Value(Value::from(&value[..]))),
-        (Some(TargetUnion::Lease(lease)), _) => (relation, Target::Lease(lease.cast_unsigned())),
-        (None, Ok(CompareTarget::Create)) => number(Target::Created, 0),
-        (None, Ok(CompareTarget::Mod)) => number(Target::Modified, 0),
-        (None, Ok(CompareTarget::Value)) => (relation, Target::Value(Value::empty())),
-        (None, Ok(CompareTarget::Lease)) => number(Target::Lease, 0),
-        (None, _) => number(Target::Version, 0),
+    // `target` says what is compared. An operand of another kind counts as left out.
+    let target = CompareTarget::try_from(message.target).unwrap_or(CompareTarget::Version);
+    let (relation, target) = match (target, &message.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(version))) => number(Target::Version, *version),
+        (CompareTarget::Version, _) => number(Target::Version, 0),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(at))) => number(Target::Created, *at),
+        (CompareTarget::Create, _) => number(Target::Created, 0),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(at))) => number(Target::Modified, *at),
+        (CompareTarget::Mod, _) => number(Target::Modified, 0),
+        (CompareTarget::Value, Some(TargetUnion::Value(value))) => {
+            (relation, Target::Value(Value::from(&value[..])))
+        }
+        (CompareTarget::Value, _) => (relation, Target::Value(Value::empty())),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(lease)))
+            if matches!(relation, Relation::Greater | Relation::Less) =>
+        {
+            number(Target::Lease, *lease)
+        }
+        // A client may have chosen a negative id, which the store holds as a large one.
+        (CompareTarget::Lease, Some(TargetUnion::Lease(lease))) => {
+            (relation, Target::Lease(lease.cast_unsigned()))
+        }
+        (CompareTarget::Lease, _) => number(Target::Lease, 0),
     };
     Ok(Compare {
         span: span(&message.key, &message.range_end)?,
@@ -286,11 +298,40 @@ mod tests {
         assert_eq!(read(vec![deleting("a", ""); OPS_MAX]), Ok(()));
         assert_eq!(read(vec![deleting("a", ""); OPS_MAX + 1]), Err(Error::TooManyOps));
         let deep = |depth| (0..depth).fold(putting("a"), |within, _| inner(vec![within], vec![]));
-        assert_eq!(read(vec![deep(DEPTH_MAX - 1)]), Ok(()));
-        assert_eq!(read(vec![deep(DEPTH_MAX)]), Err(Error::TooManyOps));
+        assert_eq!(read(vec![deep(8)]), Ok(()));
+        assert_eq!(read(vec![deep(9)]), Err(Error::TooManyOps));
         let wide = |inner_txns| vec![inner(vec![deleting("a", ""); OPS_MAX - 1], vec![]); inner_txns];
         assert_eq!(read(wide(ALL_OPS_MAX / OPS_MAX)), Ok(()));
         assert_eq!(read(wide(ALL_OPS_MAX / OPS_MAX + 1)), Err(Error::TooManyOps));
+    }
+
+    #[test]
+    fn comparison_follows_its_target_and_not_its_operand() {
+        let read = |target: CompareTarget, operand| {
+            let message = messages::Compare {
+                key: "k".into(),
+                target: target.into(),
+                target_union: Some(operand),
+                ..Default::default()
+            };
+            compare(&message).unwrap().target
+        };
+        assert_eq!(
+            read(CompareTarget::Mod, TargetUnion::ModRevision(7)),
+            Target::Modified(7)
+        );
+        assert_eq!(
+            read(CompareTarget::Mod, TargetUnion::Version(7)),
+            Target::Modified(0)
+        );
+        assert_eq!(
+            read(CompareTarget::Version, TargetUnion::Value("v".into())),
+            Target::Version(0)
+        );
+        assert_eq!(
+            read(CompareTarget::Value, TargetUnion::Lease(7)),
+            Target::Value(Value::empty())
+        );
     }
 
     #[test]
