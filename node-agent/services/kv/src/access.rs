@@ -13,7 +13,7 @@ use kv_api::{Operation, Refusal, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::state::etcd::Span;
-use crate::state::{Owner, Step, Transaction};
+use crate::state::{KvState, Owner, Step, Transaction};
 pub(crate) use tokens::TokenDigest;
 pub use tokens::Tokens;
 
@@ -28,7 +28,7 @@ pub enum Level {
     Read,
     /// Read and change.
     Write,
-    /// See the outbox, which holds writes of all callers. That needs the empty prefix; with another one this
+    /// See the outbox, which holds writes of all callers, and inspect or revoke any lease. That needs the empty prefix; with another one this
     /// level allows no more than `write`.
     Admin,
 }
@@ -146,6 +146,25 @@ impl Grant {
     pub fn writes_somewhere(&self) -> bool {
         let granted = self.granted.as_ref();
         granted.is_none_or(|granted| granted.rules.iter().any(|(has, _)| *has >= Level::Write))
+    }
+
+    /// The prefixes of the names that may be written.
+    pub(crate) fn writable(&self) -> Vec<Arc<str>> {
+        let Some(granted) = &self.granted else {
+            return vec!["".into()];
+        };
+        let rules = granted.rules.iter().filter(|(has, _)| *has >= Level::Write);
+        rules.map(|(_, prefix)| prefix.clone()).collect()
+    }
+
+    /// Whether the caller has `admin` without a prefix, or the store asks for no tokens.
+    pub(crate) fn is_administrator(&self) -> bool {
+        self.allows(Level::Admin, "")
+    }
+
+    /// Whether the caller may see a lease: its own, or any as an administrator.
+    pub(crate) fn may_inspect(&self, state: &KvState, lease: u64) -> bool {
+        self.is_administrator() || !state.is_foreign_lease(lease, self.owner())
     }
 
     /// The name of the caller's token; none where the store asks for none.

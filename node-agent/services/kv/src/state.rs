@@ -25,6 +25,7 @@ mod words;
 use std::collections::btree_map::Entry as Place;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 
 use replication::{Frozen, LogTime, NodeId, RestoreError, State, Words};
 use serde::{Deserialize, Serialize};
@@ -240,18 +241,7 @@ impl KvState {
                 None => Outcome::Full,
             },
             Change::Revoke { lease } => self.revoke(lease),
-            Change::Append { journal, value } => {
-                let entry = Entry {
-                    unix_ms: at.unix_ms,
-                    value,
-                };
-                let begin = if self.revision < RESTORED_MIN {
-                    0
-                } else {
-                    self.revision
-                };
-                self.journals.append(journal, entry, begin)
-            }
+            Change::Append { journal, value } => self.append(at, journal, value),
             Change::RemoveJournal { journal } => match self.journals.remove(&journal) {
                 true => Outcome::Done {
                     revision: self.revision,
@@ -278,7 +268,21 @@ impl KvState {
             Change::KeepPast { bytes_max } => self.keep_past(bytes_max),
             Change::Txn(txn) => self.carry_out(at, *txn),
             Change::Compact { revision } => self.compact(revision),
+            Change::Guarded { writable, change } => self.guarded(at, owner, &writable, *change),
         }
+    }
+
+    fn append(&mut self, at: LogTime, journal: Arc<str>, value: Value) -> Outcome {
+        let entry = Entry {
+            unix_ms: at.unix_ms,
+            value,
+        };
+        let begin = if self.revision < RESTORED_MIN {
+            0
+        } else {
+            self.revision
+        };
+        self.journals.append(journal, entry, begin)
     }
 
     /// Makes old revisions readable from now on.

@@ -74,6 +74,69 @@ async fn member_that_is_behind_binds_no_key_to_a_lease_of_another_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lease_is_refused_to_other_tokens_and_an_administrator_can_revoke_it() {
+    let group = group_with_tokens().await;
+    let ask = async |token: &str, method: &str, path: &str, body: &str| {
+        group.ask_as(token, 0, method, path, body).await
+    };
+    let grant = async |token| ask(token, "POST", "/v1/leases?ttlSeconds=600", "").await.json["lease"].clone();
+    let (empty, used, own) = (grant(OPS).await, grant(OPS).await, grant(APP).await);
+    assert!(
+        ask(OPS, "PUT", &format!("/v1/kv/secret?lease={used}"), "v")
+            .await
+            .valid()
+    );
+    for lease in [empty, used] {
+        let id = format!(r#"{{"ID":{lease}}}"#);
+        for (method, path, body) in [
+            ("DELETE", format!("/v1/leases/{lease}"), ""),
+            ("GET", format!("/v1/leases/{lease}"), ""),
+            ("GET", format!("/v1/leases/{lease}?consistent=false"), ""),
+            ("POST", "/v3/lease/revoke".to_owned(), &id),
+            ("POST", "/v3/lease/timetolive".to_owned(), &id),
+        ] {
+            let refused = ask(APP, method, &path, body).await;
+            assert_eq!(refused.status, 403, "{method} {path}: {refused:?}");
+            assert!(!refused.json.to_string().contains("secret"), "{refused:?}");
+        }
+        assert!(ask(OPS, "GET", &format!("/v1/leases/{lease}"), "").await.valid());
+    }
+    for (token, count) in [(APP, 1), (OPS, 3)] {
+        let listed = ask(token, "POST", "/v3/lease/leases", "{}").await;
+        assert_eq!(
+            listed.json["leases"].as_array().unwrap().len(),
+            count,
+            "{listed:?}"
+        );
+    }
+    let path = format!("/v1/leases/{own}");
+    for (token, method) in [(APP, "GET"), (OPS, "GET"), (OPS, "DELETE")] {
+        assert!(ask(token, method, &path, "").await.valid(), "{method}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_id_that_is_granted_while_a_request_is_under_way_is_guarded() {
+    let group = group_with_tokens().await;
+    eventually("all members read guards", async || group.format(0) >= 3).await;
+    let ask = async |token: &str, method: &str, path: &str, body: &str| {
+        group.ask_as(token, 0, method, path, body).await
+    };
+    for id in 100..120 {
+        let (grant, attach) = (
+            format!(r#"{{"ID":{id},"TTL":600}}"#),
+            format!("/v1/kv/app/k?lease={id}"),
+        );
+        let (granted, attached) = tokio::join!(
+            ask(OPS, "POST", "/v3/lease/grant", &grant),
+            ask(APP, "PUT", &attach, "v")
+        );
+        assert_eq!(granted.status, 200, "{granted:?}");
+        assert!(matches!(attached.status, 403 | 404), "{attached:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_administrators_get_hashes_of_all_keys() {
     let group = group_with_tokens().await;
     for path in ["/v3/maintenance/hash", "/v3/maintenance/hashkv"] {

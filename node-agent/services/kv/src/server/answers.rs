@@ -9,6 +9,7 @@ use replication::NodeId;
 
 use super::writes::Settled;
 use crate::peer::NotOrdered;
+use crate::state::etcd::Declined;
 use crate::state::{Change, Item, Key, KvState, Outcome};
 
 /// The part of a row that names its key.
@@ -63,6 +64,15 @@ pub(super) fn refused(why: &NotOrdered) -> Refusal {
     Refusal::new(StatusCode::INSUFFICIENT_STORAGE, why.to_string())
 }
 
+/// The refusal of a lease that the caller may not use. It names neither the owner nor a key.
+pub(super) fn foreign_lease() -> Refusal {
+    let why = Declined::ForeignLease;
+    Refusal::new(
+        StatusCode::FORBIDDEN,
+        format!("{why}: grant one of your own with POST /v1/leases"),
+    )
+}
+
 pub(super) fn answer(
     settled: Settled,
     change: &Change,
@@ -91,6 +101,7 @@ pub(super) fn answer(
             StatusCode::INSUFFICIENT_STORAGE,
             change.limit_reached(),
         )),
+        Settled::Outcome(Outcome::Declined(Declined::ForeignLease)) => Err(foreign_lease()),
         Settled::Outcome(Outcome::NoLease) => Err(Refusal::new(
             StatusCode::NOT_FOUND,
             "there is no such lease (any more): nothing was done; grant one with POST /v1/leases?ttlSeconds=N",

@@ -280,6 +280,7 @@ pub(super) fn size(change: &Change) -> usize {
         Change::Merge { remembered, .. } => remembered.iter().map(size_of_one).sum(),
         Change::MergeFor { remembered, .. } => remembered.iter().map(|(_, one)| size_of_one(one)).sum(),
         Change::By { change, .. } => size(change),
+        Change::Guarded { writable, change } => size(change) + writable.iter().map(|prefix| prefix.len()).sum::<usize>(),
         Change::Extract { server, digests } => server.len() + digests.as_ref().len(),
     }
 }

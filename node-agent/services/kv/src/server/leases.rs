@@ -4,6 +4,7 @@
 //! While there is no leader, nobody can renew a lease, and yet time passes. So a new leader renews every
 //! lease for its whole TTL before it lets the log's time go on, as etcd's does.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -11,14 +12,15 @@ use kv_api::{Answer, Refusal, Row};
 use replication::Leadership;
 
 use super::Context;
-use super::answers::{self, timeout};
+use super::answers::{self, foreign_lease, timeout};
 use super::batcher::Proposal;
 use super::deadline::{Deadline, reached};
 use super::leader::NoOutcome;
 use super::perform::Client;
-use crate::access::Level;
 use crate::state::{Change, Command, Key, KvState, Owner, Request};
 
+/// The first log format that has [`Change::Guarded`].
+const GUARDED_FORMAT: u32 = 3;
 /// Bytes of keys and values in an answer, beyond which no further key of a lease is listed.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// How often the leader looks for what is due. A value that is stored meanwhile may end earlier than all
@@ -36,14 +38,16 @@ const RENEWALS_MAX: usize = 1000;
 
 impl Context {
     /// A lease, with its keys and the rest of its time.
-    pub(super) async fn lease(&self, id: u64, client: Client<'_>) -> Answer {
+    pub(super) async fn lease(&self, id: u64, client: Client<'_>) -> Result<Answer, Refusal> {
         let deadline = client.deadline;
         let read = |state: &KvState| {
-            let lease = state
-                .lease(id)
-                .map(|(_, ends_ms, keys)| (ends_ms, rows(state, keys)));
-            let ends = lease.as_ref().map(|(ends_ms, _)| *ends_ms);
-            (lease, ends)
+            let lease = state.lease(id);
+            let ends = lease.as_ref().map(|(_, ends_ms, _)| *ends_ms);
+            let shown = match client.grant.may_inspect(state, id) {
+                true => Ok(lease.map(|(_, ends_ms, keys)| (ends_ms, rows(state, keys)))),
+                false => Err(foreign_lease()),
+            };
+            (shown, ends)
         };
         let found = if client.terms.local {
             match self.recovered(deadline).await {
@@ -53,7 +57,7 @@ impl Context {
         } else {
             self.consistent_alive(deadline, read).await
         };
-        match found {
+        Ok(match found.transpose()? {
             None => timeout(),
             Some(None) => Answer::default(),
             Some(Some((ends_ms, (items, is_cut)))) => Answer {
@@ -64,59 +68,51 @@ impl Context {
                 more: is_cut,
                 ..Answer::default()
             },
-        }
+        })
     }
 
-    /// Ends a lease with its keys, if the caller may remove all of them.
-    pub(super) async fn revoke(&self, lease: u64, client: Client<'_>) -> Result<Answer, Refusal> {
-        let Some(keys) = self.keys_to_check(lease, client).await else {
-            return unchecked("which keys the lease has", client);
-        };
-        for key in keys {
-            client.grant.check(Level::Write, key.text().unwrap_or_default())?;
-        }
-        self.change(Change::Revoke { lease }, client).await
-    }
-
-    /// The keys of a lease that the caller must be allowed to remove before it may revoke it; `None` if no quorum tells them
-    /// in time. This member alone may be behind, and know neither the lease nor its keys.
-    pub(super) async fn keys_to_check(&self, id: u64, client: Client<'_>) -> Option<Vec<Key>> {
-        if client.grant.allows(Level::Write, "") {
-            return Some(Vec::new());
-        }
-        let lease = self.consistent(client.deadline, |state| state.lease(id)).await?;
-        Some(lease.map(|(_, _, keys)| keys).unwrap_or_default())
-    }
-
-    /// Refuses a change that renews another token's lease or lets keys end with it: both would give the
-    /// caller a share in it. Returns whether that is known: `false` if no quorum names an owner in time.
+    /// The change to propose, so that the caller uses no lease of another token. `None` if no quorum says in time whose
+    /// the leases are.
     ///
-    /// This is not decided in the order of the log, so it misses a lease whose id is granted while the change is under way.
-    pub(super) async fn check_leases(&self, change: &Change, client: Client<'_>) -> Result<bool, Refusal> {
-        let asking = client.owner();
-        if asking == Owner::NOBODY {
-            return Ok(true);
-        }
-        for lease in change.leases() {
-            let owner = |state: &KvState| state.lease_owner(lease);
-            let owner = match self.replica.local(owner) {
-                Some(owner) => Some(owner),
-                // The lease may have been granted a moment ago.
-                None => match self.consistent(client.deadline, owner).await {
-                    Some(owner) => owner,
-                    None => return Ok(false),
-                },
+    /// The log decides, once all members can read such an entry. Until then this member checks beforehand, which misses
+    /// what happens to a lease while the change is under way.
+    pub(super) async fn guard_leases<'a>(
+        &self,
+        change: &'a Change,
+        client: Client<'_>,
+    ) -> Result<Option<Cow<'a, Change>>, Refusal> {
+        let (caller, revokes) = (client.owner(), matches!(change, Change::Revoke { .. }));
+        let is_free = caller == Owner::NOBODY
+            || match revokes {
+                true => client.grant.is_administrator(),
+                false => change.leases().is_empty(),
             };
-            if owner.is_some_and(|owner| owner != Owner::NOBODY && owner != asking) {
-                return Err(Refusal::new(
-                    StatusCode::FORBIDDEN,
-                    format!(
-                        "lease {lease} was granted to another token: grant one of your own with POST /v1/leases"
-                    ),
-                ));
-            }
+        if is_free {
+            return Ok(Some(Cow::Borrowed(change)));
         }
-        Ok(true)
+        let writable = if revokes {
+            client.grant.writable()
+        } else {
+            Vec::new()
+        };
+        if self.replica.group_format() >= GUARDED_FORMAT {
+            let change = Box::new(change.clone());
+            return Ok(Some(Cow::Owned(Change::Guarded { writable, change })));
+        }
+        let check = |state: &KvState| state.may_use_leases(caller, &writable, change);
+        // This member may be behind, and know neither a lease nor its keys.
+        let check_here = |state: &KvState| {
+            let is_known = |lease: &u64| state.lease_owner(*lease).is_some();
+            (!revokes && change.leases().iter().all(is_known)).then(|| check(state))
+        };
+        let is_allowed = match self.replica.local(check_here) {
+            None => self.consistent(client.deadline, check).await,
+            known => known,
+        };
+        match is_allowed {
+            Some(false) => Err(foreign_lease()),
+            allowed => Ok(allowed.map(|_| Cow::Borrowed(change))),
+        }
     }
 
     /// Reads what a quorum has stored. If some of it should have ended by now, as far as this member knows

@@ -86,13 +86,13 @@ impl Context {
     /// Has a quorum carry out a change, if the caller may use the leases that it names and there is room.
     pub(super) async fn change(&self, change: Change, client: Client<'_>) -> Result<Answer, Refusal> {
         let deadline = client.deadline;
-        if !self.check_leases(&change, client).await? {
+        let Some(guarded) = self.guard_leases(&change, client).await? else {
             return unchecked("whose the lease is", client);
-        }
+        };
         if let Some(reason) = self.no_room(&change, deadline).await {
             return self.without_room(reason, &change, client).await;
         }
-        let (settled, request) = self.carry_out(&change, client).await;
+        let (settled, request) = self.carry_out(&guarded, client).await;
         answer(settled, &change, request)
     }
 

@@ -162,6 +162,14 @@ pub enum Change {
         /// The oldest revision that stays readable.
         revision: u64,
     },
+    /// Carries out a change only if its caller may use the leases that it names; see `KvState::may_use_leases`. Members
+    /// read this from log format 3 on.
+    Guarded {
+        /// For a revocation, the key prefixes that the caller may write; otherwise empty.
+        writable: Vec<Arc<str>>,
+        /// The change; never a `By` or another `Guarded`.
+        change: Box<Change>,
+    },
 }
 
 impl Change {

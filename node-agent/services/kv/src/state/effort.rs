@@ -22,7 +22,7 @@ fn is_wide(change: &Change) -> bool {
     match change {
         Change::Revoke { .. } | Change::Compact { .. } | Change::KeepPast { .. } | Change::Mirror(_) => true,
         Change::Txn(txn) => is_wide_txn(txn),
-        Change::By { change, .. } => is_wide(change),
+        Change::By { change, .. } | Change::Guarded { change, .. } => is_wide(change),
         _ => false,
     }
 }

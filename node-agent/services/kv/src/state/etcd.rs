@@ -329,6 +329,9 @@ pub enum Declined {
     /// There is a lease of this id already.
     #[error("there is such a lease already")]
     LeaseExists,
+    /// The caller may not use a lease. Only a guarded change has this outcome.
+    #[error("the lease was granted to another token, or has keys that this token may not remove")]
+    ForeignLease,
 }
 
 impl Step {

@@ -1,10 +1,15 @@
-//! The owner of numbered requests. A session belongs to the token that opened it. For callers with another
-//! token it does not exist, so that nobody learns or is given a stranger's answer.
+//! The owner of numbered requests and of leases. A session belongs to the token that opened it. For callers with another
+//! token it does not exist, so that nobody learns or is given a stranger's answer. A lease belongs to the token that
+//! it was granted to.
 
+use std::sync::Arc;
+
+use replication::LogTime;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::Change;
+use super::etcd::Declined;
+use super::{Change, Key, KvState, Outcome};
 
 /// A digest of the name of a caller's token. The token itself may be renewed under its name: a repeated
 /// request then still counts as the same one. [`Owner::NOBODY`] where the store asks for no tokens.
@@ -55,6 +60,43 @@ impl Change {
         match self {
             Self::By { caller, change } => (caller, *change),
             other => (Caller::default(), other),
+        }
+    }
+}
+
+impl KvState {
+    /// Whether a lease was granted to a token other than the caller's.
+    pub(crate) fn is_foreign_lease(&self, lease: u64, caller: Owner) -> bool {
+        let owner = self.leases.owner(lease);
+        owner.is_some_and(|owner| owner != Owner::NOBODY && owner != caller)
+    }
+
+    /// Whether a caller may use the leases that a change renews, attaches keys to or revokes. None may be another token's,
+    /// and each key of a revoked lease must have one of the prefixes in `writable`.
+    pub(crate) fn may_use_leases(&self, caller: Owner, writable: &[Arc<str>], change: &Change) -> bool {
+        let Change::Revoke { lease } = change else {
+            let mut leases = change.leases().into_iter();
+            return !leases.any(|lease| self.is_foreign_lease(lease, caller));
+        };
+        let is_writable = |key: &Key| writable.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+        !self.is_foreign_lease(*lease, caller)
+            && self
+                .leases
+                .get(*lease)
+                .is_none_or(|(_, _, mut keys)| keys.all(is_writable))
+    }
+
+    /// Applies a [`Change::Guarded`].
+    pub(super) fn guarded(
+        &mut self,
+        at: LogTime,
+        caller: Owner,
+        writable: &[Arc<str>],
+        change: Change,
+    ) -> Outcome {
+        match self.may_use_leases(caller, writable, &change) {
+            true => self.change(at, caller, change),
+            false => Outcome::Declined(Declined::ForeignLease),
         }
     }
 }

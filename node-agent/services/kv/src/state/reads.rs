@@ -98,7 +98,7 @@ impl Change {
                 steps.any(|step| matches!(step, Step::Get { .. }))
             }
             Self::Txn(txn) => txn_reads(txn),
-            Self::By { change, .. } => change.reads(),
+            Self::By { change, .. } | Self::Guarded { change, .. } => change.reads(),
             _ => false,
         }
     }

@@ -53,7 +53,7 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::Append { journal, .. } => ("append to a journal", Some(journal)),
         Change::RemoveJournal { journal } => ("remove a journal", Some(journal)),
         Change::Mirror(_) => ("copy from the group", None),
-        Change::By { change: asked, .. } => self::change(asked),
+        Change::By { change: asked, .. } | Change::Guarded { change: asked, .. } => self::change(asked),
     }
 }
 

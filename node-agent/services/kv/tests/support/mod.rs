@@ -279,6 +279,11 @@ impl Group {
         kv::server::detail(&member.replica, self.address(number), QUOTA_BYTES, &member.shown)
     }
 
+    /// The log format that a member knows the whole group to read.
+    pub(crate) fn format(&self, number: usize) -> u32 {
+        self.members[&number].replica.group_format()
+    }
+
     /// Keeps a member from applying entries until the answer is dropped. It still stores them.
     pub(crate) async fn hold_back(&self, number: usize) -> std::sync::mpsc::Sender<()> {
         let replica = self.members[&number].replica.clone();

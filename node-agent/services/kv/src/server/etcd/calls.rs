@@ -253,13 +253,13 @@ impl Calls {
         if let Change::Txn(txn) = &change {
             self.check_puts(txn)?;
         }
-        if !context.check_leases(&change, client).await.map_err(refused)? {
+        let Some(guarded) = context.guard_leases(&change, client).await.map_err(refused)? else {
             return Err(Error::NoLeader.into());
-        }
+        };
         if context.no_room(&change, caller.deadline).await.is_some() {
             return Err(Error::NoSpace.into());
         }
-        let (settled, _) = context.carry_out(&change, client).await;
+        let (settled, _) = context.carry_out(&guarded, client).await;
         match settled {
             Settled::Outcome(Outcome::Declined(why)) => Err(declined(why).into()),
             Settled::Outcome(Outcome::NoLease) => Err(declined(Declined::NoLease).into()),

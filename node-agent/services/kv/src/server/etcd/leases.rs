@@ -60,10 +60,6 @@ impl Lease for Calls {
         let caller = self.begin(request.metadata()).await?;
         check_somewhere(&caller)?;
         let lease = request.into_inner().id.cast_unsigned();
-        let keys = self.context.keys_to_check(lease, caller.client()).await;
-        for key in keys.ok_or(Error::NoLeader)? {
-            caller.check(Level::Write, &Span::one(key))?;
-        }
         match self.change(&caller, Change::Revoke { lease }).await? {
             Outcome::Done { revision } => Ok(Response::new(LeaseRevokeResponse {
                 header: Some(self.header(revision)),
@@ -112,14 +108,18 @@ impl Lease for Calls {
         let caller = self.begin(request.metadata()).await?;
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let read = |state: &KvState| {
+            if !caller.grant.may_inspect(state, id.cast_unsigned()) {
+                return (Err(Error::PermissionDenied), 0, 0);
+            }
             let lease = state.lease(id.cast_unsigned());
             let lease =
                 lease.map(|(ttl_ms, ends_ms, all)| (ttl_ms, ends_ms, if keys { all } else { Vec::new() }));
             let listed = lease.iter().flat_map(|(_, _, all)| all);
             let bytes = listed.map(|key| size_of_val(key) + key.len()).sum::<usize>();
-            (lease, state.revision(), bytes)
+            (Ok(lease), state.revision(), bytes)
         };
         let ((lease, revision, _), room) = self.read_with_room(&caller, read, |found| found.2).await?;
+        let lease = lease?;
         let answer = LeaseTimeToLiveResponse {
             header: Some(self.header(revision)),
             id,
@@ -145,7 +145,11 @@ impl Lease for Calls {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let caller = self.begin(request.metadata()).await?;
-        let read = |state: &KvState| (state.lease_ids(), state.revision());
+        let read = |state: &KvState| {
+            let mut leases = state.lease_ids();
+            leases.retain(|lease| caller.grant.may_inspect(state, *lease));
+            (leases, state.revision())
+        };
         let memory = |(leases, _): &(Vec<u64>, u64)| 2 * size_of_val(&leases[..]);
         let ((leases, revision), room) = self.read_with_room(&caller, read, memory).await?;
         let status = |lease: u64| LeaseStatus {

@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 
 use super::calls::{Caller, Calls, shown};
 use super::{COMMON_VERSION, VERSION, messages, requests};
-use crate::access::{Grant, Level};
+use crate::access::Grant;
 use crate::state::KvState;
 use crate::state::etcd::Pair;
 
@@ -161,7 +161,7 @@ impl Maintenance for Calls {
         });
         Ok(Response::new(self.while_allowed(
             caller.grant,
-            is_administrator,
+            Grant::is_administrator,
             pieces.boxed(),
         )))
     }
@@ -273,12 +273,8 @@ fn key_value(Pair { key, record }: &Pair) -> KeyValue {
     }
 }
 
-fn is_administrator(grant: &Grant) -> bool {
-    grant.allows(Level::Admin, "")
-}
-
 fn check_administrator(caller: &Caller) -> Result<(), Error> {
-    match is_administrator(&caller.grant) {
+    match caller.grant.is_administrator() {
         true => Ok(()),
         false => Err(Error::PermissionDenied),
     }

@@ -79,5 +79,6 @@ pub(super) const fn declined(why: Declined) -> Error {
         Declined::Compacted => Error::Compacted,
         Declined::Future => Error::FutureRev,
         Declined::LeaseExists => Error::LeaseExist,
+        Declined::ForeignLease => Error::PermissionDenied,
     }
 }

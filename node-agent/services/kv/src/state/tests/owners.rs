@@ -199,3 +199,87 @@ fn lease_is_its_tokens_also_after_a_snapshot() {
     assert_eq!(state.lease_owner(2), None);
     assert!(!state.snapshot().ends_with(b"\xa1\x01"));
 }
+
+fn guarded(writable: &[&str], change: Change) -> Change {
+    Change::Guarded {
+        writable: writable.iter().map(|prefix| (*prefix).into()).collect(),
+        change: Box::new(change),
+    }
+}
+
+const FOREIGN: Outcome = Outcome::Declined(Declined::ForeignLease);
+
+#[test]
+fn guard_refuses_every_use_of_a_lease_that_another_token_got_earlier_in_the_log() {
+    let (lease, lifetime) = (7, Lifetime::Lease(7));
+    let (key, value) = (Arc::<str>::from("k"), Value::from("v"));
+    let put = etcd::Step::Put(etcd::Put {
+        key: "k".into(),
+        value: Some(value.clone()),
+        lease: Some(lease),
+        previous: false,
+    });
+    let uses = [
+        Change::KeepAlive { lease },
+        Change::Revoke { lease },
+        Change::set(key.clone(), value.clone(), lifetime),
+        Change::swap(key.clone(), Value::empty(), value.clone(), lifetime),
+        Change::Transact(Transaction {
+            compare: Vec::new(),
+            then: vec![Step::Set { key, value, lifetime }],
+            otherwise: Vec::new(),
+        }),
+        Change::Txn(Box::new(etcd::Txn {
+            then: vec![put],
+            ..etcd::Txn::default()
+        })),
+    ];
+    for change in uses {
+        let granted = || {
+            let mut state = KvState::default();
+            by(&mut state, other(), (0, 0), Change::GrantAs { lease, ttl_ms: 9 });
+            state
+        };
+        let mut state = granted();
+        assert_eq!(
+            by(&mut state, app(), (0, 0), guarded(&[""], change.clone())),
+            FOREIGN,
+            "{change:?}"
+        );
+        assert_eq!(state.snapshot(), granted().snapshot());
+        // An entry without a guard keeps its meaning, and the owner passes the guard.
+        let unguarded = by(&mut granted(), app(), (0, 0), change.clone());
+        assert_ne!(unguarded, FOREIGN);
+        assert_eq!(by(&mut state, other(), (0, 0), guarded(&[""], change)), unguarded);
+    }
+}
+
+#[test]
+fn guard_lets_a_token_revoke_a_lease_without_owner_only_with_keys_that_it_may_write() {
+    let mut state = KvState::default();
+    apply(&mut state, Change::Grant { ttl_ms: 9 });
+    for key in ["a/k", "b/k"] {
+        apply(
+            &mut state,
+            Change::set(key.into(), "v".into(), Lifetime::Lease(1)),
+        );
+    }
+    let mut revoke = |writable| {
+        by(
+            &mut state,
+            app(),
+            (0, 0),
+            guarded(writable, Change::Revoke { lease: 1 }),
+        )
+    };
+    assert_eq!(revoke(&["a/"]), FOREIGN);
+    assert_eq!(revoke(&["a/", "b/"]), done(4));
+    assert_eq!(revoke(&[]), Outcome::NoLease);
+}
+
+#[test]
+fn golden_bytes_of_guards() {
+    let revoke = guarded(&["a/"], Change::Revoke { lease: 7 });
+    assert_eq!(postcard::to_allocvec(&revoke).unwrap(), b"\x17\x01\x02a/\x0c\x07");
+    assert_eq!(postcard::to_allocvec(&FOREIGN).unwrap(), b"\x0e\x05");
+}
