@@ -3,8 +3,10 @@
 //! A token grants a level on the names that begin with a prefix: names of keys, and of journals, addresses of
 //! the bus and servers of logs alike. Without a tokens file everybody may do everything.
 
+mod table;
 mod tokens;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -14,11 +16,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::etcd::Span;
 use crate::state::{KvState, Owner, Step, Transaction};
-pub(crate) use tokens::TokenDigest;
+pub(crate) use table::{Credential, TokenDigest, TokenTable};
 pub use tokens::Tokens;
 
 /// The scheme of the header that carries a token (RFC 6750 §2.1).
 pub const SCHEME: &str = "Bearer";
+
+/// The first byte of an [`Authorization`] that holds a digest. No header can have it (RFC 9110 §5.5), so no client can
+/// pass a digest off as its token.
+const DIGEST_MARK: u8 = 0;
 
 /// What a token may do, each level including those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,7 +49,8 @@ impl Level {
     }
 }
 
-/// What a caller has shown of itself: the value of the header `Authorization`. It is a secret, and never shown.
+/// What an edge cache tells a member of its client: the value of the header `Authorization`, or the digest of the
+/// client's token. It is a secret, and never shown.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorization(Value);
 
@@ -61,6 +68,19 @@ impl Authorization {
         Some(Self(Value::from(header.as_bytes())))
     }
 
+    /// Stands for the token with this digest. Members take it from log format 3 on.
+    pub(crate) fn of_digest(digest: TokenDigest) -> Self {
+        Self(Value::from(&[&[DIGEST_MARK][..], &digest.0].concat()[..]))
+    }
+
+    /// The client's token.
+    pub(crate) fn credential(&self) -> Option<Credential> {
+        match self.0.as_ref() {
+            [DIGEST_MARK, digest @ ..] => Some(Credential::Token(TokenDigest(digest.try_into().ok()?))),
+            _ => Credential::bearer(&self.headers()),
+        }
+    }
+
     /// The inverse of [`Authorization::of`].
     #[must_use]
     pub fn headers(&self) -> HeaderMap {
@@ -75,7 +95,9 @@ impl Authorization {
 pub struct Grant {
     granted: Option<Granted>,
     /// What the caller presented. Its rights are looked up again when the tokens change.
-    credential: Option<TokenDigest>,
+    credential: Option<Credential>,
+    /// Only at an edge cache that does not know its group's tokens: a member must check the request and carry it out.
+    is_unverified: bool,
     /// Only at a cache, which hands it on.
     authorization: Option<Authorization>,
 }
@@ -87,13 +109,63 @@ struct Granted {
     rules: Vec<(Level, Arc<str>)>,
 }
 
+impl Granted {
+    fn writable(&self) -> impl Iterator<Item = Arc<str>> {
+        let rules = self.rules.iter().filter(|(has, _)| *has >= Level::Write);
+        rules.map(|(_, prefix)| prefix.clone())
+    }
+}
+
 impl Grant {
     /// The caller may do everything, because there is no tokens file.
     pub const EVERYTHING: Self = Self {
         granted: None,
         credential: None,
+        is_unverified: false,
         authorization: None,
     };
+
+    /// All rights, for as long as the store asks for no tokens.
+    pub(crate) fn unrestricted(credential: Option<&Credential>) -> Self {
+        Self {
+            credential: credential.cloned(),
+            ..Self::EVERYTHING
+        }
+    }
+
+    /// The rights are not known here. Such a caller passes every check, so it must get nothing but a member's response.
+    pub(crate) fn unverified(credential: Option<&Credential>) -> Self {
+        Self {
+            is_unverified: true,
+            ..Self::unrestricted(credential)
+        }
+    }
+
+    /// Whether this is [`Grant::unverified`].
+    pub(crate) const fn is_unverified(&self) -> bool {
+        self.is_unverified
+    }
+
+    /// The rights that both grants give, under the name of this one.
+    pub(crate) fn within(mut self, other: Self) -> Self {
+        match (&mut self.granted, other.granted) {
+            (Some(granted), Some(other)) => {
+                let mut common = BTreeSet::new();
+                for (level, prefix) in &granted.rules {
+                    for (other_level, other_prefix) in &other.rules {
+                        if prefix.starts_with(&**other_prefix) || other_prefix.starts_with(&**prefix) {
+                            // Of a prefix and its extension, the extension sorts last.
+                            common.insert((*level.min(other_level), prefix.max(other_prefix).clone()));
+                        }
+                    }
+                }
+                granted.rules = common.into_iter().collect();
+            }
+            (None, other) => self.granted = other,
+            (Some(_), None) => {}
+        }
+        self
+    }
 
     /// The same rights, with what a cache hands on to its group.
     #[must_use]
@@ -105,8 +177,8 @@ impl Grant {
     }
 
     /// What the caller presented.
-    pub(crate) const fn credential(&self) -> Option<TokenDigest> {
-        self.credential
+    pub(crate) const fn credential(&self) -> Option<&Credential> {
+        self.credential.as_ref()
     }
 
     /// What a cache hands on to its group.
@@ -150,11 +222,10 @@ impl Grant {
 
     /// The prefixes of the names that may be written.
     pub(crate) fn writable(&self) -> Vec<Arc<str>> {
-        let Some(granted) = &self.granted else {
-            return vec!["".into()];
-        };
-        let rules = granted.rules.iter().filter(|(has, _)| *has >= Level::Write);
-        rules.map(|(_, prefix)| prefix.clone()).collect()
+        match &self.granted {
+            Some(granted) => granted.writable().collect(),
+            None => vec!["".into()],
+        }
     }
 
     /// Whether the caller has `admin` without a prefix, or the store asks for no tokens.
@@ -320,6 +391,22 @@ mod tests {
         let error = app.check(Level::Write, "x\n").unwrap_err();
         assert_eq!(error.status, StatusCode::FORBIDDEN);
         assert_eq!(error.sentence, r"the token `app` may not write `x\n`");
+    }
+
+    #[test]
+    fn two_grants_together_give_what_both_allow() {
+        let app = || grant("Bearer app-0123456789abcdef").unwrap();
+        let part = || grant("Bearer part-0123456789abcde").unwrap();
+        let grants = || [app(), part(), Grant::EVERYTHING];
+        for (one, other) in grants().iter().flat_map(|one| grants().map(|other| (one, other))) {
+            let both = one.clone().within(other.clone());
+            for level in [Level::Read, Level::Write, Level::Admin] {
+                for name in ["", "app/k", "p/k", "x"] {
+                    let expected = one.allows(level, name) && other.allows(level, name);
+                    assert_eq!(both.allows(level, name), expected, "{both:?} {level:?} {name}");
+                }
+            }
+        }
     }
 
     #[test]

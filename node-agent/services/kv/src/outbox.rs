@@ -29,7 +29,7 @@ pub struct Own {
     pub member: NodeId,
     /// The write, as it will be merged.
     pub write: Remembered,
-    /// Owner of the original request, if the leader may have ordered that already.
+    /// Owner of the original request: always at an edge cache, and at a member if the leader may have ordered the request.
     pub owner: Owner,
 }
 

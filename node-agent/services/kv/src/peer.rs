@@ -9,6 +9,7 @@
 
 mod copying;
 mod follow;
+mod tokens;
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use crate::access::Authorization;
 use crate::state::{Command, Outcome, Owner, Remembered, Value};
 pub use copying::{Copying, Step, Taken};
 pub use follow::{Follow, Next, Told, Wanted};
+pub(crate) use tokens::{GroupTokens, TokensCopy};
 
 /// A question from one member to another, for the leader; or one that every member answers: [`Question::Bus`], and
 /// those that caches ask.
@@ -51,6 +53,16 @@ pub enum Question {
     Perform(Handed),
     /// Asks the member about itself. Members that cannot keep the past do not know this question.
     About,
+    /// Asks for the group's tokens, without their secrets. The one part of the response is an
+    /// `Option<TokensCopy>`: none if the edge cache has them already. Members before log format 3 do not know this question.
+    Tokens {
+        /// UUID of the group whose keys the edge cache holds; 0 for none. The tokens of another group must not unlock them.
+        group: u128,
+        /// Fingerprint of the copy that the edge cache has.
+        known: Option<[u8; 32]>,
+        /// Whether the member waits for a change before it answers that there is none.
+        wait: bool,
+    },
 }
 
 /// The first of the variants of [`Question`] whose answers come in parts.

@@ -13,6 +13,7 @@ mod deadline;
 mod etcd;
 mod events;
 mod followers;
+mod group_tokens;
 mod grpc;
 mod handed;
 mod http;
@@ -63,6 +64,9 @@ use numbers::Numbers;
 use outbox::{Merger, Outbox};
 use past::Retention;
 use reads::Reads;
+
+/// The file beside the outbox in which an edge cache keeps the digests of its group's tokens.
+const GROUP_TOKENS_FILE: &str = "group-tokens";
 
 /// Options of the service. All numbers are greater than 0.
 #[derive(Debug)]
@@ -155,7 +159,9 @@ impl Context {
         replica: Replica<KvState>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let access = Access::open(&options.access, tasks)?;
+        let copy_file = options.outbox_file.with_file_name(GROUP_TOKENS_FILE);
+        let cache = options.cache.clone().map(|cache| (cache, copy_file));
+        let access = Access::open(&options.access, cache, tasks)?;
         // An edge cache has no quota, and runs on a small machine.
         let sized_for = if options.cache.is_some() {
             0
@@ -166,9 +172,9 @@ impl Context {
         let leader = Arc::new(LeaderClient::new(replica.clone(), responses.clone()));
         let numbers = Arc::new(Numbers::default());
         let proposals = batcher::start(leader.clone(), numbers.clone(), tasks);
-        let merger = match &options.cache {
+        let merger = match options.cache.as_ref().zip(access.copied()) {
             None => Merger::Leader(proposals.clone()),
-            Some(cache) => Merger::Followed(cache.clone()),
+            Some((cache, tokens)) => Merger::Followed(cache.clone(), tokens.clone()),
         };
         let outbox = Outbox::open(&options.outbox_file, replica.clone(), merger, tasks)
             .map_err(|error| ServeError(format!("opening {}: {error}", options.outbox_file.display())))?;
@@ -204,7 +210,7 @@ impl Context {
 
     /// What a member does besides answering; never returns.
     async fn run(&self) {
-        match &self.cache {
+        match self.cache.as_ref().zip(self.access.copied()) {
             None => {
                 tokio::join!(
                     self.keep_session(),
@@ -212,7 +218,12 @@ impl Context {
                     self.forget_old_revisions()
                 );
             }
-            Some(cache) => match cache.follow(&self.replica).await {},
+            Some((cache, tokens)) => {
+                tokio::select! {
+                    never = cache.follow(&self.replica, tokens) => match never {},
+                    never = tokens.follow(&self.replica) => match never {},
+                }
+            }
         }
     }
 }

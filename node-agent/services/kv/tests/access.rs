@@ -92,8 +92,8 @@ async fn lease_is_refused_to_other_tokens_and_an_administrator_can_revoke_it() {
             ("DELETE", format!("/v1/leases/{lease}"), ""),
             ("GET", format!("/v1/leases/{lease}"), ""),
             ("GET", format!("/v1/leases/{lease}?consistent=false"), ""),
-            ("POST", "/v3/lease/revoke".to_owned(), &id),
-            ("POST", "/v3/lease/timetolive".to_owned(), &id),
+            ("POST", "/v3/lease/revoke".to_owned(), id.as_str()),
+            ("POST", "/v3/lease/timetolive".to_owned(), id.as_str()),
         ] {
             let refused = ask(APP, method, &path, body).await;
             assert_eq!(refused.status, 403, "{method} {path}: {refused:?}");
@@ -133,6 +133,32 @@ async fn lease_id_that_is_granted_while_a_request_is_under_way_is_guarded() {
         );
         assert_eq!(granted.status, 200, "{granted:?}");
         assert!(matches!(attached.status, 403 | 404), "{attached:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guarded_transaction_returns_the_large_value_that_it_reads() {
+    let group = group_with_tokens().await;
+    let large = "v".repeat(20_000);
+    assert!(
+        group
+            .ask_as(APP, 0, "PUT", "/v1/kv/app/large", &large)
+            .await
+            .valid()
+    );
+    let granted = group
+        .ask_as(APP, 0, "POST", "/v1/leases?ttlSeconds=600", "")
+        .await;
+    let set = serde_json::json!({"set": "app/k", "value": "v", "lease": granted.json["lease"]});
+    let body = format!(r#"{{"then":[{{"get":"app/large"}},{set}]}}"#);
+    for number in 0..3 {
+        eventually("all members read guards", async || group.format(number) >= 3).await;
+        let done = group.ask_as(APP, number, "POST", "/v1/txn", &body).await;
+        assert!(
+            done.json["results"][0]["value"] == large,
+            "{:.200}",
+            done.json.to_string()
+        );
     }
 }
 
@@ -426,7 +452,7 @@ async fn ask_with(
 async fn clients_need_a_certificate_and_have_the_rights_of_its_name() {
     let (trusted, other) = (authority(), authority());
     let mut roots = None;
-    let group = Group::with(|directory| {
+    let mut group = Group::with(|directory| {
         roots = Some(certificate(directory));
         fs::write(directory.join("clients.pem"), trusted.pem()).unwrap();
         fs::write(directory.join("tokens.json"), tokens(OPS)).unwrap();
@@ -455,6 +481,20 @@ async fn clients_need_a_certificate_and_have_the_rights_of_its_name() {
         let stream = open_tls(&group, number, &roots, Some(&app)).await.unwrap();
         let answer = exchange(stream, &request("PUT", "/v1/kv/k", OPS, "v")).await;
         assert_eq!(answer.status, 200, "{answer:?}");
+    }
+
+    // An edge cache has no token to put in a certificate's place.
+    group.use_tokens(None);
+    let cache = group.start_cache("").await;
+    let is_upgraded = |stored: Vec<u8>| stored.ends_with(&[1]);
+    eventually("the cache has the tokens", async || {
+        fs::read(group.data_dir(cache).join("group-tokens")).is_ok_and(is_upgraded)
+    })
+    .await;
+    let own_blocking = ("PUT", "/v1/kv/app/k?blocking=true");
+    for (client, request, status) in [(&app, own_blocking, 200), (&app, put, 403), (&stranger, own, 401)] {
+        let answer = ask_with(&group, cache, &roots, Some(client), request).await;
+        assert_eq!(answer.unwrap().status, status);
     }
 
     fs::write(group.directory().join("clients.pem"), other.pem()).unwrap();

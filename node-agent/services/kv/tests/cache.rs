@@ -1,10 +1,14 @@
 //! A cache beside its group, on a line that works: what it does by itself, and what a member does for it.
 
+#![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
+
 mod support;
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use kv::AccessFiles;
+use serde_json::json;
 use support::{Answer, Events, Group, eventually};
 
 /// A group that holds `held/a` and `other`, and the number of its cache, which holds keys that begin with `held/`.
@@ -115,38 +119,178 @@ async fn remembered_writes_are_merged_by_their_policy() {
     assert_eq!(group.ask(0, "GET", "/v1/kv/kept/k", "").await.value(), "theirs");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn members_check_the_tokens_of_a_caches_clients() {
-    const TOKEN: &str = "app-0123456789abcdef";
-    let tokens = |access: &str| {
-        format!(r#"{{"tokens":[{{"name":"app","token":"{TOKEN}","access":"{access}","prefix":"app/"}}]}}"#)
-    };
+const APP: &str = "app-0123456789abcdef";
+const OLD: &str = "old-0123456789abcdef";
+
+/// Replaces a tokens file: these tokens may write this prefix.
+fn allow(file: &Path, tokens: &[&str], prefix: &str) {
+    let entry =
+        |token: &&str| json!({"name": token[..3], "token": token, "access": "write", "prefix": prefix});
+    let tokens: Vec<_> = tokens.iter().map(entry).collect();
+    fs::write(
+        file.with_extension("new"),
+        json!({ "tokens": tokens }).to_string(),
+    )
+    .unwrap();
+    fs::rename(file.with_extension("new"), file).unwrap();
+}
+
+/// A group whose tokens may write `app/`, the path of its tokens file, and a cache with these tokens of its own.
+async fn with_tokens(own: Option<(&[&str], &str)>) -> (Group, PathBuf, usize) {
     let mut group = Group::with(|directory| {
-        fs::write(directory.join("tokens"), tokens("read")).unwrap();
+        allow(&directory.join("tokens"), &[APP, OLD], "app/");
         AccessFiles {
             tokens: Some(directory.join("tokens")),
-            tls: None,
             ..AccessFiles::default()
         }
     })
     .await;
-    let own = group.directory().join("of the cache");
-    fs::write(&own, tokens("write")).unwrap();
-    group.use_tokens(own);
-    let cache = group.start_cache("").await;
-    let ask = async |method: &str, path: &str, token: &str| {
-        let head = format!("{method} /v1/kv/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n");
-        let token = format!("Authorization: Bearer {token}\r\n\r\n");
-        group.send(cache, &(head + &token)).await
-    };
-    assert_eq!(ask("GET", "app/k?blocking=true", "another").await.status, 401);
-    assert_eq!(ask("GET", "other?blocking=true", TOKEN).await.status, 403);
-    assert_eq!(ask("GET", "app/k?blocking=true", TOKEN).await.status, 200);
-    // The cache lets this one pass.
-    let refused = ask("PUT", "app/k?blocking=true", TOKEN).await;
-    assert_eq!(refused.status, 403, "{refused:?}");
     assert!(
-        refused.error().contains("the token `app` may not write"),
-        "{refused:?}"
+        group
+            .ask_as(APP, 0, "PUT", "/v1/kv/app/k", "secret")
+            .await
+            .valid()
     );
+    let (file, own_file) = (group.directory().join("tokens"), group.directory().join("own"));
+    group.use_tokens(own.map(|(tokens, prefix)| {
+        allow(&own_file, tokens, prefix);
+        own_file
+    }));
+    let cache = group.start_cache("").await;
+    eventually("the first copy", async || group.has_copied(cache)).await;
+    (group, file, cache)
+}
+
+async fn stop_members(group: &mut Group) {
+    for number in 0..3 {
+        group.stop(number).await;
+    }
+}
+
+async fn start_members(group: &mut Group, tokens: PathBuf) {
+    group.use_tokens(Some(tokens));
+    for number in 0..3 {
+        group.start(number).await;
+    }
+}
+
+const READ: &str = "/v1/kv/app/k?consistent=false&timeoutMs=60000";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cache_enforces_its_groups_tokens_and_ends_the_streams_of_a_withdrawn_one() {
+    let (group, file, cache) = with_tokens(None).await;
+    assert_eq!(group.ask(cache, "GET", READ, "").await.status, 401);
+    assert_eq!(group.ask_as(OLD, cache, "GET", READ, "").await.value(), "secret");
+    let foreign = group
+        .ask_as(OLD, cache, "PUT", "/v1/kv/other?consistent=false", "v")
+        .await;
+    assert_eq!(foreign.status, 403, "{foreign:?}");
+    let header = format!("Authorization: Bearer {OLD}\r\n");
+    let mut changes = Events::of(group.address(cache), "/v1/watch/app/", &header).await;
+    changes.next(": watching").await;
+    allow(&file, &[APP], "app/");
+    assert_eq!(changes.next("event: ").await, "refused");
+    assert_eq!(group.ask_as(OLD, cache, "GET", READ, "").await.status, 401);
+    // A member carries this out, for the same owner as if it had been asked itself.
+    let lease = group
+        .ask_as(APP, cache, "POST", "/v1/leases?ttlSeconds=600", "")
+        .await;
+    let path = format!("/v1/leases/{}", lease.json["lease"]);
+    assert!(group.ask_as(APP, 0, "DELETE", &path, "").await.valid());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_hold_after_a_restart_without_the_group_and_for_the_merge_of_offline_writes() {
+    let (mut group, file, cache) = with_tokens(None).await;
+    stop_members(&mut group).await;
+    group.stop(cache).await;
+    group.start(cache).await;
+    assert_eq!(group.ask(cache, "GET", READ, "").await.status, 401);
+    assert_eq!(group.ask_as(OLD, cache, "GET", READ, "").await.value(), "secret");
+    for (token, key) in [(OLD, "k"), (APP, "mine")] {
+        let path = format!("/v1/kv/app/{key}?consistent=false");
+        assert_eq!(
+            group.ask_as(token, cache, "PUT", &path, "offline").await.status,
+            202
+        );
+    }
+    for name in ["group-tokens", "outbox"] {
+        let stored = fs::read(group.data_dir(cache).join(name)).unwrap();
+        assert!(!String::from_utf8_lossy(&stored).contains(&APP[3..]), "{name}");
+    }
+    allow(&file, &[APP], "app/");
+    start_members(&mut group, file).await;
+    // A consistent read waits for the merge.
+    for (key, value) in [("mine", "offline"), ("k", "secret")] {
+        let path = format!("/v1/kv/app/{key}");
+        assert_eq!(group.ask_as(APP, cache, "GET", &path, "").await.value(), value);
+    }
+    assert_eq!(group.detail(cache)["outboxDropped"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cache_that_has_lost_the_tokens_serves_nothing_until_it_reaches_its_group() {
+    let (mut group, file, cache) = with_tokens(None).await;
+    stop_members(&mut group).await;
+    group.stop(cache).await;
+    fs::write(group.data_dir(cache).join("group-tokens"), "damaged").unwrap();
+    group.start(cache).await;
+    for (method, path) in [("GET", "kv/app/k"), ("PUT", "kv/app/k"), ("GET", "kv")] {
+        let path = format!("/v1/{path}?consistent=false&timeoutMs=50");
+        let refused = group.ask(cache, method, &path, "").await;
+        assert!(
+            refused.status == 504 && refused.error().contains("does not know its group's tokens"),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(group.ask(cache, "GET", "/v1/outbox", "").await.status, 503);
+    assert!(group.detail(cache)["access"]["alarm"].is_string());
+    start_members(&mut group, file).await;
+    eventually("the alarm ends", async || {
+        group.detail(cache)["access"]["alarm"].is_null()
+    })
+    .await;
+    assert_eq!(group.ask_as(APP, cache, "GET", READ, "").await.value(), "secret");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offline_write_without_a_token_is_dropped_if_the_group_asks_for_tokens_by_then() {
+    let (mut group, cache) = with_cache().await;
+    let stored = || fs::read(group.data_dir(cache).join("group-tokens")).unwrap();
+    // The last byte says that all members check offline writes.
+    eventually("the members are known to be upgraded", async || {
+        stored().ends_with(&[1])
+    })
+    .await;
+    stop_members(&mut group).await;
+    let write = group
+        .ask(cache, "PUT", "/v1/kv/held/a?consistent=false", "offline")
+        .await;
+    assert_eq!(write.status, 202);
+    let file = group.directory().join("tokens");
+    allow(&file, &[APP], "");
+    start_members(&mut group, file).await;
+    assert_eq!(
+        group.ask_as(APP, cache, "GET", "/v1/kv/held/a", "").await.value(),
+        "v"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn own_tokens_file_of_a_cache_only_narrows_its_groups() {
+    const OWN: &str = "own-0123456789abcdef";
+    let (group, _, cache) = with_tokens(Some((&[APP, OWN][..], ""))).await;
+    for (token, key, status) in [
+        (APP, "app/k", 200),
+        (APP, "other", 403),
+        (OLD, "app/k", 401),
+        (OWN, "app/k", 401),
+    ] {
+        let path = format!("/v1/kv/{key}?consistent=false&timeoutMs=60000");
+        assert_eq!(
+            group.ask_as(token, cache, "GET", &path, "").await.status,
+            status,
+            "{token} {key}"
+        );
+    }
 }

@@ -1,45 +1,15 @@
-//! The tokens file, and how a request's token is looked up in it. Pure.
+//! The tokens file. Pure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hyper::StatusCode;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use hyper::header::{HeaderMap, HeaderValue};
 use kv_api::Refusal;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
-use subtle::ConstantTimeEq as _;
+use serde::Deserialize;
 
-use super::{Grant, Granted, Level, SCHEME};
+use super::table::{Credential, Rule, TokenDigest, TokenTable};
+use super::{Grant, Level, SCHEME};
 use crate::state::Owner;
-
-/// The SHA-256 digest of a token. It identifies the token, and no client port accepts it in the token's place.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TokenDigest([u8; 32]);
-
-impl TokenDigest {
-    fn of(token: &[u8]) -> Self {
-        // The label keeps these digests apart from those that other software makes of the same secret.
-        let hash = Sha256::new().chain_update("quorate kv token\0");
-        Self(hash.chain_update(token).finalize().into())
-    }
-
-    /// The digest of the bearer token in a request's headers; none if they have none.
-    pub(crate) fn carried(headers: &HeaderMap) -> Option<Self> {
-        headers.get(AUTHORIZATION).and_then(carried).map(Self::of)
-    }
-
-    /// Compares in constant time.
-    fn is(&self, other: &Self) -> bool {
-        self.0.ct_eq(&other.0).into()
-    }
-}
-
-impl std::fmt::Debug for TokenDigest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TokenDigest")
-    }
-}
 
 /// The tokens file.
 #[derive(Debug, Clone, Deserialize)]
@@ -59,11 +29,6 @@ struct Entry {
     /// How the names begin that the token may be used for; empty for all names.
     #[serde(default)]
     prefix: Arc<str>,
-    /// The owner of numbered requests that carry the token. It follows from the name.
-    #[serde(skip)]
-    owner: Owner,
-    #[serde(skip)]
-    digest: TokenDigest,
 }
 
 impl std::fmt::Debug for Entry {
@@ -77,6 +42,7 @@ impl std::fmt::Debug for Entry {
 #[derive(Debug, Clone)]
 pub struct Tokens {
     entries: Vec<Entry>,
+    table: TokenTable,
 }
 
 impl Tokens {
@@ -86,7 +52,7 @@ impl Tokens {
     /// When the file is malformed, or a token in it is too short, too long, or cannot be sent in a header.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         // serde_json's own message would quote a value of the wrong type, and that may be a secret.
-        let mut file: File = serde_json::from_slice(bytes).map_err(|error| {
+        let file: File = serde_json::from_slice(bytes).map_err(|error| {
             format!(
                 "line {}, column {}: expected {{\"tokens\":[{{\"name\":…,\"token\":…,\"access\":\"read|write|admin\",\
                  \"prefix\":…}}]}} and nothing else",
@@ -100,7 +66,7 @@ impl Tokens {
                 file.tokens.len()
             ));
         }
-        for (number, entry) in file.tokens.iter_mut().enumerate() {
+        for (number, entry) in file.tokens.iter().enumerate() {
             let number = number + 1;
             if entry.name.is_empty() {
                 return Err(format!("token {number} has no name"));
@@ -112,10 +78,18 @@ impl Tokens {
                     entry.name.escape_debug()
                 ));
             }
-            entry.owner = Owner::of(&entry.name);
-            entry.digest = TokenDigest::of(entry.token.as_bytes());
         }
-        Ok(Self { entries: file.tokens })
+        let rule = |entry: &Entry| Rule {
+            name: entry.name.clone(),
+            digest: TokenDigest::of(entry.token.as_bytes()),
+            access: entry.access,
+            prefix: entry.prefix.clone(),
+            owner: Owner::of(&entry.name),
+        };
+        Ok(Self {
+            table: TokenTable(file.tokens.iter().map(rule).collect()),
+            entries: file.tokens,
+        })
     }
 
     /// How many grants there are.
@@ -149,10 +123,9 @@ impl Tokens {
     /// Whether there is such a token of this name. All tokens are compared, each in constant time.
     #[must_use]
     pub fn has(&self, name: &str, token: &str) -> bool {
-        let mut found = false;
-        for entry in &self.entries {
-            let is_same = bool::from(entry.token.as_bytes().ct_eq(token.as_bytes()));
-            found |= is_same && entry.name == name;
+        let (digest, mut found) = (TokenDigest::of(token.as_bytes()), false);
+        for rule in &self.table.0 {
+            found |= rule.digest.is(&digest) && rule.name == name;
         }
         found
     }
@@ -162,44 +135,13 @@ impl Tokens {
     /// # Errors
     /// When the request carries no token, or an unknown one.
     pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        self.grant_to(TokenDigest::carried(headers))
+        self.table.grant(Credential::bearer(headers).as_ref())
     }
 
-    /// What the token with this digest grants.
-    pub(crate) fn grant_to(&self, credential: Option<TokenDigest>) -> Result<Grant, Refusal> {
-        let digest = credential
-            .ok_or_else(|| unauthorized("this store asks for a token: send `Authorization: Bearer TOKEN`"))?;
-        // All are compared, so that the time this takes tells nothing about them.
-        let same = |entry: &&Entry| entry.digest.is(&digest);
-        let granting: Vec<_> = self.entries.iter().filter(same).collect();
-        let Some(first) = granting.first() else {
-            return Err(unauthorized("this store knows no such token"));
-        };
-        let rules = granting.iter();
-        let granted = Granted {
-            name: first.name.clone(),
-            owner: first.owner,
-            rules: rules.map(|entry| (entry.access, entry.prefix.clone())).collect(),
-        };
-        Ok(Grant {
-            granted: Some(granted),
-            credential,
-            authorization: None,
-        })
+    /// The same entries without their secrets.
+    pub(crate) const fn table(&self) -> &TokenTable {
+        &self.table
     }
-}
-
-fn carried(header: &HeaderValue) -> Option<&[u8]> {
-    let (scheme, rest) = header.as_bytes().split_at_checked(SCHEME.len())?;
-    // RFC 9110 §11.1: the scheme's name is case-insensitive.
-    if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) {
-        return None;
-    }
-    rest.strip_prefix(b" ")
-}
-
-fn unauthorized(sentence: &str) -> Refusal {
-    Refusal::new(StatusCode::UNAUTHORIZED, sentence)
 }
 
 /// A limit, because the token of each request is compared with all tokens.

@@ -2,22 +2,31 @@
 //! the start, and again when they change. If a changed file cannot be used, the former contents stay in
 //! force.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Poll;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use front::Certificate;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
-use hyper::header::{AUTHORIZATION, HeaderMap};
-use replication::{Followed, ServeError};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use replication::{Followed, NodeId, ServeError};
 use rustls::ServerConfig;
+use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::access::{Grant, Tokens};
+use super::cache::Cache;
+use super::group_tokens::CopiedTokens;
+use crate::access::{Authorization, Credential, Grant, SCHEME, Tokens};
 use crate::api::Refusal;
+use crate::peer::GroupTokens;
+use crate::state::{Owner, Remembered};
 
 /// The versions of HTTP that clients may choose from over TLS.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
@@ -41,13 +50,21 @@ pub struct AccessFiles {
 pub(super) struct Access {
     tokens: Option<Followed<Tokens>>,
     certificate: Option<Certificate>,
+    copied: Option<CopiedTokens>,
+    /// Begins the header in which a request carries the name of its client's certificate. It is random and never leaves
+    /// this process, so no client can send such a header.
+    proof: Option<Arc<str>>,
     /// Notified when the tokens may have changed.
     changed: watch::Sender<()>,
 }
 
 impl Access {
-    /// Reads the files, and follows them.
-    pub(super) fn open(files: &AccessFiles, tasks: &TaskTracker) -> Result<Self, ServeError> {
+    /// Reads the files, and follows them. An edge cache also names the file for the copy of its group's tokens.
+    pub(super) fn open(
+        files: &AccessFiles,
+        cache: Option<(Cache, PathBuf)>,
+        tasks: &TaskTracker,
+    ) -> Result<Self, ServeError> {
         let tokens = files.tokens.as_ref().map(|file| {
             Followed::open("tokens", vec![file.clone()], |contents| {
                 Tokens::parse(&contents[0])
@@ -71,22 +88,112 @@ impl Access {
             tasks.spawn(certificate.follow(log_change));
         }
         Ok(Self {
+            copied: cache
+                .map(|(cache, file)| CopiedTokens::open(cache, file, tokens.is_some(), changed.clone())),
+            proof: files.client_ca.as_ref().map(|_| random_proof()).transpose()?,
             tokens,
             certificate,
             changed,
         })
     }
 
+    /// At an edge cache, the copy of its group's tokens.
+    pub(super) const fn copied(&self) -> Option<&CopiedTokens> {
+        self.copied.as_ref()
+    }
+
     /// What the caller of a request may do.
     pub(super) fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
-        self.tokens(|tokens| tokens.grant(headers))
-            .unwrap_or(Ok(Grant::EVERYTHING))
+        if self.tokens.is_none() && self.copied.is_none() {
+            return Ok(Grant::EVERYTHING);
+        }
+        let credential = self.certified(headers).or_else(|| Credential::bearer(headers));
+        self.grant_to(credential.as_ref())
+    }
+
+    /// What a credential allows. At an edge cache, the group's tokens and its own tokens file must both allow it.
+    pub(super) fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
+        let own = self
+            .tokens(|tokens| tokens.table().grant(credential))
+            .transpose()?;
+        let Some(copied) = &self.copied else {
+            return Ok(own.unwrap_or(Grant::EVERYTHING));
+        };
+        Ok(match copied.get().as_ref().map(|copy| &copy.tokens) {
+            Some(GroupTokens::Listed(table)) => {
+                table.grant(credential)?.within(own.unwrap_or(Grant::EVERYTHING))
+            }
+            Some(GroupTokens::Open) => own.unwrap_or_else(|| Grant::unrestricted(credential)),
+            Some(GroupTokens::Unlisted) | None => own.unwrap_or_else(|| Grant::unverified(credential)),
+        })
     }
 
     /// What the caller of an earlier request may do now.
     pub(super) fn renew(&self, grant: &Grant) -> Result<Grant, Refusal> {
-        self.tokens(|tokens| tokens.grant_to(grant.credential()))
-            .unwrap_or(Ok(Grant::EVERYTHING))
+        let renewed = self.grant_to(grant.credential())?;
+        if renewed.is_unverified() && !grant.is_unverified() {
+            let sentence = "this edge cache no longer knows its group's tokens: send the request again";
+            return Err(Refusal::new(StatusCode::UNAUTHORIZED, sentence));
+        }
+        Ok(renewed)
+    }
+
+    /// What an edge cache tells a member of the caller. Only members that take no digests get the token itself.
+    pub(super) fn authorization(&self, grant: &Grant, headers: &HeaderMap) -> Option<Authorization> {
+        let (credential, copy) = (grant.credential()?, self.copied.as_ref()?.get());
+        let digest = match (credential, copy.as_ref().map(|copy| &copy.tokens)) {
+            (_, Some(GroupTokens::Listed(table))) => table.digest_of(credential),
+            (Credential::Token(digest), _) => Some(*digest),
+            (Credential::Certificate(_), _) => None,
+        };
+        let token = match credential {
+            _ if copy.as_ref().is_some_and(|copy| copy.is_upgraded) => None,
+            Credential::Token(_) => Authorization::of(headers),
+            Credential::Certificate(name) => {
+                let header = self.tokens(|tokens| tokens.header_of(name)).flatten();
+                header.and_then(|header| Authorization::of(&HeaderMap::from_iter([(AUTHORIZATION, header)])))
+            }
+        };
+        token.or_else(|| digest.map(Authorization::of_digest))
+    }
+
+    /// What this member tells edge caches of its tokens.
+    pub(super) fn for_caches(&self) -> GroupTokens {
+        let table = self.tokens(|tokens| tokens.table().clone());
+        table.map_or(GroupTokens::Open, GroupTokens::Listed)
+    }
+
+    /// Voids the offline writes of an edge cache whose owners may no longer write their keys.
+    pub(super) fn void_forbidden(&self, cache: NodeId, writes: &mut [(Owner, Remembered)]) {
+        let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
+        for (owner, write) in writes {
+            let of_owner = || self.tokens(|tokens| tokens.table().writable_by(*owner));
+            match writable.entry(*owner).or_insert_with(of_owner) {
+                None => {}
+                // Older edge caches record no owner. They have acknowledged these writes, most likely to a valid token.
+                Some(_) if *owner == Owner::NOBODY => unchecked += 1,
+                Some(prefixes) if prefixes.iter().any(|prefix| write.key.starts_with(&**prefix)) => {}
+                Some(_) => {
+                    write.void();
+                    forbidden += 1;
+                }
+            }
+            *owner = owner.unmarked();
+        }
+        if forbidden > 0 {
+            warn!(
+                cache,
+                writes = forbidden,
+                "offline writes of an edge cache are dropped: no token allows them now"
+            );
+        }
+        if unchecked > 0 {
+            warn!(
+                cache,
+                writes = unchecked,
+                "offline writes from an older edge cache name no token, and are merged unchecked"
+            );
+        }
     }
 
     /// Reports changes of the tokens. It begins as changed, since they may have changed after a caller was admitted.
@@ -102,7 +209,7 @@ impl Access {
         grant: &Grant,
         check: impl Fn(&Grant) -> Result<(), Refusal>,
     ) -> Refusal {
-        if self.tokens.is_some() {
+        if self.tokens.is_some() || self.copied.is_some() {
             let mut changes = self.changes();
             while changes.changed().await.is_ok() {
                 if let Err(refusal) = self.renew(grant).and_then(|grant| check(&grant)) {
@@ -113,16 +220,33 @@ impl Access {
         std::future::pending().await
     }
 
-    /// Lets a request without a token carry that of its client's name, if the client has shown a certificate for it. So a
-    /// certificate has the rights of its name everywhere, also where a cache hands the token on.
+    /// Lets a request without a token carry the name of its client's certificate, if a token has that name.
     pub(super) fn identify(&self, name: Option<&str>, headers: &mut HeaderMap) {
-        if headers.contains_key(AUTHORIZATION) || headers.contains_key(ETCD_TOKEN) {
+        let (Some(name), Some(proof)) = (name, &self.proof) else {
+            return;
+        };
+        let certified = Credential::Certificate(name.into());
+        if headers.contains_key(AUTHORIZATION)
+            || headers.contains_key(ETCD_TOKEN)
+            || self.grant_to(Some(&certified)).is_err()
+        {
             return;
         }
-        let header = name.and_then(|name| self.tokens(|tokens| tokens.header_of(name)).flatten());
-        if let Some(header) = header {
+        if let Ok(mut header) = HeaderValue::from_bytes(format!("{proof}{name}").as_bytes()) {
+            header.set_sensitive(true);
             headers.insert(AUTHORIZATION, header);
         }
+    }
+
+    /// The inverse of [`Access::identify`].
+    fn certified(&self, headers: &HeaderMap) -> Option<Credential> {
+        let proof = self.proof.as_ref()?.as_bytes();
+        let (given, name) = headers
+            .get(AUTHORIZATION)?
+            .as_bytes()
+            .split_at_checked(proof.len())?;
+        let name = str::from_utf8(name).ok().filter(|_| given.ct_eq(proof).into())?;
+        Some(Credential::Certificate(name.into()))
     }
 
     /// Reads the tokens; none where everybody may do everything.
@@ -135,16 +259,25 @@ impl Access {
         self.certificate.as_ref().map(Certificate::config)
     }
 
-    /// Why a changed file is not used; none if all files are in order.
+    /// Why a changed file is not used, or an edge cache lacks its group's tokens; none if all is in order.
     pub(super) fn alarm(&self) -> Option<String> {
         let tokens = self.tokens.as_ref().and_then(Followed::alarm);
-        tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm))
+        let own = tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm));
+        own.or_else(|| self.copied.as_ref()?.alarm())
     }
 
     /// The status page's part about tokens and TLS.
     pub(super) fn describe(&self) -> serde_json::Value {
+        let own = self.tokens(Tokens::count);
+        let copy = self.copied.as_ref().map(CopiedTokens::get);
+        let tokens = match copy.as_ref().map(|copy| copy.as_ref().map(|copy| &copy.tokens)) {
+            None | Some(Some(GroupTokens::Open)) => own,
+            Some(Some(GroupTokens::Listed(table))) => Some(table.count()),
+            // Without a number, the status page would show the names of keys.
+            Some(Some(GroupTokens::Unlisted) | None) => own.or(Some(0)),
+        };
         serde_json::json!({
-            "tokens": self.tokens.as_ref().map(|tokens| tokens.read(Tokens::count)),
+            "tokens": tokens,
             "tls": self.certificate.is_some(),
             "alarm": self.alarm(),
         })
@@ -171,6 +304,15 @@ pub(super) fn ended_by<T: Send + 'static>(
         }
     });
     guarded.boxed()
+}
+
+fn random_proof() -> Result<Arc<str>, ServeError> {
+    let mut bytes = [0; 24];
+    let filled = rustls::crypto::ring::default_provider()
+        .secure_random
+        .fill(&mut bytes);
+    filled.map_err(|_| ServeError("the system gives no random numbers".to_owned()))?;
+    Ok(format!("{SCHEME} {} ", BASE64_STANDARD.encode(bytes)).into())
 }
 
 fn log_change(alarm: Option<&str>) {

@@ -11,11 +11,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::StreamExt as _;
 use replication::{AskError, Leadership, Line, NodeId, Replica, ReplyStream, same_lineage};
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::deadline::now;
+use super::group_tokens::CopiedTokens;
 use crate::peer::{self, Copying, Question, Reply, Step, Taken, Told};
 use crate::state::{Change, Command, KvState, Mirrored, Outcome, Owner, Remembered, Request};
 
@@ -123,7 +125,7 @@ impl Cache {
     }
 
     /// Keeps the copy the same as what the group holds. Never ends.
-    pub(super) async fn follow(&self, replica: &Replica<KvState>) -> Infallible {
+    pub(super) async fn follow(&self, replica: &Replica<KvState>, tokens: &CopiedTokens) -> Infallible {
         let mut leadership = replica.leadership();
         // What the own group holds is known once this process leads it, a moment after its start.
         let leads = leadership.wait_for(|role| matches!(role, Leadership::Leader { .. }));
@@ -133,8 +135,23 @@ impl Cache {
         let terms = &self.0.terms;
         let mut copying = Copying::new(self.id(), &terms.prefixes, terms.bytes_max);
         let mut failures = 0_u32;
+        // The group whose tokens were fetched since the last failure.
+        let mut tokens_of = None;
         loop {
-            let Err(why) = self.listen(replica, &mut copying).await else {
+            let group = copied_group(replica);
+            let listened = async {
+                // Tokens come before keys, so that a token withdrawn during an outage never reads what was written since.
+                if tokens_of != Some(group) {
+                    tokens.refresh(group).await.map_err(|error| {
+                        self.0.line.turn();
+                        in_words(&error)
+                    })?;
+                }
+                self.listen(replica, &mut copying).await
+            };
+            let listened = listened.await;
+            tokens_of = listened.is_ok().then_some(group);
+            let Err(why) = listened else {
                 failures = 0;
                 continue;
             };
@@ -296,6 +313,13 @@ impl Cache {
         peer::decode(&whole).ok()
     }
 
+    /// Asks a member a question whose response has one part.
+    pub(super) async fn ask_for_one<T: DeserializeOwned>(&self, question: &Question) -> Result<T, AskError> {
+        let part = self.ask(question, false).await?.next().await;
+        let part = part.ok_or_else(|| AskError("the response ended early".to_owned()))??;
+        peer::decode(&part).map_err(|error| AskError(format!("a response does not decode: {error}")))
+    }
+
     /// Asks a member for an answer in parts. With `once`, only the one that has answered last.
     pub(super) async fn ask(&self, question: &Question, once: bool) -> Result<ReplyStream, AskError> {
         let question = peer::encode(question);
@@ -315,6 +339,11 @@ impl Cache {
         self.heard().at = None;
         self.0.line.turn();
     }
+}
+
+/// UUID of the group whose keys an edge cache holds; 0 for none.
+pub(super) fn copied_group(replica: &Replica<KvState>) -> u128 {
+    replica.local(|state| state.extent().map_or(0, |extent| extent.group))
 }
 
 /// Changes the cache's own state.

@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Context;
-use crate::peer::{self, Follow, Next, Question, Reply, Told};
+use super::deadline::now;
+use crate::peer::{self, Follow, Next, Question, Reply, TokensCopy, Told};
 
 /// Questions of caches that are answered at a time. Each client that watches through a cache is one.
 pub(super) const VISITS_MAX: usize = 4096;
@@ -28,6 +29,8 @@ const LEADER_LOOK: Duration = Duration::from_secs(5);
 
 /// Why a member that is new, behind or cut off tells a cache nothing.
 const OUTDATED: &str = "the member is not up to date with a leader";
+/// Members that read this log format also take digests for tokens, and check the owners of offline writes.
+const DIGESTS_FORMAT: u32 = 3;
 
 /// The way for the parts of an answer.
 pub(super) type Parts = mpsc::Sender<Result<Bytes, AskError>>;
@@ -36,7 +39,9 @@ impl Context {
     /// Answers the questions of other members, and of caches, as long as the service runs.
     pub(super) fn answer_peers(self: &Arc<Self>, until: Shutdown) {
         let parts = move |context: &Arc<Self>, question: &Bytes| context.answer_in_parts(question, &until);
-        let answer = async |context: Arc<Self>, question: Bytes| context.leader.answer(&question).await;
+        let answer = async |context: Arc<Self>, question: Bytes| {
+            context.leader.answer(&question, &context.access).await
+        };
         self.leader.peers.answer_in_parts_for(self, parts, answer);
     }
 
@@ -60,6 +65,10 @@ impl Context {
                     |context, parts| async move { context.perform_handed(request, until, &parts).await },
                 )
             }
+            Ok(Question::Tokens { group, known, wait }) => self.visited(|context, parts| async move {
+                let told = context.tell_tokens(group, known, wait).await;
+                parts.send(told.map(|told| peer::encode(&told))).await.ok();
+            }),
             Ok(Question::About) => {
                 let about = peer::encode(&self.about());
                 stream::once(async { Ok(about) }).boxed()
@@ -99,6 +108,41 @@ impl Context {
             told.recv().await.map(|part| (part, told))
         })
         .boxed()
+    }
+
+    /// The tokens for an edge cache; none if they have the fingerprint `known`. With `wait`, only after [`TOLD_FOR`].
+    async fn tell_tokens(
+        &self,
+        group: u128,
+        known: Option<[u8; 32]>,
+        wait: bool,
+    ) -> Result<Option<TokensCopy>, AskError> {
+        let (mut changes, until) = (self.access.changes(), now() + TOLD_FOR);
+        loop {
+            changes.mark_unchanged();
+            // A member that is cut off may not have been given the newest tokens file.
+            if self.replica.group() == 0 || !self.replica.is_caught_up() {
+                return Err(AskError(OUTDATED.to_owned()));
+            }
+            if group != 0 && group != self.replica.group() {
+                // The edge cache learns of the other group when it asks for keys.
+                return match wait {
+                    true => Err(AskError("the member is in another group".to_owned())),
+                    false => Ok(None),
+                };
+            }
+            let copy = TokensCopy {
+                tokens: self.access.for_caches(),
+                is_upgraded: self.replica.group_format() >= DIGESTS_FORMAT,
+            };
+            if known != Some(copy.fingerprint()) {
+                return Ok(Some(copy));
+            }
+            if !wait || now() >= until {
+                return Ok(None);
+            }
+            tokio::time::timeout(LEADER_LOOK, changes.changed()).await.ok();
+        }
     }
 
     /// Tells a cache what it wants to know, for [`TOLD_FOR`].

@@ -56,7 +56,45 @@ enum Part {
     Event(StreamEvent),
 }
 
+impl Cache {
+    /// Whether a member refuses a request without a token. Members that cannot list their tokens tell this much.
+    pub(super) async fn is_token_required(&self) -> Result<bool, AskError> {
+        let harmless = Question::Perform(Handed {
+            authorization: None,
+            method: Method::GET.to_string(),
+            path: "/v1/leases/9007199254740991?consistent=false".to_owned(),
+            body: Value::empty(),
+        });
+        match self.ask_for_one(&harmless).await? {
+            Part::Answer(_) => Ok(false),
+            Part::Refused { status: 401, .. } => Ok(true),
+            Part::Refused { sentence, .. } => Err(AskError(sentence)),
+            Part::Event(_) => Err(ended()),
+        }
+    }
+}
+
 impl Context {
+    /// Has a member check and carry out an operation, because this edge cache does not know the caller's rights.
+    pub(super) async fn perform_unverified(
+        &self,
+        cache: &Cache,
+        operation: &Operation,
+        client: Client<'_>,
+    ) -> Result<Reply, Refusal> {
+        let why = "this edge cache does not know its group's tokens, so only a member can serve requests";
+        if *operation == Operation::Outbox {
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+        let mut reply = self.hand_on(cache, operation, client).await?;
+        if let Reply::Answer(answer) = &mut reply
+            && *answer == timeout()
+        {
+            answer.error = Some(why.to_owned());
+        }
+        Ok(reply)
+    }
+
     /// Carries out an operation at a cache: with what it has, or by a member of its group.
     pub(super) async fn perform_at_cache(
         self: &Arc<Self>,
@@ -249,8 +287,9 @@ impl Context {
             };
             let head = head(&method, path, query)?;
             let mut operation = head.operation;
-            let headers = request.authorization.as_ref().map(Authorization::headers);
-            let grant = self.admit(&operation, &headers.unwrap_or_default())?;
+            let credential = request.authorization.as_ref().and_then(Authorization::credential);
+            let grant = self.access.grant_to(credential.as_ref())?;
+            grant.check_operation(&operation)?;
             label = metrics::operation(&operation);
             read_body(&mut operation, request.body.as_ref(), self.value_bytes_max)?;
             self.respond(operation, &head.terms, &grant, &until).await

@@ -10,6 +10,7 @@ use replication::{AskError, NodeId, ProposeError, ReadError, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::access::Access;
 use super::budget::Budget;
 use super::bus;
 use super::deadline::now;
@@ -70,7 +71,7 @@ impl LeaderClient {
     }
 
     /// Answers a question of another member, or of a cache, as a whole.
-    pub(super) async fn answer(&self, question: &[u8]) -> Result<Bytes, AskError> {
+    pub(super) async fn answer(&self, question: &[u8], access: &Access) -> Result<Bytes, AskError> {
         let (question, gathers_reads) =
             peer::decode_question(question).map_err(|error| AskError(format!("no question: {error}")))?;
         let reply = match question {
@@ -91,7 +92,11 @@ impl LeaderClient {
                     Err(reason) => Err(reason),
                 })
             }
-            Question::Merge { member, remembered } => {
+            Question::Merge {
+                member,
+                mut remembered,
+            } => {
+                access.void_forbidden(member, &mut remembered);
                 let merge = Request {
                     session: 0,
                     seq: 0,
@@ -100,7 +105,7 @@ impl LeaderClient {
                 };
                 order_reply(self.order(Command::Batch(vec![merge]), false).await)
             }
-            Question::Follow(_) | Question::Perform(_) | Question::About => {
+            Question::Follow(_) | Question::Perform(_) | Question::About | Question::Tokens { .. } => {
                 return Err(AskError("no question: it is answered in parts".to_owned()));
             }
         };

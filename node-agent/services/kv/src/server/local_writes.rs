@@ -95,7 +95,12 @@ impl Context {
             key,
             value,
             request: given_up.as_ref().map_or((0, 0), Identity::ids),
-            owner: given_up.as_ref().map_or(Owner::NOBODY, Identity::owner),
+            owner: match (&self.cache, client.owner()) {
+                (None, _) => given_up.as_ref().map_or(Owner::NOBODY, Identity::owner),
+                // The member that merges the write checks its owner's rights again.
+                (Some(_), Owner::NOBODY) => Owner::anonymous(),
+                (Some(_), owner) => owner,
+            },
             unix_ms: self.replica.unix_ms(),
         };
         self.remember(draft, given_up, room, client).await

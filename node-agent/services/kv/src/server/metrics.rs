@@ -212,7 +212,7 @@ impl Held {
             pending_bytes: gauge("outbox_bytes", "Bytes of those writes.")?,
             access_alarm: gauge(
                 "access_alarm",
-                "1 while a changed tokens file or certificate cannot be used.",
+                "1 while a changed tokens file or certificate cannot be used, or an edge cache lacks its group's tokens.",
             )?,
         })
     }

@@ -17,6 +17,7 @@ use tracing::{error, info, warn};
 
 use super::batcher::Proposal;
 use super::cache::Cache;
+use super::group_tokens::CopiedTokens;
 use super::numbers::Number;
 use crate::outbox::{Draft, Own, Shown, Stored, Writes};
 use crate::state::{Change, Item, KvState, Outcome, Owner, Remembered};
@@ -35,15 +36,23 @@ pub(super) enum Merger {
     /// The leader of this member's group.
     Leader(mpsc::Sender<Proposal>),
     /// A member of the group that this cache follows.
-    Followed(Cache),
+    Followed(Cache, CopiedTokens),
 }
 
 impl Merger {
     /// Merges writes; none if nobody said what became of them.
-    async fn merge(&self, member: NodeId, remembered: Vec<(Owner, Remembered)>) -> Option<Outcome> {
+    async fn merge(&self, member: NodeId, mut remembered: Vec<(Owner, Remembered)>) -> Option<Outcome> {
         let proposals = match self {
             Self::Leader(proposals) => proposals,
-            Self::Followed(cache) => return cache.merge(member, remembered).await,
+            Self::Followed(cache, tokens) => {
+                if !tokens.is_upgraded() {
+                    // An old member would take the mark for a token, and not recognise a retried request.
+                    remembered
+                        .iter_mut()
+                        .for_each(|(owner, _)| *owner = owner.unmarked());
+                }
+                return cache.merge(member, remembered).await;
+            }
         };
         let (proposal, mut pending) = Proposal::own(Change::merge(member, remembered));
         // Fails only while the process ends. Then there is no outcome either.
@@ -314,7 +323,7 @@ impl Outbox {
                     let all = remembered.iter().map(|(_, write)| write);
                     for lost in all.filter(|write| dropped.contains(&write.number)) {
                         warn!(key = &*lost.key, policy = ?lost.policy, number = lost.number,
-                            "a remembered write lost a conflict and was dropped");
+                            "a remembered write lost a conflict, or its token the right, and was dropped");
                     }
                     info!(stored, dropped = dropped.len(), "remembered writes are committed");
                     tokio::time::timeout(SHOWN_WITHIN, self.merged_to(last))

@@ -12,7 +12,7 @@ use super::access::ended_by;
 use super::deadline::Deadline;
 use super::events::{EventStream, StreamEvent};
 use super::writes::Identity;
-use crate::access::{Authorization, Grant, Level};
+use crate::access::{Grant, Level};
 use crate::state::{Change, Owner};
 
 /// How long a request waits if it names no timeout and is not blocking.
@@ -68,7 +68,10 @@ impl Context {
         grant.check_operation(operation)?;
         Ok(match self.cache {
             None => grant,
-            Some(_) => grant.handing_on(Authorization::of(headers)),
+            Some(_) => {
+                let authorization = self.access.authorization(&grant, headers);
+                grant.handing_on(authorization)
+            }
         })
     }
 
@@ -134,11 +137,24 @@ impl Context {
             },
         };
         grant.check_whole(&operation)?;
-        if let Some(cache) = &self.cache
-            && operation != Operation::Outbox
-        {
-            return self.perform_at_cache(cache, &operation, client, until).await;
+        if let Some(cache) = &self.cache {
+            if grant.is_unverified() {
+                return Box::pin(self.perform_unverified(cache, &operation, client)).await;
+            }
+            if operation != Operation::Outbox {
+                return self.perform_at_cache(cache, &operation, client, until).await;
+            }
         }
+        self.perform_at_member(operation, client, until).await
+    }
+
+    async fn perform_at_member(
+        self: &Arc<Self>,
+        operation: Operation,
+        client: Client<'_>,
+        until: Shutdown,
+    ) -> Result<Reply, Refusal> {
+        let Client { terms, grant, .. } = client;
         let answer = match operation {
             Operation::Get { key } => self.get(&key, client).await,
             Operation::Set { key, value, .. } if terms.local => {

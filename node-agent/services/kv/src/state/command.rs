@@ -250,6 +250,13 @@ pub struct Remembered {
     pub policy: Policy,
 }
 
+impl Remembered {
+    /// Turns the write into one that every version drops and counts when it is merged: no key has its base revision.
+    pub(crate) fn void(&mut self) {
+        (self.policy, self.base, self.after, self.value) = (Policy::Base, u64::MAX, 0, None);
+    }
+}
+
 /// What happens to a remembered write when a quorum wrote the key meanwhile.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Policy {

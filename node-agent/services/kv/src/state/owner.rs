@@ -20,6 +20,20 @@ impl Owner {
     /// The callers of a store that asks for no tokens, and the members themselves.
     pub const NOBODY: Self = Self(0);
 
+    /// Marks the offline writes that an edge cache accepted without a token. No token has the empty name.
+    pub(crate) fn anonymous() -> Self {
+        Self::of("")
+    }
+
+    /// [`Owner::NOBODY`] for [`Owner::anonymous`], which never enters the log.
+    pub(crate) fn unmarked(self) -> Self {
+        if self == Self::anonymous() {
+            Self::NOBODY
+        } else {
+            self
+        }
+    }
+
     /// The owner that stands for all callers whose token has this name.
     #[must_use]
     pub fn of(name: &str) -> Self {

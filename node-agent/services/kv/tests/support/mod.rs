@@ -50,6 +50,8 @@ pub(crate) struct Group {
     leaders: TcpListener,
     addresses: Vec<(SocketAddr, SocketAddr)>,
     members: BTreeMap<usize, Member>,
+    /// What each cache follows.
+    caches: BTreeMap<usize, (Seeds, CacheTerms)>,
     access: AccessFiles,
     /// That of members which start from now on.
     pub(crate) quota_bytes: u64,
@@ -124,6 +126,7 @@ impl Group {
             leaders: TcpListener::bind("127.0.0.1:0").unwrap(),
             addresses: (0..3).map(|_| (free_port(), free_port())).collect(),
             members: BTreeMap::new(),
+            caches: BTreeMap::new(),
             quota_bytes: QUOTA_BYTES,
         };
         for number in 0..3 {
@@ -177,13 +180,14 @@ impl Group {
             bytes_max: u64::MAX,
             rate_max: None,
         };
-        self.start_as(number, Some((seeds, terms))).await;
+        self.caches.insert(number, (seeds, terms));
+        self.start(number).await;
         number
     }
 
-    /// Members and caches that are started from now on have another tokens file.
-    pub(crate) fn use_tokens(&mut self, file: PathBuf) {
-        self.access.tokens = Some(file);
+    /// Members and caches that are started from now on have another tokens file, or none.
+    pub(crate) fn use_tokens(&mut self, file: Option<PathBuf>) {
+        self.access.tokens = file;
     }
 
     /// Whether a cache has completed its first copy.
@@ -193,9 +197,12 @@ impl Group {
         cache.not_ready(&member.replica).is_none()
     }
 
-    /// Starts a member, with what it has on its disk.
+    /// Starts a member or a cache, with what it has on its disk.
     pub(crate) async fn start(&mut self, number: usize) {
-        self.start_as(number, None).await;
+        self.start_as(number, self.caches.get(&number).cloned()).await;
+        if let Some((seeds, _)) = self.caches.values().next().filter(|_| number < 3) {
+            self.members[&number].node.find_group(seeds.clone()).await;
+        }
     }
 
     async fn start_as(&mut self, number: usize, followed: Option<(Seeds, CacheTerms)>) {
