@@ -7,7 +7,7 @@ use etcd_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
 
-use super::messages::signed;
+use super::messages::{signed, step_header};
 use crate::server::changes::Batch;
 use crate::server::outgoing::Outgoing;
 use crate::server::outgoing::protobuf::{field_len, number_len, value_len};
@@ -99,17 +99,18 @@ pub(super) fn deleted(deleted: u64, previous: Vec<Pair>, header: ResponseHeader)
 
 /// A `TxnResponse`.
 pub(super) fn txn(done: TxnDone, header: ResponseHeader) -> Outgoing {
-    // The responses of steps name the revision alone.
-    let inner = ResponseHeader {
-        revision: header.revision,
-        ..ResponseHeader::default()
-    };
+    let mut revision = header.revision - i64::from(done.changes());
+    steps(done, header, &mut revision, header.revision)
+}
+
+fn steps(done: TxnDone, header: ResponseHeader, revision: &mut i64, after: i64) -> Outgoing {
     let mut out = Outgoing::of(&TxnResponse {
         header: Some(header),
         succeeded: done.holds,
         responses: Vec::new(),
     });
     for step in done.steps {
+        let inner = step_header(&step, revision, after);
         let (tag, response) = match step {
             StepDone::Range(done) => (1, found(done, inner)),
             StepDone::Put { previous } => (2, put(previous, inner)),
@@ -117,7 +118,7 @@ pub(super) fn txn(done: TxnDone, header: ResponseHeader) -> Outgoing {
                 deleted: count,
                 previous,
             } => (3, deleted(count, previous, inner)),
-            StepDone::Txn(done) => (4, txn(done, inner)),
+            StepDone::Txn(done) => (4, steps(done, ResponseHeader::default(), revision, after)),
         };
         let mut operation = Outgoing::default();
         operation.nested(tag, response);
