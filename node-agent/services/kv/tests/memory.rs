@@ -17,6 +17,8 @@ use etcd_api::etcdserverpb::{
 };
 use futures::stream;
 use kv::AccessFiles;
+use kv::peer::{self, Question, Reply};
+use kv::state::{self, Change, Command, Outcome};
 use serde_json::json;
 use support::{Events, Group, VALUE_BYTES_MAX, connect, eventually, within};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -100,6 +102,39 @@ async fn every_member_answers_the_large_reads_of_a_change() {
         assert!(!refused.valid() && refused.value() == value(4));
         eventually("all room is given back", async || taken(&group, member) == 0).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_sends_large_outcomes_only_to_members_of_older_versions() {
+    let group = filled().await;
+    let session = group.ask(0, "POST", "/v1/sessions", "").await.json["session"]
+        .as_u64()
+        .unwrap();
+    let swap = state::Request {
+        session,
+        seq: 1,
+        floor: 0,
+        change: Change::swap("k/00".into(), "other".into(), "".into(), state::Lifetime::Forever),
+    };
+    let order = Question::Order {
+        confirmed: false,
+        command: Command::Batch(vec![swap]),
+    };
+    let mut outcomes = Vec::new();
+    for question in [peer::encode(&order), peer::encode_order(&order)] {
+        loop {
+            let leader = group.leader().await;
+            if let Reply::Ordered(ordered) = group
+                .ask_as_peer((leader + 1) % 3, leader, question.clone())
+                .await
+            {
+                outcomes.extend(ordered);
+                break;
+            }
+        }
+    }
+    assert_eq!(outcomes[0].bytes_read(), VALUE_BYTES_MAX);
+    assert!(matches!(outcomes[1], Outcome::Withheld { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

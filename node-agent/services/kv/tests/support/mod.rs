@@ -286,6 +286,20 @@ impl Group {
         kv::server::detail(&member.replica, self.address(number), QUOTA_BYTES, &member.shown)
     }
 
+    /// What a member answers when another one asks it an encoded question.
+    pub(crate) async fn ask_as_peer(
+        &self,
+        from: usize,
+        to: usize,
+        question: bytes::Bytes,
+    ) -> kv::peer::Reply {
+        let asked = self.members[&from]
+            .replica
+            .ask(self.members[&to].replica.id(), question);
+        let reply = futures::StreamExt::next(&mut asked.await.unwrap()).await;
+        kv::peer::decode(&reply.unwrap().unwrap()).unwrap()
+    }
+
     /// The log format that a member knows the whole group to read.
     pub(crate) fn format(&self, number: usize) -> u32 {
         self.members[&number].replica.group_format()
