@@ -85,6 +85,11 @@ impl<'a> Arriving<'a> {
         read
     }
 
+    /// For a request that may wait for other clients without end: its connection is closed when other bodies need its room.
+    pub(super) fn yield_room(&mut self, cutoff: &Cutoff) {
+        self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff.clone()));
+    }
+
     async fn read(
         &mut self,
         mut whole: BytesMut,

@@ -9,10 +9,12 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream;
 use replication::{AskError, ReplyStream, Shutdown};
+use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Context;
+use super::budget::{Cutoff, Taken};
 use super::deadline::now;
 use crate::peer::{self, Follow, Next, Question, Reply, TokensCopy, Told};
 
@@ -145,9 +147,27 @@ impl Context {
         }
     }
 
+    /// Sends a part, once there is room for its encoded copy. `room` is that of the values in it. Returns false if the edge cache
+    /// has gone, or was too slow while other requests waited for room.
+    pub(super) async fn send_part<T: Serialize + Sync>(&self, part: &T, room: Taken, parts: &Parts) -> bool {
+        let bytes = postcard::experimental::serialized_size(part).unwrap_or_default();
+        let cutoff = Cutoff::default();
+        let sending = async {
+            let held = room.map(|room| cutoff.hold(room));
+            let copy = self.responses.take(bytes).await.map(|room| cutoff.hold(room));
+            let is_sent = parts.send(Ok(peer::encode(part))).await.is_ok();
+            // The queue has one place, which is free again once the connection has taken the part.
+            is_sent && (held.is_none() && copy.is_none() || parts.reserve().await.is_ok())
+        };
+        tokio::select! {
+            biased;
+            is_sent = sending => is_sent,
+            () = cutoff.evicted() => false,
+        }
+    }
+
     /// Tells a cache what it wants to know, for [`TOLD_FOR`].
     async fn tell(&self, mut question: Follow, parts: &Parts) {
-        let send = async |told: &Told| parts.send(Ok(peer::encode(told))).await.is_ok();
         let refuse = async |why: &str| parts.send(Err(AskError(why.to_owned()))).await.is_ok();
         match self.replica.group() {
             0 => {
@@ -159,7 +179,7 @@ impl Context {
                 return;
             }
             group if group != question.group => {
-                send(&Told::Group(group)).await;
+                self.send_part(&Told::Group(group), None, parts).await;
                 return;
             }
             _ => {}
@@ -170,7 +190,7 @@ impl Context {
             applied.mark_unchanged();
             match self.replica.local(|state| question.next(state)) {
                 Next::Tell(told) => {
-                    if !send(&told).await || told.is_last() {
+                    if !self.send_part(&told, None, parts).await || told.is_last() {
                         return;
                     }
                     continue;
@@ -192,7 +212,7 @@ impl Context {
                     Err(_) => return,
                 },
                 () = &mut over => {
-                    send(&question.nothing_more()).await;
+                    self.send_part(&question.nothing_more(), None, parts).await;
                     return;
                 }
                 () = sleep(LEADER_LOOK) => {}

@@ -64,6 +64,9 @@ pub(super) async fn answer(
         Ok(message) => message,
         Err(refusal) => return refused_message(refusal).into_http(),
     };
+    if arriving.request.uri().path().ends_with("/Send") {
+        arriving.yield_room(&shared.cutoff);
+    }
     let request = arriving.request.map(|_| Full::new(message));
     let calls = Calls {
         context: context.clone(),

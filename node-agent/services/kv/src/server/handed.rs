@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::answers::timeout;
-use super::budget::{Backlog, Cutoff, Taken};
+use super::budget::Backlog;
 use super::cache::Cache;
 use super::deadline::{is_past, now, reached};
 use super::events::{EventStream, StreamEvent};
@@ -299,40 +299,22 @@ impl Context {
         match performed {
             Ok((Reply::Answer(answer), room)) => {
                 let part = Part::Answer(Value::from(&bounded_json(answer)[..]));
-                self.send_part(part, (room, 0), parts).await;
+                self.send_part(&part, room, parts).await;
             }
             // A cache has an outbox of its own.
             Ok((Reply::Outbox(_), _)) => {}
             Ok((Reply::Events(mut events), _)) => {
                 while let Some(event) = events.next().await {
                     let (event, is_last) = bounded_event(event);
-                    let needs = (event.room(), event.memory());
-                    if !self.send_part(Part::Event(event), needs, parts).await || is_last {
+                    let room = event.room();
+                    if !self.send_part(&Part::Event(event), room, parts).await || is_last {
                         return;
                     }
                 }
             }
             Err(refusal) => {
-                self.send_part(refusal.into(), (None, 0), parts).await;
+                self.send_part(&Part::from(refusal), None, parts).await;
             }
-        }
-    }
-
-    /// Sends a part that has `room`, and whose encoded copy needs room for `bytes` more. Returns false if the edge cache has
-    /// gone, or was too slow while other requests waited for that room.
-    async fn send_part(&self, part: Part, (room, bytes): (Taken, usize), parts: &Parts) -> bool {
-        let cutoff = Cutoff::default();
-        let sending = async {
-            let held = room.map(|room| cutoff.hold(room));
-            let copy = self.responses.take(bytes).await.map(|room| cutoff.hold(room));
-            let is_sent = parts.send(Ok(peer::encode(&part))).await.is_ok();
-            // The queue has one place, which is free again once the connection has taken the part.
-            is_sent && (held.is_none() && copy.is_none() || parts.reserve().await.is_ok())
-        };
-        tokio::select! {
-            biased;
-            is_sent = sending => is_sent,
-            () = cutoff.evicted() => false,
         }
     }
 }

@@ -225,6 +225,9 @@ pub(super) async fn answer(shared: &ConnectionContext, request: Request<Incoming
                 };
                 read_body(&mut operation, &body, context.value_bytes_max)?;
             }
+            if matches!(operation, Operation::Send { .. }) {
+                arriving.yield_room(&shared.cutoff);
+            }
             context.respond(operation, &terms, &grant, until).await
         };
         let performed = performing.await;

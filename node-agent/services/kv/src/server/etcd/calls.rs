@@ -97,6 +97,13 @@ impl Calls {
             Err(error) => Err(Refusal::new(StatusCode::UNAUTHORIZED, error.text())),
         };
         let body = arriving.body(self.request_bytes_max(), admit).await;
+        // A candidate waits until it leads. gRPC and the gateway differ in the case of its path.
+        if matches!(
+            arriving.request.uri().path().rsplit('/').next(),
+            Some("Campaign" | "campaign")
+        ) {
+            arriving.yield_room(&self.cutoff);
+        }
         body.map_err(|refusal| match refusal.status {
             StatusCode::PAYLOAD_TOO_LARGE => Error::RequestTooLarge.into(),
             _ if refusal.sentence == Error::UserEmpty.text() => Error::UserEmpty.into(),
