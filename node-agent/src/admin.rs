@@ -12,6 +12,7 @@ pub(crate) mod files;
 pub(crate) mod hub;
 mod membership;
 pub(crate) mod page;
+mod recovery;
 pub(crate) mod server;
 
 use std::convert::Infallible;
@@ -33,7 +34,7 @@ use operator_api::admin::{
 };
 use operator_api::{AUTHORIZATION_SCHEME, ServiceKind};
 use replication::{
-    Guest, Health, Identity, MembershipError, Node, NodeId, NodeStatus, RecentEntry, TakenBackup,
+    Guest, Health, Identity, LogEnd, MembershipError, Node, NodeId, NodeStatus, RecentEntry, TakenBackup,
 };
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
@@ -68,6 +69,10 @@ pub(crate) trait Control: Send + Sync + 'static {
     fn transfer(&self, to: Option<NodeId>) -> Step<'_, ()>;
     /// Takes a backup of the state that includes the log up to the index `at_least`, or further.
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup>;
+    /// The last entry of the member's log.
+    fn log_end(&self) -> LogEnd;
+    /// Ends this member of `group_id`, so that it restarts as a new group with its data.
+    fn recover(&self, group_id: Uuid) -> Result<(), MembershipError>;
     /// The youngest log entries in words, the newest first.
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>>;
 }
@@ -105,6 +110,12 @@ impl Control for Node {
     }
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup> {
         Box::pin(Self::backup(self, service.name(), at_least))
+    }
+    fn log_end(&self) -> LogEnd {
+        Self::log_end(self)
+    }
+    fn recover(&self, group_id: Uuid) -> Result<(), MembershipError> {
+        Self::recover(self, group_id)
     }
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>> {
         Box::pin(Self::recent(self, entries_max))
@@ -174,6 +185,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .merge(files::routes())
         .merge(hub::routes())
         .merge(backup::routes())
+        .merge(recovery::routes())
         .fallback(async || {
             Refusal::new(
                 StatusCode::NOT_FOUND,

@@ -12,7 +12,9 @@ use hyper::http::request::Builder;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, header};
 use operator_api::admin::hub::{HubDone, HubOrder};
-use operator_api::admin::{AddLearner, FileInfo, Identity, Initialize, MemberRef, NameExplained, Problem};
+use operator_api::admin::{
+    AddLearner, FileInfo, Holdings, Identity, Initialize, MemberRef, NameExplained, Problem, Recover,
+};
 use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
@@ -163,6 +165,18 @@ impl AdminClient {
         self.membership("transfer", &MemberRef { node_id })
             .await
             .map(drop)
+    }
+
+    /// `GET /v1/recovery`.
+    pub(crate) async fn holdings(&self) -> Result<Holdings, ClientError> {
+        self.within(MEMBERSHIP_TIMEOUT, self.get(&["v1", "recovery"]))
+            .await
+    }
+
+    /// `POST /v1/recovery`, to the survivor.
+    pub(crate) async fn recover(&self, body: &Recover) -> Result<(), ClientError> {
+        let answer = self.post(&["v1", "recovery"], body);
+        self.within(MEMBERSHIP_TIMEOUT, answer).await.map(drop)
     }
 
     /// `GET /v1/files`: the files, and whether some may be left out because the request had no valid token.

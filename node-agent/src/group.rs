@@ -176,6 +176,12 @@ fn known() -> Vec<PathBuf> {
     known_in(&pointer_dir(), Path::new(MACHINE_DIR))
 }
 
+/// The directories of this machine's members, one for each service.
+pub(crate) fn machine_dirs() -> Vec<PathBuf> {
+    let dirs = known().into_iter();
+    dirs.filter(|dir| dir.starts_with(MACHINE_DIR)).collect()
+}
+
 fn known_in(pointers: &Path, machine: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(machine).into_iter().flatten().flatten();
     let mut members: Vec<_> = entries.map(|entry| entry.path()).collect();

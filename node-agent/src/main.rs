@@ -1,5 +1,5 @@
 //! `quorate-agent`: one replica of one service (`run`), a whole group on one machine (`local`), and the
-//! commands that look at a group and change it (`status`, `files`, `members`, `backup`, `restore`).
+//! commands that look at a group and change it (`status`, `files`, `members`, `backup`, `restore`, `recover`).
 
 mod admin;
 mod backup;
@@ -16,6 +16,7 @@ mod members;
 mod memory;
 mod neighbours;
 mod outbound;
+mod recover;
 mod run;
 mod services;
 mod small_file;
@@ -46,13 +47,15 @@ enum Command {
     Local(local::Args),
     /// Run one member: on a machine of its own, which finds the others by seed addresses, or as pods do.
     Run(run::Args),
-    /// Show the members of a local group.
+    /// Show the members of a local group, or of this machine's groups.
+    ///
+    /// Exit status: 1 when no member answers; 3, without --json, when a group has no quorum.
     Status(status::Args),
     /// Store, read, list and remove the files of a TFTP group.
     Files(files::Args),
     /// List a chat hub's users and bans, and moderate it.
     Adc(hub::Args),
-    /// List members, hand leadership over, remove a member.
+    /// List members, hand leadership over, remove or replace a member.
     Members(members::Args),
     /// Read and change the key-value store.
     ///
@@ -64,6 +67,8 @@ enum Command {
     Backup(backup::Args),
     /// Start a new group on this machine that begins with a backup.
     Restore(backup::RestoreArgs),
+    /// Disaster recovery: make a new group from a surviving member of a group that has lost its quorum.
+    Recover(recover::Args),
     /// Render the templates of the member that started this process.
     #[command(hide = true)]
     RenderTemplates,
@@ -99,6 +104,7 @@ async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Members(args) => members::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Kv(args) => kv::run(args).await,
         Command::Backup(args) => backup::run(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Recover(args) => recover::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Restore(args) => backup::restore(args).await.map(|()| ExitCode::SUCCESS),
     }
 }

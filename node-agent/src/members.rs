@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 use std::io::Write;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use operator_api::MemberStatus;
 use operator_api::admin::GroupMember;
 use operator_api::config::ServiceKind;
+use operator_api::membership::recovery::check_removal;
 
 use crate::client::ClientError;
 use crate::client::leader::Leader;
@@ -42,6 +43,11 @@ enum Command {
     Remove {
         /// The node id of the member, as `members ls` lists it.
         id: u64,
+    },
+    /// Remove a member whose machine is gone, so that a new machine takes its place.
+    Replace {
+        /// The name of the member, as `members ls` lists it.
+        name: String,
     },
 }
 
@@ -82,16 +88,47 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             writeln!(out, "{} leads now, in term {}", after.name, after.term)?;
         }
         Command::Remove { id } => {
-            let (_, members) = members(&leader).await?;
+            let (status, members) = members(&leader).await?;
             let Some(member) = members.iter().find(|member| member.node_id == id) else {
                 bail!("the group has no member with the node id {id}; `quorate-agent members ls` lists them");
             };
-            leader
-                .ask(|client, _| async move { client.remove(id).await })
-                .await?;
-            writeln!(out, "{} (node id {id}) is no member any more", member.name)?;
+            remove(&leader, &status, member).await?;
         }
+        Command::Replace { name } => replace(&leader, &name).await?,
     }
+    Ok(())
+}
+
+/// Removes a member, unless the group of the leader with this `status` needs it for its quorum.
+async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) -> anyhow::Result<()> {
+    check_removal(status, member).map_err(|why| anyhow!(why))?;
+    let id = member.node_id;
+    leader
+        .ask(|client, _| async move { client.remove(id).await })
+        .await?;
+    writeln!(
+        std::io::stdout(),
+        "{} (node id {id}) is no member any more",
+        member.name
+    )?;
+    Ok(())
+}
+
+async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    let (status, members) = members(leader).await?;
+    let Some(member) = members.iter().find(|member| member.name == name) else {
+        bail!("the group has no member {name}; `quorate-agent members ls` lists them");
+    };
+    ensure!(
+        member.away.is_some(),
+        "{name} still answers its leader: stop its agent first, or it joins again"
+    );
+    remove(leader, &status, member).await?;
+    writeln!(
+        std::io::stdout(),
+        "Members left: {}. If the new machine does not run yet, start it with the same configuration: it joins by itself.",
+        members.len() - 1
+    )?;
     Ok(())
 }
 

@@ -4,6 +4,7 @@
 //! leadership over, drains the service, stops the node, and closes the admin port.
 
 mod addresses;
+mod restart;
 mod surroundings;
 
 use std::io::Read;
@@ -29,8 +30,9 @@ use crate::group;
 use crate::kubernetes::Route;
 use crate::machine::{self, Cache, Machine};
 use crate::members;
-use crate::services;
+use crate::services::{self, Replaced};
 use crate::telemetry::{self, Metrics};
+use restart::restart;
 use surroundings::{Start, Surroundings};
 
 /// What `quorate-agent run` takes.
@@ -56,6 +58,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     telemetry::start_logging(config.log_format, &config.log_level)?;
     match Member::start(&config, machine).await {
         Ok(member) => Ok(member.live(&config).await),
+        Err(error) if error.is::<Replaced>() => Ok(restart(&config, &error.root_cause().to_string())),
         Err(error) => {
             // People look for a pod's errors in its log. Returned to `main`, the error would be printed a
             // second time.
@@ -177,12 +180,27 @@ impl Member {
                 tracing::info!(member = config.name, reason, "stopping");
                 self.end(config).await
             }
+            End::Failed(reason) if self.node.needs_restart() => {
+                self.withdraw().await;
+                restart(config, &reason)
+            }
             End::Failed(reason) => {
                 tracing::error!(member = config.name, reason, "the member cannot go on, and ends");
                 self.phase.send_replace(Phase::Failed(reason));
                 ExitCode::from(EXIT_FAILED)
             }
         }
+    }
+
+    /// Stops serving at once, without a handover: this member's group has no future. Admin requests get their responses.
+    async fn withdraw(&mut self) {
+        self.phase.send_replace(Phase::Stopping);
+        self.stop_service.request();
+        self.stop_admin.request();
+        self.surroundings.leave(false, Instant::now()).await;
+        tokio::time::timeout(RESPONSES_TIMEOUT, self.admin.join_next())
+            .await
+            .ok();
     }
 
     /// Hands the work over and ends. A second request to stop ends the process at once.
@@ -385,6 +403,9 @@ const SPACE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A transfer takes as long as an election without its timeout. When it stalls, the node itself falls back to
 /// an election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a restart waits for the admin port's last responses.
+const RESPONSES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Limit for the last sync to disk and for closing the connections to peers.
 const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -211,10 +211,20 @@ pub(crate) struct Started {
     pub hub: Option<Arc<dyn HubDesk>>,
 }
 
+/// The error of a start that finds the member's group replaced by disaster recovery. The member has to restart.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Replaced(String);
+
 async fn start_node<S: Service>(config: &AgentConfig) -> anyhow::Result<(Node, Replica<S::State>)> {
-    Node::start::<S::State>(node_options(config))
+    let (node, replica) = Node::start::<S::State>(node_options(config))
         .await
-        .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))
+        .map_err(|error| anyhow!(error).context(format!("starting member {}", config.name)))?;
+    // Before the service runs: two members that return together could elect a leader of their replaced group.
+    if node.end_if_replaced().await {
+        return Err(Replaced(node.failed().await).into());
+    }
+    Ok((node, replica))
 }
 
 /// Runs a service on a thread of its own. So the thread that waited for a packet also answers it; in a shared

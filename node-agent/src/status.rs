@@ -1,8 +1,10 @@
-//! `quorate-agent status`: what the members of a local group say of themselves.
+//! `quorate-agent status`: what the members of a local group, or of this machine's groups, say of themselves.
+
+mod advice;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use futures::future::join_all;
@@ -20,7 +22,7 @@ pub(crate) struct Args {
     /// Print one line of JSON.
     #[arg(long)]
     json: bool,
-    /// The directory of the group; by default that of the newest one.
+    /// The directory of the group; by default that of the newest local group, or those of all of this machine's members.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -31,31 +33,69 @@ struct Listing<'a> {
     members: &'a [MemberStatus],
 }
 
-/// Asks every member and prints what they answer. The exit code is 1 when none does.
+/// Asks every member and prints what they answer. The exit code is 1 when none does, and [`EXIT_NO_QUORUM`] when too few do.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let dir = group::resolve_dir(args.dir.as_deref())?;
-    let members = ask(&GroupDescription::read(&dir)?).await?;
-    let (caches, news) = caches(&members);
-    let alarms = alarms(&members) + &news;
+    let is_machine = dir.starts_with(group::MACHINE_DIR);
+    let dirs = match args.dir {
+        None if is_machine => group::machine_dirs(),
+        _ => vec![dir.clone()],
+    };
+    let (mut members, mut caches, mut notes) = (Vec::new(), Vec::new(), String::new());
+    let mut lacks_quorum = false;
+    for dir in &dirs {
+        let group = ask(&GroupDescription::read(dir)?).await?;
+        let (rows, news) = self::caches(&group);
+        notes += &(alarms(&group) + &news + &advice::advice(&group) + &set_aside(dir));
+        let is_down = group.iter().all(|member| member.pid.is_none());
+        lacks_quorum |= is_down || advice::lacks_quorum(&group);
+        members.extend(group);
+        caches.extend(rows);
+    }
     let is_running = members.iter().any(|member| member.pid.is_some());
     let members = [members, caches].concat();
     let text = if args.json {
         let members = &without_details(members);
         format!("{}\n", serde_json::to_string(&Listing { members })?)
     } else {
-        render(&members) + &alarms
+        render(&members) + &notes
     };
     std::io::stdout().write_all(text.as_bytes())?;
     if is_running {
-        return Ok(ExitCode::SUCCESS);
+        // A program that reads the JSON judges the group by itself.
+        let code = if lacks_quorum && !args.json {
+            EXIT_NO_QUORUM
+        } else {
+            0
+        };
+        return Ok(ExitCode::from(code));
     }
+    let start = if is_machine {
+        "start its agents".to_owned()
+    } else {
+        format!("start it with `quorate-agent local --dir {}`", dir.display())
+    };
     writeln!(
         std::io::stderr(),
-        "quorate-agent: no member of the group in {} answers; start it with `quorate-agent local --dir {}`",
-        dir.display(),
+        "quorate-agent: no member of the group in {} answers; {start}",
         dir.display()
     )?;
     Ok(ExitCode::FAILURE)
+}
+
+/// The exit code when too few members of a group answer to elect a leader. 2 is for wrong arguments.
+const EXIT_NO_QUORUM: u8 = 3;
+
+/// A line if the member in `dir` keeps data of a group that disaster recovery has replaced.
+fn set_aside(dir: &Path) -> String {
+    let kept = dir.join(replication::SET_ASIDE_DIR);
+    if !kept.read_dir().is_ok_and(|mut groups| groups.next().is_some()) {
+        return String::new();
+    }
+    format!(
+        "{} holds this machine's data from before a disaster recovery, perhaps with writes that the group lacks\n",
+        kept.display()
+    )
 }
 
 /// A line for each member that needs help, and for each trouble between members.
@@ -390,6 +430,28 @@ mod tests {
             alarms(&rows()),
             "tftp-0 needs help: UDP port 69 cannot be opened\n"
         );
+    }
+
+    #[test]
+    fn quorum_at_risk_and_lost_quorum_name_their_commands() {
+        let mut members = rows();
+        let detail = members[0].detail.as_mut().unwrap();
+        detail.group_id = Some("g".to_owned());
+        detail.members[2].name = "tftp-2".to_owned();
+        detail.members[2].away = Some(operator_api::admin::Away {
+            seconds: 40,
+            reason: "no route to host".to_owned(),
+        });
+        assert!(!advice::lacks_quorum(&members));
+        expect![[r#"
+            tftp: the leader has not reached tftp-2 for 40 s: no route to host. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
+            tftp: 2 of 3 voters answer: one more failure or restart stops the group
+        "#]].assert_eq(&advice::advice(&members));
+        members[0].detail.as_mut().unwrap().serving = false;
+        assert!(advice::lacks_quorum(&members));
+        expect![[r#"
+            tftp: there is no quorum: 1 of 3 voters answer with their data. Bring back tftp-1, tftp-2. If that is impossible, keep the data of tftp-0 and run `quorate-agent recover tftp --force`
+        "#]].assert_eq(&advice::advice(&members));
     }
 
     #[test]

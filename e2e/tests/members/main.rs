@@ -10,6 +10,7 @@ mod adc_swarm;
 mod admin;
 mod archive;
 mod caches;
+mod disaster_recovery;
 mod failed_disk;
 mod firmware;
 mod full_disk;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::bootstrap::Founding;
+use crate::recovery::Pending;
 use crate::{Durability, NodeId, is_disk_full};
 
 /// A member's place in a group. A node id is never used twice: an empty disk gets a new one.
@@ -55,6 +56,7 @@ pub(crate) const QUARANTINE: &str = "quarantine.";
 /// quarantine.*    the identity must not be used; see `quarantine.rs`
 /// followed.json   the group that an edge cache follows
 /// founding.json   a group that this member is about to found with others; gone once it exists
+/// recovery.json   a step of disaster recovery that the next start takes
 /// ```
 #[derive(Debug, Clone)]
 pub(crate) struct DataDir {
@@ -142,6 +144,20 @@ impl DataDir {
     pub(crate) fn set_mark(&self, name: &str) -> io::Result<()> {
         File::create(self.path.join(name))?;
         File::open(&self.path)?.sync_all()
+    }
+
+    /// The step of disaster recovery that the next start takes, if any.
+    pub(crate) fn pending(&self) -> io::Result<Option<Pending>> {
+        self.read("recovery.json")
+    }
+
+    /// Stores the step and syncs it.
+    pub(crate) fn set_pending(&self, pending: &Pending) -> io::Result<()> {
+        self.write("recovery.json", pending)
+    }
+
+    pub(crate) fn forget_pending(&self) -> io::Result<()> {
+        self.forget("recovery.json")
     }
 
     fn forget(&self, name: &str) -> io::Result<()> {

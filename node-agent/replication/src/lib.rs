@@ -28,6 +28,7 @@ mod platform;
 mod quarantine;
 mod raft;
 mod recent;
+mod recovery;
 mod replica;
 #[cfg(simulation)]
 pub mod simulation;
@@ -75,6 +76,7 @@ pub use platform::blocking;
 pub use raft::capabilities::LOG_FORMAT;
 pub use raft::leadership::Lease;
 pub use recent::{RecentEntry, Words};
+pub use recovery::{LogEnd, RECOVERY_FAILED, SET_ASIDE_DIR, replaces};
 pub use replica::Replica;
 // The simulated machine has the same items as the real one, and takes its place.
 #[cfg(simulation)]

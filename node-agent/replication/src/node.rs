@@ -20,6 +20,7 @@ use crate::raft::state_machine::Applied;
 use crate::raft::types::MemberNode;
 use crate::raft::whereabouts::Source;
 use crate::recent::{RecentEntry, recent};
+use crate::recovery::{self, LogEnd};
 use crate::status::status;
 use crate::{
     Guest, Health, Lease, MembershipError, NodeId, NodeOptions, NodeStatus, Replica, Seeds, StartError, State,
@@ -41,8 +42,12 @@ impl Node {
     /// When the directory or the port cannot be used, or the log cannot be read for another
     /// reason than corruption.
     pub async fn start<S: State>(options: NodeOptions) -> Result<(Self, Replica<S>), StartError> {
+        let alarm = recovery::take_pending_step::<S>(&options).await?;
         let state = Applied::<S>::new();
         let (member, runtime) = Member::start(options, S::SERVICE, state.clone()).await?;
+        if let Some(alarm) = alarm {
+            member.set_alarm(alarm);
+        }
         let replica = Replica::new(member.clone(), state);
         Ok((
             Self {
@@ -255,6 +260,41 @@ impl Node {
     /// When this member does not lead, or nobody takes over.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<(), MembershipError> {
         transfer(&self.member, to).await
+    }
+
+    /// The last entry of this member's log, committed or not.
+    #[must_use]
+    pub fn log_end(&self) -> LogEnd {
+        recovery::log_end(&self.member)
+    }
+
+    /// Disaster recovery: ends this member of `group` ([`Node::failed`]). Its next start makes it the only voter of a new
+    /// group that has all of its data, uncommitted log entries included. If that fails, it starts as it was, with an alarm
+    /// that begins with [`RECOVERY_FAILED`](crate::RECOVERY_FAILED).
+    ///
+    /// The caller must know that the other members are no quorum, and that none of them has a newer log.
+    ///
+    /// # Errors
+    /// When this member holds no data of `group`, knows a leader, or cannot write to its disk.
+    pub fn recover(&self, group: Uuid) -> Result<(), MembershipError> {
+        recovery::recover(&self.member, group)
+    }
+
+    /// Asks the peers, for up to a second, whether disaster recovery has replaced this member's group. If so, ends the
+    /// member ([`Node::failed`]) and returns true. Its next start sets its data aside. Call it before serving clients.
+    pub async fn end_if_replaced(&self) -> bool {
+        recovery::end_if_replaced(&self.member).await
+    }
+
+    /// Repeats [`Node::end_if_replaced`] while peers do not answer. Resolves when the member ends or stops.
+    pub async fn end_when_replaced(&self) {
+        recovery::end_when_replaced(&self.member).await;
+    }
+
+    /// Whether the member has ended for a step of disaster recovery, which its next start takes.
+    #[must_use]
+    pub fn needs_restart(&self) -> bool {
+        self.member.data.pending().is_ok_and(|pending| pending.is_some())
     }
 
     /// Takes a backup of `service` from this member's state. It holds everything up to an index of at least

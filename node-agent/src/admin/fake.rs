@@ -85,6 +85,13 @@ impl Control for Fake {
             answer
         })
     }
+    fn log_end(&self) -> LogEnd {
+        LogEnd::default()
+    }
+    fn recover(&self, group_id: Uuid) -> Result<(), MembershipError> {
+        self.asked.lock().unwrap().push(format!("recover {group_id}"));
+        Ok(())
+    }
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup> {
         self.asked
             .lock()
@@ -138,6 +145,9 @@ pub(crate) fn info(path: &str, size: u64) -> FileInfo {
 }
 
 impl FileStore for OneFile {
+    fn missing(&self) -> Vec<String> {
+        Vec::new()
+    }
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>> {
         let page = Vec::from_iter(after.is_none().then(|| info("boot/a b", 3)));
         Box::pin(async { self.check("").map(|()| page) })

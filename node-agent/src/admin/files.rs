@@ -54,6 +54,8 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
     /// Removes a file; for a source, only one that came from it.
     fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
+    /// The paths of the files whose content is not on this member's disk, sorted.
+    fn missing(&self) -> Vec<String>;
     /// Says which file a client gets for a name, and why.
     fn explain(&self, name: &str, client: IpAddr) -> NameExplained;
 }

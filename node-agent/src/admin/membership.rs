@@ -94,7 +94,7 @@ impl From<MembershipError> for Refusal {
     }
 }
 
-fn group_id(text: &str) -> Result<Uuid, Refusal> {
+pub(super) fn group_id(text: &str) -> Result<Uuid, Refusal> {
     Uuid::parse_str(text).map_err(|error| {
         Refusal::new(
             StatusCode::BAD_REQUEST,

@@ -56,6 +56,8 @@ impl Surroundings {
             let gossip = neighbourhood.clone();
             tasks.spawn(gossip.follow_members(config.clone(), token, node.clone(), registry.clone()));
         }
+        let probing = node.clone();
+        tasks.spawn(async move { probing.end_when_replaced().await });
         tasks.spawn(memory::give_back(node.clone()));
         telemetry::watch_disk(config.data_dir.clone(), registry)?;
         if let Some(certificates) = Certificates::new(config, registry)? {

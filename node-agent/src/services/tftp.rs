@@ -308,6 +308,14 @@ fn not_put(error: PutError) -> FileError {
 }
 
 impl FileStore for Adapter {
+    fn missing(&self) -> Vec<String> {
+        let (missing, files) = (self.files.missing(), self.files.list());
+        let files = files
+            .iter()
+            .filter(|(_, file)| missing.contains_key(&file.content));
+        files.map(|(path, _)| path.as_str().to_owned()).collect()
+    }
+
     fn explain(&self, name: &str, client: IpAddr) -> NameExplained {
         let asked = Asked {
             name,

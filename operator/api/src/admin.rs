@@ -338,6 +338,43 @@ pub struct MemberRef {
     pub node_id: Option<u64>,
 }
 
+/// What a member could bring into a disaster recovery: `GET /v1/recovery`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Holdings {
+    /// The last entry of its log, committed or not.
+    pub log_end: LogEnd,
+    /// How many files of a TFTP group it lists without having their content.
+    pub missing_files_count: usize,
+    /// The names of the first [`Holdings::MISSING_FILES_MAX`] of them.
+    pub missing_files: Vec<String>,
+}
+
+impl Holdings {
+    /// The most names in [`Holdings::missing_files`].
+    pub const MISSING_FILES_MAX: usize = 100;
+}
+
+/// The id of a log entry. Of two members of one group, the one whose last entry has the greater id has the newer log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LogEnd {
+    /// Raft term of the leader that wrote the entry.
+    pub term: u64,
+    /// Node id of that leader.
+    pub leader_id: u64,
+    /// The entry's index.
+    pub index: u64,
+}
+
+/// `POST /v1/recovery`: the member restarts as the only voter of a new group that has its data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Recover {
+    /// UUID of the group that has lost its quorum. A member of another group refuses, so a retry recovers nothing twice.
+    pub group_id: String,
+}
+
 /// The body of every answer that is not a success.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

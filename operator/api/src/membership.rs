@@ -14,8 +14,10 @@
 //! - An id is offered to the new member once. When the answer is lost, the id is removed and another one is
 //!   made: an id handed out twice could vote twice.
 //! - No voter is removed unless the voters that remain and answer are a quorum of those that remain.
+//! - Only an administrator starts a disaster recovery ([`recovery`]). The mark then follows the recovered group.
 
 mod observed;
+pub mod recovery;
 
 use crate::admin::{GroupMember, Identity, MemberDetail, MemberStatus};
 
@@ -103,6 +105,12 @@ pub fn plan(observed: &Observed, wanted: &[WantedMember]) -> Step {
         let why = "no members are wanted".to_owned();
         return Step::Wait { why };
     };
+    if let Some(group_id) = recovery::unrecorded_successor(observed) {
+        return Step::RecordInitialized {
+            group_id: group_id.to_owned(),
+        };
+    }
+    let observed = &*recovery::without_replaced(observed);
     if let Some(stuck) = foreign_member(observed) {
         return stuck;
     }
@@ -152,7 +160,7 @@ fn foreign_member(observed: &Observed) -> Option<Step> {
             return Some(Step::Stuck {
                 why: format!(
                     "{} belongs to the group {theirs}, not to {}: its data directory comes from elsewhere; \
-                     put it back where it belongs, or empty it",
+                     put it back where it belongs. It may be the last copy of that group: back it up before you reuse the disk",
                     status.name,
                     ours.unwrap_or_default()
                 ),
@@ -209,8 +217,7 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
     let Some(newest) = newest else {
         return if silent.is_empty() {
             Step::Stuck {
-                why: "every member has lost its disk, and the group's data is gone: begin a new group, with a backup if \
-                      there is one"
+                why: "every member has lost its disk, and the group's data is gone: restore a backup into a new group"
                     .to_owned(),
             }
         } else {
@@ -225,8 +232,7 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
         return Step::Stuck {
             why: format!(
                 "{} have lost their disks, {lost} of {} voters: the others cannot elect a leader without them, and \
-                 cannot know what was acknowledged. Bring a disk back, or begin a new group, with a backup if there \
-                 is one",
+                 hold the last copy of the data. Bring a disk back, or run `quorate-agent recover`",
                 names(
                     voters
                         .iter()

@@ -64,7 +64,12 @@ impl PeerServer {
         let identity = &running.identity;
         if text(GROUP) != identity.group_id.to_string() {
             note_foreign();
-            return Err(Status::permission_denied("the call is for another group"));
+            let mut refusal = Status::permission_denied("the call is for another group");
+            // From this a caller learns that disaster recovery has replaced its group.
+            if let Ok(group) = identity.group_id.to_string().parse() {
+                refusal.metadata_mut().insert(GROUP, group);
+            }
+            return Err(refusal);
         }
         if text(TO) != identity.node_id.to_string() {
             return Err(Status::permission_denied(format!(

@@ -115,6 +115,11 @@ impl<S: State> Applied<S> {
         read(&self.read_held().state)
     }
 
+    /// Makes the state's counters continue from `number`; see [`State::count_from`].
+    pub(crate) fn count_from(&self, number: u64) {
+        self.write_held().state.count_from(number);
+    }
+
     /// The time of an entry that is ordered now; see [`Clock::unix_ms`].
     pub(crate) fn unix_ms(&self, uptime: Duration, wall_ms: u64) -> u64 {
         let log_ms = self.read_held().clock_ms;

@@ -1,3 +1,5 @@
+mod recovery;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -222,8 +224,7 @@ fn group_without_a_leader_waits_unless_its_disks_are_lost() {
             "empty empty empty",
             "",
             3,
-            "stuck: every member has lost its disk, and the group's data is gone: begin a new group, with a backup if \
-             there is one",
+            "stuck: every member has lost its disk, and the group's data is gone: restore a backup into a new group",
         ),
         (
             "done",
@@ -231,8 +232,7 @@ fn group_without_a_leader_waits_unless_its_disks_are_lost() {
             "0=1 1=4 2=8",
             3,
             "stuck: tftp-0, tftp-1 have lost their disks, 2 of 3 voters: the others cannot elect a leader without \
-             them, and cannot know what was acknowledged. Bring a disk back, or begin a new group, with a backup if \
-             there is one",
+             them, and hold the last copy of the data. Bring a disk back, or run `quorate-agent recover`",
         ),
     ]);
 }

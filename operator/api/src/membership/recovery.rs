@@ -1,0 +1,308 @@
+//! Decisions of disaster recovery, the same on machines and in Kubernetes: whether a group has lost its quorum, which
+//! survivor becomes the new group, and when a member may be replaced.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use super::{Initialization, Observed, answered, group_of, is_quorum, names};
+use crate::admin::{GroupMember, Holdings, LogEnd, MemberStatus, Role};
+
+/// How the alarm of a member begins whose recovery has failed.
+pub const RECOVERY_FAILED: &str = "disaster recovery failed";
+
+/// Whether a group has a quorum, judged by the members that answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Quorum<'a> {
+    /// A member leads and is heard by a quorum.
+    Held,
+    /// No member leads.
+    Missing(Outage<'a>),
+    /// No member that answers holds data.
+    NoData,
+    /// The members that answer hold the data of these different groups.
+    Mixed(BTreeSet<&'a str>),
+}
+
+/// A group without a leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outage<'a> {
+    /// The group's UUID.
+    pub group_id: &'a str,
+    /// The members that answer and hold its data; at least one.
+    pub survivors: Vec<&'a MemberStatus>,
+    /// Names of the voters that answer without their data.
+    pub emptied: Vec<&'a str>,
+    /// Names of the voters that do not answer.
+    pub unreachable: Vec<&'a str>,
+    /// How many voters the group has.
+    pub voters: usize,
+}
+
+/// Judges a group by the statuses of its members. Members of a group that a recovered one has replaced do not count.
+pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum<'a> {
+    let is_member = |status: &&MemberStatus| status.role != Role::Cache && status.detail.is_some();
+    let answers: Vec<_> = answers.into_iter().filter(is_member).collect();
+    let is_current = |status: &&MemberStatus| {
+        let mut groups = answers.iter().filter_map(|other| group_of(other));
+        !members(status).is_empty() && !groups.any(|group| replaces(group, status))
+    };
+    let survivors: Vec<_> = answers.iter().copied().filter(is_current).collect();
+    // A follower is ready only while it hears a leader, whose admin port may be out of reach.
+    let follows = |status: &MemberStatus| {
+        let detail = status.detail.as_ref();
+        status.role == Role::Follower && detail.is_some_and(|detail| detail.ready)
+    };
+    if survivors.iter().any(|status| status.leads() || follows(status)) {
+        return Quorum::Held;
+    }
+    let groups: BTreeSet<_> = survivors.iter().filter_map(|status| group_of(status)).collect();
+    let newest = survivors.iter().copied();
+    let newest = newest.max_by_key(|status| (status.term, status.applied_index));
+    let (Some(newest), Some(group_id)) = (newest, groups.first().copied()) else {
+        return Quorum::NoData;
+    };
+    if groups.len() > 1 {
+        return Quorum::Mixed(groups);
+    }
+    let voters = || members(newest).iter().filter(|member| member.voter);
+    let (emptied, unreachable) = voters()
+        .filter(|voter| {
+            !survivors
+                .iter()
+                .any(|status| status.node_id == Some(voter.node_id))
+        })
+        .map(|voter| voter.name.as_str())
+        .partition(|name| answers.iter().any(|status| status.name == *name));
+    Quorum::Missing(Outage {
+        group_id,
+        emptied,
+        unreachable,
+        voters: voters().count(),
+        survivors,
+    })
+}
+
+impl<'a> Quorum<'a> {
+    /// The outage, if a disaster recovery may end it. `force` is the administrator's word that the members that do not
+    /// answer are gone, and that the others will not elect a leader.
+    ///
+    /// # Errors
+    /// A sentence on why the group must not be recovered.
+    pub fn recoverable(self, force: bool) -> Result<Outage<'a>, String> {
+        match self {
+            Self::Held => Err("the group has a leader and a quorum: it needs no recovery".to_owned()),
+            Self::NoData => Err(
+                "no member that answers holds data: start a member that still has its disk, or restore a backup"
+                    .to_owned(),
+            ),
+            Self::Mixed(groups) => Err(format!(
+                "the members hold the data of different groups ({}): stop those that do not belong here",
+                names(groups.into_iter())
+            )),
+            Self::Missing(outage) if force || outage.is_permanent() => Ok(outage),
+            Self::Missing(outage) if outage.has_majority() => Err(format!(
+                "{}, which is a quorum: check the network between them. If they never elect a leader, add --force",
+                outage.count()
+            )),
+            Self::Missing(outage) => Err(format!(
+                "there is no response from {}. If they still run behind a network partition, recovery splits the group, \
+                 and their newer writes are dropped. If they are switched off or gone for good, add --force",
+                outage.unreachable.join(", ")
+            )),
+        }
+    }
+}
+
+impl<'a> Outage<'a> {
+    /// Whether enough voters answer with their data to elect a leader.
+    #[must_use]
+    pub fn has_majority(&self) -> bool {
+        is_quorum(self.intact(), self.voters)
+    }
+
+    /// Whether so many disks are known to be lost that no election can ever succeed.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        !is_quorum(self.voters - self.emptied.len(), self.voters)
+    }
+
+    /// What has happened and what to do, in sentences. `recover` is the command that recovers this group.
+    #[must_use]
+    pub fn advice(&self, recover: &str) -> String {
+        let survivors = names(self.survivors.iter().map(|status| status.name.as_str()));
+        if self.is_permanent() {
+            format!(
+                "the quorum is lost: the data of {} is gone. The last copy is on {survivors}: keep it, and run \
+                 `{recover}` to make a new group from it",
+                self.emptied.join(", ")
+            )
+        } else if self.has_majority() {
+            format!(
+                "{}, which is a quorum, but no leader is elected: if that lasts, check the network between them",
+                self.count()
+            )
+        } else {
+            format!(
+                "there is no quorum: {}. Bring back {}. If that is impossible, keep the data of {survivors} and run \
+                 `{recover} --force`",
+                self.count(),
+                self.unreachable.join(", ")
+            )
+        }
+    }
+
+    /// The survivor that becomes the new group: the `wanted` one, or the one with the newest log. `holdings` has an entry
+    /// for each of [`Outage::survivors`], in their order.
+    ///
+    /// # Errors
+    /// When `wanted` is no survivor, or another one has a newer log.
+    pub fn choose(&self, holdings: &[Holdings], wanted: Option<&str>) -> Result<&'a MemberStatus, String> {
+        let all = || self.survivors.iter().copied().zip(holdings);
+        let best = all().max_by_key(|(_, held)| (held.log_end, std::cmp::Reverse(held.missing_files_count)));
+        let (best, most) = best.ok_or("no member that answers holds data")?;
+        let Some(wanted) = wanted else {
+            return Ok(best);
+        };
+        let end = |end: LogEnd| format!("entry {} of term {}", end.index, end.term);
+        match all().find(|(status, _)| status.name == wanted) {
+            None => Err(format!(
+                "{wanted} does not answer, or holds no data: recover from {}",
+                best.name
+            )),
+            Some((_, held)) if held.log_end < most.log_end => Err(format!(
+                "{} has more than {wanted} (its log ends with {}, not with {}): recover from {0}",
+                best.name,
+                end(most.log_end),
+                end(held.log_end)
+            )),
+            Some((status, _)) => Ok(status),
+        }
+    }
+
+    fn intact(&self) -> usize {
+        self.voters - self.emptied.len() - self.unreachable.len()
+    }
+
+    fn count(&self) -> String {
+        format!(
+            "{} of {} voters answer with their data",
+            self.intact(),
+            self.voters
+        )
+    }
+}
+
+/// How the recovery of the member that had the status `before` has ended, by its status `now`; none while it runs.
+/// An error is the member's alarm.
+#[must_use]
+pub fn outcome<'a>(before: &MemberStatus, now: &'a MemberStatus) -> Option<Result<&'a str, &'a str>> {
+    let group = group_of(now)?;
+    if replaces(group, before) {
+        return now.leads().then_some(Ok(group));
+    }
+    let alarm = now.detail.as_ref()?.alarm.as_deref()?;
+    alarm.contains(RECOVERY_FAILED).then_some(Err(alarm))
+}
+
+/// What to do about files whose content the new group lacks, in lines; empty if there are none.
+#[must_use]
+pub fn missing_files_advice(holdings: &Holdings) -> String {
+    if holdings.missing_files_count == 0 {
+        return String::new();
+    }
+    let files = holdings.missing_files.iter();
+    let files: Vec<_> = files.map(|name| format!("  {}\n", name.escape_debug())).collect();
+    format!(
+        "The content of {} files had not reached this member. No other member gets a vote until you put them again or \
+         remove them:\n{}",
+        holdings.missing_files_count,
+        files.concat()
+    )
+}
+
+/// Checks that the group of `leader` keeps its quorum without `member`.
+///
+/// # Errors
+/// A sentence on why the member must stay.
+pub fn check_removal(leader: &MemberStatus, member: &GroupMember) -> Result<(), String> {
+    let stay = || {
+        let others = members(leader).iter();
+        others.filter(|other| other.voter && other.node_id != member.node_id)
+    };
+    let name = &member.name;
+    if stay().count() == 0 {
+        return Err(format!(
+            "{name} is the only voter, and holds the last copy of the data"
+        ));
+    }
+    if leader.node_id == Some(member.node_id) {
+        return Err(format!("{name} leads: transfer leadership first"));
+    }
+    let live = stay().filter(|other| other.away.is_none()).count();
+    if member.voter && !is_quorum(live, stay().count()) {
+        let away = stay().filter(|other| other.away.is_some());
+        return Err(format!(
+            "without {name} only {live} of {} voters would answer, which is no quorum: first bring back or replace {}",
+            stay().count(),
+            names(away.map(|other| other.name.as_str()))
+        ));
+    }
+    Ok(())
+}
+
+/// Whether `group` was recovered from the group of `member`, or from a successor of that group. Members decide the same
+/// in `replication::replaces`, which describes the UUID.
+#[must_use]
+pub fn replaces(group: &str, member: &MemberStatus) -> bool {
+    let (Some(own), Some(node_id)) = (group_of(member), member.node_id) else {
+        return false;
+    };
+    own != group && is_same_lineage(group, own) && first_index(group).is_some_and(|first| node_id < first)
+}
+
+/// The recovered group that has replaced the one in the driver's mark, if a member is in one.
+pub(super) fn unrecorded_successor(observed: &Observed) -> Option<&str> {
+    let Initialization::Done { group_id: marked } = &observed.initialization else {
+        return None;
+    };
+    let is_successor = |group: &&str| {
+        let mut marked_members = answered(observed).filter(|status| group_of(status) == Some(marked));
+        is_same_lineage(group, marked)
+            && first_index(group) > first_index(marked)
+            && marked_members.all(|status| replaces(group, status))
+    };
+    let successors = answered(observed).filter_map(group_of).filter(is_successor);
+    successors.max_by_key(|group| first_index(group))
+}
+
+/// Counts members of replaced groups as unreachable. They set their data aside by themselves, and restart empty.
+pub(super) fn without_replaced(observed: &Observed) -> Cow<'_, Observed> {
+    let mut current = Cow::Borrowed(observed);
+    if let Initialization::Done { group_id } = &observed.initialization {
+        for (name, answer) in &observed.answers {
+            if answer.as_ref().is_some_and(|status| replaces(group_id, status)) {
+                current.to_mut().answers.insert(name.clone(), None);
+            }
+        }
+    }
+    current
+}
+
+/// The log index at which a recovered group began; none for any other group.
+fn first_index(group: &str) -> Option<u64> {
+    let [high, low, version, _, _] = group.split('-').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let start_ms = u64::from_str_radix(&format!("{high}{low}"), 16).ok()?;
+    start_ms.checked_mul(1000).filter(|_| version.starts_with('7'))
+}
+
+/// Groups of one lineage share the last part of their UUIDs.
+fn is_same_lineage(one: &str, other: &str) -> bool {
+    one.rsplit('-').next() == other.rsplit('-').next()
+}
+
+fn members(status: &MemberStatus) -> &[GroupMember] {
+    let detail = status.detail.as_ref().filter(|_| status.node_id.is_some());
+    detail.map_or(&[], |detail| &detail.members)
+}
