@@ -11,6 +11,7 @@ mod hibernation;
 pub(crate) mod obstacles;
 pub(crate) mod old_volumes;
 pub(crate) mod pace;
+pub(crate) mod recovery;
 pub(crate) mod slices;
 mod upgrade;
 mod volumes;
@@ -327,7 +328,10 @@ fn membership_progress(group: &Validated, observed: &Observed, step: &Step) -> P
         .map_or(0, |detail| detail.members.len());
     match step {
         Step::Done => scaled_progress(group, observed),
-        Step::Stuck { why } => Progress::Halted("MembershipStuck", why.clone()),
+        Step::Stuck { why } => {
+            let advice = recovery::lost_quorum(group, observed);
+            Progress::Halted("MembershipStuck", advice.unwrap_or_else(|| why.clone()))
+        }
         Step::Wait { why } if observed.initialization == Initialization::Never => {
             Progress::Moving("Starting", why.clone())
         }

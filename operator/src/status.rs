@@ -17,7 +17,7 @@ use operator_api::resources::{
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
 use crate::plan::backups::{Standing, Summary};
-use crate::plan::{Observed, Plan, Progress};
+use crate::plan::{Observed, Plan, Progress, recovery};
 use crate::validate::Validated;
 
 /// What a status is computed from.
@@ -298,6 +298,8 @@ fn no_leader(report: &Report<'_>) -> String {
         .collect();
     if *report.initialization == Initialization::Never {
         format!("the group was not founded yet: {}", standing(report))
+    } else if let Some(advice) = recovery::lost_quorum(report.group, report.observed) {
+        advice
     } else if silent.is_empty() {
         "no member leads and is heard by a quorum".to_owned()
     } else {
@@ -355,12 +357,18 @@ fn degraded(report: &Report<'_>) -> Verdict {
     }
     let trouble = report.observed.pods.values().find_map(|pod| {
         let trouble = pod.trouble.as_ref()?;
-        Some(format!("{}: {trouble}", pod.name))
+        let advice = match pod.node {
+            None if report.observed.answers.contains_key(&pod.name) => {
+                recovery::lost_node(report.group, report.observed, &pod.name)
+            }
+            _ => String::new(),
+        };
+        Some(format!("{}: {trouble}{advice}", pod.name))
     });
     if let Some(trouble) = trouble {
         return verdict("PodNotRunning", trouble);
     }
-    if let Some((reason, why)) = unheard(report.observed) {
+    if let Some((reason, why)) = unheard(report.group, report.observed) {
         return verdict(reason, why);
     }
     let deadline = u64::try_from(report.group.upgrade.progress_deadline_seconds).unwrap_or(u64::MAX);
@@ -384,7 +392,7 @@ fn degraded(report: &Report<'_>) -> Verdict {
 }
 
 /// Which members the leader does not hear, or who else does not hear whom.
-fn unheard(observed: &Observed) -> Option<(&'static str, String)> {
+fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, String)> {
     let leader = observed.leader()?;
     let neighbours = leader.detail.as_ref()?.neighbours.as_ref()?;
     let is_expected = |name: &str| observed.pods.get(name).is_some_and(|pod| !pod.is_terminating);
@@ -394,11 +402,12 @@ fn unheard(observed: &Observed) -> Option<(&'static str, String)> {
         .filter(|member| member.is_silent() && is_expected(&member.name))
         .map(|member| member.name.as_str())
         .collect();
-    if !silent.is_empty() {
+    if let Some(first) = silent.first() {
         let message = format!(
-            "the leader {} hears nothing of {}",
+            "the leader {} hears nothing of {}{}",
             leader.name,
-            silent.join(", ")
+            silent.join(", "),
+            recovery::lost_node(group, observed, first)
         );
         return Some(("MemberSilent", message));
     }

@@ -5,6 +5,7 @@ mod caches;
 mod certificates;
 mod chart;
 mod dashboards;
+mod disaster_recovery;
 mod hibernation;
 mod kv;
 mod kv_access;

@@ -151,7 +151,7 @@ fn backup_is_refused_where_volumes_hold_the_former_store() {
         .apply(&manifest("KvCluster", "settings", &restored))
         .unwrap();
     let why = degraded(&space, "kvcluster", "settings", "OldVolumes");
-    assert!(why.contains("kubectl delete pvc data-settings-0"), "{why}");
+    assert!(why.contains("left its volumes (data-settings-0"), "{why}");
     assert!(
         space.get("statefulset", "settings").is_err(),
         "nothing runs on them"

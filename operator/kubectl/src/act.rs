@@ -6,6 +6,7 @@ use anyhow::{Context, anyhow, bail};
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 use operator_api::admin::MemberRef;
+use operator_api::membership::recovery::Quorum;
 
 use crate::gather::{self, Found, Selection};
 use crate::reach::{self, Member};
@@ -42,15 +43,22 @@ pub(crate) async fn one_led(client: &Client, selection: &Selection) -> anyhow::R
     led(client, kind, &resource).await
 }
 
-/// Looks at a group until it has a leader that serves: an election takes a moment, and is no reason to refuse a
-/// command. Fails if there is still no leader after [`LOOKS`].
+/// Looks at a group once it has a leader that serves. Fails if it gets none.
 async fn led(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> anyhow::Result<Group> {
+    let group = settled(client, kind, resource).await;
+    leader(&group)?;
+    Ok(group)
+}
+
+/// Looks at a group until it has a leader that serves: an election takes a moment, and is no reason to refuse a
+/// command. Returns it without one after [`LOOKS`], or when no election can succeed.
+pub(crate) async fn settled(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> Group {
     let mut looks = 1;
     loop {
         let group = gather::group(client, kind, resource.clone()).await;
-        if group.leader().is_some() || looks == LOOKS {
-            leader(&group)?;
-            return Ok(group);
+        let is_lost = matches!(group.quorum(), Quorum::Missing(outage) if outage.is_permanent());
+        if group.leader().is_some() || is_lost || looks == LOOKS {
+            return group;
         }
         looks += 1;
         tokio::time::sleep(LOOK_INTERVAL).await;
@@ -60,9 +68,11 @@ async fn led(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> 
 /// The serving leader; an error if there is none.
 pub(crate) fn leader(group: &Group) -> anyhow::Result<Leader<'_>> {
     group.leader().ok_or_else(|| {
+        let advice = group.lost_quorum();
         anyhow!(
-            "no member of {} leads with a quorum that hears it: `kubectl quorate doctor` says more",
-            group.title()
+            "no member of {} leads with a quorum that hears it: {}",
+            group.title(),
+            advice.as_deref().unwrap_or("`kubectl quorate doctor` says more")
         )
     })
 }

@@ -7,26 +7,36 @@ use std::path::Path;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use kube::Client;
+use operator_api::membership::recovery::Quorum;
 use serde::Deserialize;
 
 use crate::reach::{self, Member};
 use crate::view::Group;
 use crate::{act, gather::Selection};
 
-/// Writes a backup that holds everything that was acknowledged before. The file appears when it is whole and
-/// checked.
+/// Writes a backup that holds everything that was acknowledged before, or, without a leader, all that the most current
+/// survivor has applied. The file appears when it is whole and checked.
 pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) -> anyhow::Result<String> {
-    let group = act::one_led(client, selection).await?;
+    let (kind, resource) = act::one_resource(client, selection).await?;
+    let group = act::settled(client, kind, &resource).await;
+    let (at_least, givers, caveat) = match group.quorum() {
+        Quorum::Missing(outage) => {
+            let newest = outage.survivors.iter().max_by_key(|status| status.applied_index);
+            let newest = newest.context("no member holds data")?;
+            let caveat = "The group has no leader: the backup may lack its last writes.\n";
+            (newest.applied_index, vec![newest.name.clone()], caveat)
+        }
+        _ => (act::leader(&group)?.status.commit_index, givers(&group), ""),
+    };
     ensure!(
-        act::leader(&group)?.status.service.state_is_everything(),
+        kind.service.state_is_everything(),
         "{} has files besides its state, which one backup file does not hold: let the operator take its backups (`backup` in \
          its specification, or a QuorateBackup)",
         group.title()
     );
-    let at_least = act::leader(&group)?.status.commit_index;
     let token = reach::token(client, &group.namespace, &group.name).await?;
     let mut problem = anyhow::anyhow!("no member answers");
-    for name in givers(&group) {
+    for name in givers {
         let member = Member {
             client,
             namespace: &group.namespace,
@@ -40,7 +50,7 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
         {
             Ok(bytes) => {
                 return Ok(format!(
-                    "{}, as {name} held it at log index {at_least} or later, is in {} ({bytes} bytes)\n",
+                    "{}, as {name} held it at log index {at_least} or later, is in {} ({bytes} bytes)\n{caveat}",
                     group.title(),
                     file.display()
                 ));

@@ -10,6 +10,7 @@ mod gather;
 mod inspect;
 mod logs;
 mod reach;
+mod recover;
 mod restore;
 mod tree;
 mod view;
@@ -92,6 +93,15 @@ enum Command {
     },
     /// Start a new group from a backup, and wait until it runs.
     Restore(restore::Args),
+    /// Disaster recovery: make a new group from a surviving member of a group that has lost its quorum.
+    Recover(recover::Args),
+    /// Replace a member whose node is gone: remove it from the group, and delete its pod and its volume.
+    Replace {
+        /// The resource.
+        name: String,
+        /// The member's pod.
+        pod: String,
+    },
     /// Print the logs of all members, each line after its pod's name.
     Logs(logs::Args),
     /// Say what is wrong, and what to do about it.
@@ -143,18 +153,7 @@ async fn main() -> anyhow::Result<ExitCode> {
             };
             return look(&client, &select(names), doctor::examine_upgrade, show).await;
         }
-        Command::Leader { name } => {
-            let group = act::one_led(&client, &select(vec![name])).await?;
-            let leader = act::leader(&group)?;
-            match output {
-                Output::Text => print(&format!("{}\n", leader.status.name)),
-                Output::Json => print_json(&serde_json::json!({
-                    "name": leader.status.name,
-                    "epoch": leader.epoch.to_string(),
-                    "nodeId": leader.status.node_id,
-                }))?,
-            }
-        }
+        Command::Leader { name } => leader(&client, &select(vec![name]), output).await?,
         Command::Transfer { name, to } => {
             let said = act::transfer(&client, &select(vec![name]), to.as_deref()).await?;
             print(&format!("{said}\n"));
@@ -167,12 +166,30 @@ async fn main() -> anyhow::Result<ExitCode> {
         Command::Restore(args) => {
             print(&restore::restore(&client, namespace.clone(), &args).await?);
         }
+        Command::Recover(args) => {
+            print(&recover::recover(&client, &select(vec![args.name.clone()]), &args).await?);
+        }
+        Command::Replace { name, pod } => print(&recover::replace(&client, &select(vec![name]), &pod).await?),
         Command::Logs(args) => {
             let selection = select(vec![args.name.clone()]);
             logs::logs(&client, &selection, &args, &mut |line| print(line)).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn leader(client: &Client, selection: &Selection, output: Output) -> anyhow::Result<()> {
+    let group = act::one_led(client, selection).await?;
+    let leader = act::leader(&group)?;
+    match output {
+        Output::Text => print(&format!("{}\n", leader.status.name)),
+        Output::Json => print_json(&serde_json::json!({
+            "name": leader.status.name,
+            "epoch": leader.epoch.to_string(),
+            "nodeId": leader.status.node_id,
+        }))?,
+    }
+    Ok(())
 }
 
 async fn status(client: &Client, selection: &Selection, output: Output) -> anyhow::Result<()> {

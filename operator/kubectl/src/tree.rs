@@ -42,6 +42,7 @@ pub(crate) fn tree(group: &Group) -> String {
             .iter()
             .map(|caches| ("caches", cached(caches))),
     )
+    .chain(advice(group).map(|line| ("advice", line)))
     .chain(group.unseen.iter().map(|line| ("unseen", line.clone())))
     .collect();
     for (label, line) in rows {
@@ -117,6 +118,11 @@ fn trial(group: &Group) -> Option<String> {
     let trial = group.status.last_backup_trial.as_ref()?;
     let outcome = if trial.passed { "passed" } else { "failed" };
     Some(format!("the test restore of {} {outcome}", trial.backup))
+}
+
+fn advice(group: &Group) -> impl Iterator<Item = String> {
+    let lost_nodes = group.pods.keys().filter_map(|name| group.lost_node(name));
+    group.lost_quorum().into_iter().chain(lost_nodes)
 }
 
 fn upgrade(group: &Group) -> Option<String> {

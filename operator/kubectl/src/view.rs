@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use operator_api::membership::recovery::{self, Quorum};
 use operator_api::resources::{GroupSpec, GroupStatus};
 pub(crate) use operator_api::resources::{KINDS, Kind};
 use operator_api::{LeaderEpoch, MemberStatus, Role};
@@ -137,6 +138,40 @@ impl Group {
                 Some(Leader { status, epoch })
             })
             .max_by_key(|leader| leader.epoch)
+    }
+
+    /// Whether the members that answered have a quorum.
+    pub(crate) fn quorum(&self) -> Quorum<'_> {
+        recovery::quorum(self.answered())
+    }
+
+    /// What to do if too few members with data answer to elect a leader.
+    pub(crate) fn lost_quorum(&self) -> Option<String> {
+        match self.quorum() {
+            Quorum::Missing(outage) if !outage.has_majority() => {
+                Some(outage.advice(&self.command("recover")))
+            }
+            _ => None,
+        }
+    }
+
+    /// The command line of `kubectl quorate` that does `verb` to this group.
+    pub(crate) fn command(&self, verb: &str) -> String {
+        format!("kubectl quorate -n {} {verb} {}", self.namespace, self.name)
+    }
+
+    /// What to do about a member whose node may be gone; none if its pod is known to be on a working node, or if the
+    /// group has no leader and may need its volume.
+    pub(crate) fn lost_node(&self, name: &str) -> Option<String> {
+        let pod = self.pods.get(name)?;
+        let is_silent = matches!(self.answers.get(name), Some(Err(_)));
+        let may_be_lost = pod.node.is_none() || (pod.phase == "Running" && pod.trouble.is_none());
+        (is_silent && may_be_lost && self.leader().is_some()).then(|| {
+            format!(
+                "if the node of {name} is gone for good, run `{} {name}`",
+                self.command("replace")
+            )
+        })
     }
 
     /// Whether it is to have no pods, which is as it should be then.

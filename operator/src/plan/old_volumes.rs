@@ -29,8 +29,8 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
     if let Some(first) = others.first() {
         let (kind, claims) = (kind(&first.service), claims(&others));
         return Some(format!(
-            "a deleted {kind} {} left its volumes: give this resource another name, or delete them and what they hold \
-             (kubectl delete pvc {claims})",
+            "a deleted {kind} {} left its volumes ({claims}), which may hold the last copy of its data: give this resource \
+             another name, or apply the {kind} again and back it up before you delete them",
             group.names.resource
         ));
     }
@@ -43,8 +43,9 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
         .is_some_and(|from| from.optional);
     (group.agent.restore_from.is_some() && !is_optional && !all.is_empty()).then(|| {
         format!(
-            "a deleted {} {} left its volumes, and `restoreFrom` overwrites nothing: to go on with what they hold, take \
-             `restoreFrom` out; to begin with the backup, delete them (kubectl delete pvc {})",
+            "a deleted {} {} left its volumes ({}), which may hold the last copy of data that is newer than the backup. \
+             To continue with them, take `restoreFrom` out, and run `kubectl quorate recover` if they are no quorum; to \
+             restore the backup, give this resource another name",
             group.owner.kind,
             group.names.resource,
             claims(&all)
@@ -97,7 +98,7 @@ mod tests {
         let why = refused(json!({"restoreFrom": {"type": "Upload"}}), "kv");
         assert!(why.contains("a deleted KvCluster chat left its volumes"), "{why}");
         assert!(
-            why.contains("kubectl delete pvc data-chat-0 data-chat-1"),
+            why.contains("(data-chat-0 data-chat-1)") && !why.contains("delete them"),
             "{why}"
         );
     }

@@ -174,7 +174,8 @@ fn group_whose_members_do_not_hear_each_other_is_degraded() {
     );
     assert_eq!(
         found,
-        "Degraded True MemberSilent: the leader boot-0 hears nothing of boot-2"
+        "Degraded True MemberSilent: the leader boot-0 hears nothing of boot-2; if the node of boot-2 is gone for good, run \
+         `kubectl quorate -n racks replace boot boot-2`"
     );
     assert_eq!(members.last().unwrap().state.as_deref(), Some("suspected"));
     let (found, _) = degraded(["up", "leaving"], &["boot-1 and boot-2 do not hear each other"]);

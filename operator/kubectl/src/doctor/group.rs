@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use operator_api::membership::recovery::Quorum;
 use operator_api::{LeaderEpoch, Role};
 
 use super::{Finding, Notes};
@@ -71,10 +72,20 @@ fn operator(group: &Group, notes: &mut Notes) {
 
 fn leader(group: &Group, notes: &mut Notes) {
     let Some(leader) = group.leader() else {
+        let has_all = group.answered().count() >= group.wanted();
+        let advice = match group.lost_quorum() {
+            Some(advice) => advice,
+            None if has_all && group.quorum() == Quorum::NoData => {
+                "no member holds data: if the group had any, restore a backup (docs/disaster-recovery.md)".to_owned()
+            }
+            None => "bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they \
+                     do not elect one"
+                .to_owned(),
+        };
         notes.problem(
             "leader",
             "no member leads with a quorum that hears it: clients get no consistent answer",
-            "bring enough members back for a majority; `kubectl quorate logs` says why they do not elect one",
+            &advice,
         );
         return;
     };
@@ -194,13 +205,23 @@ fn members(group: &Group, notes: &mut Notes) {
                 notes.problem(
                     "member",
                     format!("{name} does not answer: {trouble}"),
-                    "`kubectl quorate logs --previous` has its last words; `kubectl describe pod` what Kubernetes says",
+                    &silent_advice(group, &name),
                 );
             }
             Some(Ok(status)) => {
                 let detail = status.detail.as_ref();
                 if let Some(alarm) = detail.and_then(|detail| detail.alarm.as_deref()) {
                     notes.problem("member", format!("{name}: {alarm}"), "the sentence says what it needs");
+                } else if group.leader().is_none() && !detail.is_some_and(|detail| detail.ready) {
+                    let holds = match status.node_id {
+                        Some(_) => format!("holds the data up to entry {}", status.applied_index),
+                        None => "has an empty disk".to_owned(),
+                    };
+                    notes.warning(
+                        "member",
+                        format!("{name} {holds}, and has no leader"),
+                        "see the finding on the leader",
+                    );
                 } else if !detail.is_some_and(|detail| detail.ready) {
                     notes.warning(
                         "member",
@@ -220,6 +241,23 @@ fn members(group: &Group, notes: &mut Notes) {
             );
         }
     }
+}
+
+/// Where to look for the reason that a member does not answer. A pod has a log only once its container has run.
+fn silent_advice(group: &Group, name: &str) -> String {
+    let log = match group.pods.get(name) {
+        Some(pod) if pod.restarts > 0 => {
+            Some("`kubectl quorate logs --previous` has its last words".to_owned())
+        }
+        Some(pod) if pod.phase == "Running" => Some("`kubectl quorate logs` has its log".to_owned()),
+        _ => None,
+    };
+    let describe = Some("`kubectl describe pod` has what Kubernetes says".to_owned());
+    let all: Vec<_> = [log, describe, group.lost_node(name)]
+        .into_iter()
+        .flatten()
+        .collect();
+    all.join("; ")
 }
 
 /// How many more members the group can lose.

@@ -247,23 +247,23 @@ fn one_member_is_gone_and_another_unwell() {
         &[group],
         false,
         &expect![[r#"
-        lab/TftpCluster/boot
-          PROBLEM  member    boot-0 does not answer: no node takes it: 0/3 nodes are available
-                             -> `kubectl quorate logs --previous` has its last words; `kubectl describe pod` what Kubernetes says
-          warning  member    boot-0 was started again 4 times
-                             -> `kubectl quorate logs --previous` has its last words
-          warning  member    boot-2 has not caught up (follower, applied 90 of 120)
-                             -> wait while the numbers grow; if they do not, see its log
-          warning  quorum    2 of 3 voters answer, 2 are a majority: the next loss stops the group
-                             -> bring the silent members back before anything else, and drain no node
-          warning  budget    no pod may be evicted now, so that draining a node of this group waits
-                             -> this ends when every member is ready
-          PROBLEM  storage   the volume data-boot-0 is Pending
-                             -> see the events of the PersistentVolumeClaim: its storage class may be missing or full
-          warning  storage   the volume data-boot-2 has 1Gi, and 2Gi is wanted
-                             -> see the events of the PersistentVolumeClaim: growing may wait for the pod's restart, or rounding may be all
-        18 checks, 1 group: 2 problems, 5 warnings, 0 unknown
-    "#]],
+            lab/TftpCluster/boot
+              PROBLEM  member    boot-0 does not answer: no node takes it: 0/3 nodes are available
+                                 -> `kubectl quorate logs --previous` has its last words; `kubectl describe pod` has what Kubernetes says
+              warning  member    boot-0 was started again 4 times
+                                 -> `kubectl quorate logs --previous` has its last words
+              warning  member    boot-2 has not caught up (follower, applied 90 of 120)
+                                 -> wait while the numbers grow; if they do not, see its log
+              warning  quorum    2 of 3 voters answer, 2 are a majority: the next loss stops the group
+                                 -> bring the silent members back before anything else, and drain no node
+              warning  budget    no pod may be evicted now, so that draining a node of this group waits
+                                 -> this ends when every member is ready
+              PROBLEM  storage   the volume data-boot-0 is Pending
+                                 -> see the events of the PersistentVolumeClaim: its storage class may be missing or full
+              warning  storage   the volume data-boot-2 has 1Gi, and 2Gi is wanted
+                                 -> see the events of the PersistentVolumeClaim: growing may wait for the pod's restart, or rounding may be all
+            18 checks, 1 group: 2 problems, 5 warnings, 0 unknown
+        "#]],
     );
 }
 
@@ -278,11 +278,11 @@ fn nobody_leads_and_somebody_thinks_he_does() {
         std::slice::from_ref(&group),
         false,
         &expect![[r#"
-        lab/TftpCluster/boot
-          PROBLEM  leader    no member leads with a quorum that hears it: clients get no consistent answer
-                             -> bring enough members back for a majority; `kubectl quorate logs` says why they do not elect one
-        14 checks, 1 group: 1 problem, 0 warnings, 0 unknown
-    "#]],
+            lab/TftpCluster/boot
+              PROBLEM  leader    no member leads with a quorum that hears it: clients get no consistent answer
+                                 -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect one
+            14 checks, 1 group: 1 problem, 0 warnings, 0 unknown
+        "#]],
     );
     said(&mut group, "boot-0", |status| {
         (status.role, status.term) = (operator_api::Role::Leader, 8);
@@ -424,5 +424,61 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
                                  -> set `replicas: 3` before, or make a backup
             5 checks, 3 groups: 1 problem, 2 warnings, 0 unknown
         "#]],
+    );
+}
+
+#[test]
+fn lost_disks_name_the_recovery_and_the_last_copy() {
+    let mut group = group();
+    for name in ["boot-0", "boot-1", "boot-2"] {
+        said(&mut group, name, |status| {
+            status.node_id = status.node_id.filter(|_| name == "boot-0");
+            let detail = status.detail.as_mut().unwrap();
+            (detail.serving, detail.ready) = (false, false);
+        });
+    }
+    check(
+        &well(),
+        &[group],
+        false,
+        &expect![[r#"
+        lab/TftpCluster/boot
+          PROBLEM  leader    no member leads with a quorum that hears it: clients get no consistent answer
+                             -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to make a new group from it
+          warning  member    boot-0 holds the data up to entry 120, and has no leader
+                             -> see the finding on the leader
+          warning  member    boot-1 has an empty disk, and has no leader
+                             -> see the finding on the leader
+          warning  member    boot-2 has an empty disk, and has no leader
+                             -> see the finding on the leader
+        14 checks, 1 group: 1 problem, 3 warnings, 0 unknown
+    "#]],
+    );
+}
+
+#[test]
+fn pod_without_a_node_has_no_log_and_can_be_replaced() {
+    let mut group = group();
+    let pending = crate::view::Pod {
+        phase: "Pending".to_owned(),
+        trouble: Some("no node takes it: volume node affinity conflict".to_owned()),
+        ..crate::view::Pod::default()
+    };
+    group.pods.insert("boot-2".to_owned(), pending);
+    group
+        .answers
+        .insert("boot-2".to_owned(), Err("its pod is Pending".to_owned()));
+    check(
+        &well(),
+        &[group],
+        false,
+        &expect![[r#"
+        lab/TftpCluster/boot
+          PROBLEM  member    boot-2 does not answer: no node takes it: volume node affinity conflict
+                             -> `kubectl describe pod` has what Kubernetes says; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
+          warning  quorum    2 of 3 voters answer, 2 are a majority: the next loss stops the group
+                             -> bring the silent members back before anything else, and drain no node
+        16 checks, 1 group: 1 problem, 1 warning, 0 unknown
+    "#]],
     );
 }

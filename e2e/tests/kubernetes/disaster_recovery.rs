@@ -1,0 +1,118 @@
+//! When volumes or nodes are gone, the resource and `doctor` name one command, and that command repairs the group.
+#![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
+
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use e2e::clock::eventually_slowly as eventually;
+use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::program::release_program;
+use serde_json::json;
+
+const STORE: &str = r#"
+apiVersion: quorate.dev/v1alpha1
+kind: KvCluster
+metadata: {name: s}
+spec: {timing: Edge, drainSeconds: 0, storage: {size: 256Mi}}
+"#;
+
+/// Runs `kubectl quorate` in the namespace. Returns whether it succeeded, and all that it printed.
+fn quorate(space: &Space<'_>, arguments: &[&str]) -> (bool, String) {
+    let program = release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap();
+    let mut command = Command::new(program);
+    command.args(["-n", space.name()]).args(arguments);
+    let output = command.output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.success(), printed)
+}
+
+/// Waits until the condition `Degraded`, `status` and `doctor` all name a command. Returns what `doctor` printed.
+fn await_advice(store: &KvCluster<'_>, command: &str) -> String {
+    let command = format!("`kubectl quorate -n {} {command}`", store.space().name());
+    let advised = eventually("the advice", PATIENCE, || {
+        let resource = store.get()?;
+        let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
+        let degraded = conditions.find(|condition| condition["type"] == "Degraded");
+        let degraded = degraded.context("no condition")?.to_string();
+        ensure!(degraded.contains(&command), "{degraded}");
+        let [status, doctor] = ["status", "doctor"].map(|verb| quorate(store.space(), &[verb, "s"]).1);
+        ensure!(
+            status.contains(&command) && doctor.contains(&command),
+            "{status}{doctor}"
+        );
+        Ok(doctor)
+    });
+    advised.unwrap()
+}
+
+#[test]
+fn store_survives_two_lost_volumes_and_then_a_lost_node() {
+    let cluster = Cluster::share().unwrap();
+    Operator::define(&cluster).unwrap();
+    let space = Space::new(&cluster, "recovery").unwrap();
+    let _operator = Operator::start(&space).unwrap();
+    let store = KvCluster::apply(&space, "s", STORE).unwrap();
+    let client = ClientPod::start(&space, "client", None).unwrap();
+    client.key("s", "colour", Some("red")).unwrap();
+    store.await_settled().unwrap();
+    let (is_done, said) = quorate(&space, &["recover", "s", "--force"]);
+    assert!(!is_done && said.contains("needs no recovery"), "{said}");
+
+    let claims = ["delete", "pvc", "data-s-1", "data-s-2", "--wait=false"];
+    space.kubectl(&claims).unwrap();
+    space.kubectl(&["delete", "pod", "s-1", "s-2"]).unwrap();
+    await_advice(&store, "recover s");
+    let (is_done, said) = quorate(&space, &["replace", "s", "s-0"]);
+    assert!(!is_done && said.contains("The last copy is on s-0"), "{said}");
+    let place = tempfile::tempdir().unwrap();
+    let file = place.path().join("s.backup");
+    let (is_done, said) = quorate(&space, &["backup", "s", file.to_str().unwrap()]);
+    assert!(is_done && said.contains("as s-0 held it"), "{said}");
+    let backup = std::fs::read(file).unwrap();
+    assert!(backup.windows(6).any(|bytes| bytes == b"colour"));
+    let (is_done, said) = quorate(&space, &["recover", "s"]);
+    assert!(is_done && said.starts_with("s-0 leads the new group"), "{said}");
+    assert_eq!(client.key("s", "colour", None).unwrap(), "red");
+    store.await_settled().unwrap();
+
+    let lost = if store.leader().unwrap() == "s-2" {
+        "s-1"
+    } else {
+        "s-2"
+    };
+    lose_node(&space, lost);
+    let doctor = await_advice(&store, &format!("replace s {lost}"));
+    assert!(!doctor.contains("quorate logs"), "{doctor}");
+    let (is_done, said) = quorate(&space, &["replace", "s", lost]);
+    assert!(is_done, "{said}");
+    store.await_settled().unwrap();
+    assert_eq!(client.key("s", "colour", None).unwrap(), "red");
+}
+
+/// Leaves a member as the deletion of its node does, without disturbing other tests: its claim is bound to a local volume
+/// of a node that does not exist, so its pod stays pending.
+fn lose_node(space: &Space<'_>, pod: &str) {
+    let (name, volume) = (format!("data-{pod}"), format!("{}-lost", space.name()));
+    let claim = space.get("persistentvolumeclaim", &name).unwrap();
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["gone"]});
+    let lost = json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": volume},
+        "spec": {
+            "capacity": {"storage": "256Mi"}, "accessModes": ["ReadWriteOnce"],
+            "storageClassName": claim["spec"]["storageClassName"],
+            "claimRef": {"namespace": space.name(), "name": name},
+            "local": {"path": "/nonexistent"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
+        },
+    });
+    space.cluster().apply(&lost.to_string()).unwrap();
+    space.kubectl(&["delete", "pvc", &name, "--wait=false"]).unwrap();
+    space.kubectl(&["delete", "pod", pod]).unwrap();
+    let is_bound = |claim: &serde_json::Value| {
+        ensure!(claim["spec"]["volumeName"] == volume.as_str(), "{claim}");
+        Ok(())
+    };
+    space
+        .await_object("persistentvolumeclaim", &name, PATIENCE, is_bound)
+        .unwrap();
+}

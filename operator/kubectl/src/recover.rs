@@ -1,0 +1,227 @@
+//! `recover` and `replace`: what to do when members' disks or nodes are gone. Does I/O.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use futures::future::try_join_all;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{DeleteParams, Preconditions};
+use kube::{Api, Client, Resource};
+use operator_api::MemberStatus;
+use operator_api::admin::{Holdings, MemberRef, Recover};
+use operator_api::membership::recovery;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use crate::act;
+use crate::gather::Selection;
+use crate::reach::{self, Member};
+use crate::view::Group;
+
+/// What `kubectl quorate recover` takes.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The resource.
+    pub name: String,
+    /// The survivor that becomes the new group; by default the one with the newest log.
+    #[arg(long, value_name = "POD")]
+    member: Option<String>,
+    /// Recover although members that do not answer may still have their data: their nodes are gone for good.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Makes a new group from a survivor, and waits until that leads. The operator then lets the other members join.
+pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args) -> anyhow::Result<String> {
+    let group = act::one(client, selection).await?;
+    let outage = group
+        .quorum()
+        .recoverable(args.force)
+        .map_err(|why| anyhow!(why))?;
+    let token = reach::token(client, &group.namespace, &group.name).await?;
+    let asked = outage.survivors.iter();
+    let asked = asked.map(|survivor| holdings(member(client, &group, &survivor.name), &token));
+    let held = try_join_all(asked).await?;
+    let survivor = outage.choose(&held, args.member.as_deref());
+    let survivor = survivor.map_err(|why| anyhow!(why))?;
+    let (name, pod) = (&survivor.name, member(client, &group, &survivor.name));
+    let request = Recover {
+        group_id: outage.group_id.to_owned(),
+    };
+    let asked = pod.post("/v1/recovery", &token, &request).await;
+    asked.with_context(|| format!("asking {name} to recover"))?;
+    let new = recovered(pod, survivor).await?;
+    let mut said = format!(
+        "{name} leads the new group {new}, with all that it held of the group {}.\n",
+        outage.group_id
+    );
+    if group.is_paused {
+        writeln!(
+            said,
+            "No other member joins it before `{}`.",
+            group.command("resume")
+        )?;
+    }
+    for gone in &outage.unreachable {
+        let replace = group.command("replace");
+        writeln!(
+            said,
+            "If the node of {gone} is gone for good, run `{replace} {gone}`."
+        )?;
+    }
+    Ok(said + &recovery::missing_files_advice(&holdings(pod, &token).await?))
+}
+
+fn member<'a>(client: &'a Client, group: &'a Group, name: &'a str) -> Member<'a> {
+    Member {
+        client,
+        namespace: &group.namespace,
+        name,
+    }
+}
+
+async fn holdings(member: Member<'_>, token: &str) -> anyhow::Result<Holdings> {
+    let asking = || format!("asking {} what it holds", member.name);
+    let response = member.fetch("/v1/recovery", token).await.with_context(asking)?;
+    serde_json::from_slice(&response).with_context(asking)
+}
+
+/// Waits until the survivor leads a new group, and returns that group's UUID.
+async fn recovered(pod: Member<'_>, survivor: &MemberStatus) -> anyhow::Result<String> {
+    let give_up = Instant::now() + RECOVERY_TIMEOUT;
+    while Instant::now() < give_up {
+        if let Ok(status) = pod.status().await {
+            match recovery::outcome(survivor, &status) {
+                Some(Ok(group)) => return Ok(group.to_owned()),
+                Some(Err(alarm)) => bail!("{}: {alarm}", survivor.name),
+                None => {}
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    bail!(
+        "{} does not lead a new group after {} s: see its log. A recovery that has begun continues at its next start",
+        survivor.name,
+        RECOVERY_TIMEOUT.as_secs()
+    )
+}
+
+/// Removes a member from its group, then deletes its volume claim and its pod. The StatefulSet creates both again on a node
+/// that exists, and the operator lets the empty member join.
+pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) -> anyhow::Result<String> {
+    let group = act::one_led(client, selection).await?;
+    let leader = act::leader(&group)?.status;
+    let node_id = check_replacement(&group, leader, name)?;
+    // Read before the removal: the operator may react to it, and what it creates must not be deleted.
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &group.namespace);
+    let pods: Api<Pod> = Api::namespaced(client.clone(), &group.namespace);
+    let claim = format!("data-{name}");
+    let claim = claims.get_opt(&claim).await.context("reading its volume claim")?;
+    let pod = pods.get_opt(name).await.context("reading its pod")?;
+    if node_id.is_some() {
+        let token = reach::token(client, &group.namespace, &group.name).await?;
+        member(client, &group, &leader.name)
+            .post("/v1/membership/remove", &token, &MemberRef { node_id })
+            .await
+            .with_context(|| format!("asking {} to remove {name}", leader.name))?;
+    }
+    let deleted = delete(&claims, claim, DeleteParams::default()).await;
+    deleted.with_context(|| format!("{name} has left the group; deleting its volume claim"))?;
+    // No kubelet confirms the end of a pod on a lost node. Should the process still run, its node id counts no more.
+    let has_answered = matches!(group.answers.get(name), Some(Ok(_)));
+    let params = DeleteParams {
+        grace_period_seconds: (!has_answered).then_some(0),
+        ..DeleteParams::default()
+    };
+    let deleted = delete(&pods, pod, params).await;
+    deleted.with_context(|| format!("{name} has left the group; deleting its pod"))?;
+    Ok(format!(
+        "{name} has left the group, and its pod and volume are deleted. A new {name} joins with an empty disk: `{}` shows it.\n",
+        group.command("status")
+    ))
+}
+
+/// Checks that the group needs neither the vote nor the disk of a member. Returns its node id, if the group records one.
+fn check_replacement(group: &Group, leader: &MemberStatus, name: &str) -> anyhow::Result<Option<u64>> {
+    ensure!(
+        group.names().iter().any(|known| known == name),
+        "{name} is no member of {}",
+        group.title()
+    );
+    let detail = leader.detail.as_ref().context("the leader lists no members")?;
+    let recorded = detail.members.iter().find(|member| member.name == name);
+    if let Some(member) = recorded {
+        recovery::check_removal(leader, member).map_err(|why| anyhow!(why))?;
+    }
+    ensure!(
+        detail.ready,
+        "the leader {} is not ready, and {name} may hold the last copy of a file that it lacks: wait, or put such files again \
+         or remove them",
+        leader.name
+    );
+    let own = group.answers.get(name).and_then(|answer| answer.as_ref().ok());
+    if let Some(other) = own.and_then(|status| status.detail.as_ref()?.group_id.as_ref()) {
+        ensure!(
+            Some(other) == detail.group_id.as_ref(),
+            "{name} holds the data of another group, {other}, and perhaps its last copy"
+        );
+    }
+    Ok(recorded.map(|member| member.node_id))
+}
+
+/// Deletes an object that was read, but no later one of its name.
+async fn delete<K>(api: &Api<K>, object: Option<K>, params: DeleteParams) -> kube::Result<()>
+where
+    K: Resource + Clone + DeserializeOwned + std::fmt::Debug,
+{
+    let Some(meta) = object.as_ref().map(Resource::meta) else {
+        return Ok(());
+    };
+    let params = params.preconditions(Preconditions {
+        uid: meta.uid.clone(),
+        resource_version: None,
+    });
+    match api
+        .delete(meta.name.as_deref().unwrap_or_default(), &params)
+        .await
+    {
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
+        deleted => deleted.map(drop),
+    }
+}
+
+/// The survivor reads its state twice and writes it once: this is enough for the largest store on a slow disk.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{group, said};
+
+    #[test]
+    fn replacement_deletes_no_last_copy() {
+        let checked = |group: &Group, name| {
+            let checked = check_replacement(group, group.leader().unwrap().status, name);
+            checked.map_err(|error| error.to_string())
+        };
+        let mut group = group();
+        assert_eq!(checked(&group, "boot-2"), Ok(Some(5)));
+        assert!(checked(&group, "boot-1").unwrap_err().contains("leads"));
+        assert!(checked(&group, "other-0").unwrap_err().contains("no member"));
+        said(&mut group, "boot-0", |status| {
+            status.detail.as_mut().unwrap().group_id = Some("other".to_owned());
+        });
+        assert!(checked(&group, "boot-0").unwrap_err().contains("another group"));
+        said(&mut group, "boot-1", |status| {
+            status.detail.as_mut().unwrap().ready = false;
+        });
+        assert!(
+            checked(&group, "boot-2")
+                .unwrap_err()
+                .contains("last copy of a file")
+        );
+    }
+}

@@ -1,0 +1,32 @@
+//! The commands that conditions name when members' disks or nodes are gone. The operator never runs them by itself: only
+//! the administrator knows that a disk will not come back. Pure.
+
+use operator_api::membership::recovery::{Quorum, quorum};
+
+use super::Observed;
+use crate::validate::Validated;
+
+/// What to do if too few members with data answer to elect a leader.
+pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<String> {
+    match quorum(observed.answers.values().flatten()) {
+        Quorum::Missing(outage) if !outage.has_majority() => Some(outage.advice(&command(group, "recover"))),
+        _ => None,
+    }
+}
+
+/// Continues a sentence about a member that is unreachable, or whose pod has no node. Empty without a leader: then the
+/// member's volume may be needed.
+pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) -> String {
+    if observed.leader().is_none() {
+        return String::new();
+    }
+    let replace = command(group, "replace");
+    format!("; if the node of {member} is gone for good, run `{replace} {member}`")
+}
+
+fn command(group: &Validated, verb: &str) -> String {
+    format!(
+        "kubectl quorate -n {} {verb} {}",
+        group.names.namespace, group.names.resource
+    )
+}
