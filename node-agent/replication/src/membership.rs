@@ -104,6 +104,12 @@ pub(crate) async fn begin(member: &Arc<Member>, stored: Stored, snapshot: Option
         Some(kept) if kept == stored.identity => {
             return Err(failed("its node id is in quarantine".to_owned()));
         }
+        Some(kept) if kept.group_id != stored.identity.group_id => {
+            let data = member.data.clone();
+            let set_aside = blocking(move || crate::recovery::set_aside(&data, kept)).await;
+            let note = set_aside.flatten().map_err(|error| failed(error.to_string()))?;
+            warn!(note, "the data in quarantine was set aside");
+        }
         // A quorum has committed the new node id, so the group has everything without this disk.
         Some(_) => member.data.give_up().map_err(|error| failed(error.to_string()))?,
         None => {}

@@ -106,6 +106,8 @@ impl Member {
     /// bootstrapped. The error is the member's alarm.
     pub(crate) fn may_enter(&self, group: Option<Uuid>) -> Result<(), String> {
         match self.quarantined() {
+            // That data is set aside, not given up.
+            Some(kept) if group.is_some_and(|group| crate::replaces(group, kept)) => Ok(()),
             Some(kept) if Some(kept.group_id) != group => Err(format!(
                 "{} holds data of the group {}, which this member does not give up for another group: move the \
                  directory away if that group is gone",

@@ -29,8 +29,8 @@ use crate::raft::peers::{GROUP, Lane};
 use crate::raft::proto;
 use crate::status::status;
 use crate::{MembershipError, NodeId, same_lineage, successor_id};
-pub(crate) use disk::take_pending_step;
 pub use disk::{RECOVERY_FAILED, SET_ASIDE_DIR};
+pub(crate) use disk::{set_aside, take_pending_step};
 
 /// How long a member waits for its peers to say which group they are in. A member that starts serves nobody meanwhile.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

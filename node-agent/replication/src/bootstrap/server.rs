@@ -111,7 +111,12 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
             make_room(&member, &node).await?;
             admit(&member, node).await
         });
-        let identity = admitted.await.map_err(refused)?;
+        let identity = admitted.await.map_err(|error| match error {
+            MembershipError::NotLeader { .. } => Status::failed_precondition(
+                "its group has no leader; `quorate-agent status` on that machine says what to do",
+            ),
+            error => refused(error),
+        })?;
         Ok(Response::new(Place {
             group: identity.group_id.to_string(),
             node: identity.node_id,

@@ -75,7 +75,10 @@ impl Sightings {
 
     /// The alarm of a member of the group `own` that members of another group call.
     pub(super) fn other_group(&self, own: Uuid) -> Option<String> {
-        let (address, group) = self.recent().into_iter().find(|(_, group)| *group != own)?;
+        // Members of a group that disaster recovery has replaced give way by themselves.
+        let is_replaced = |group_id| crate::replaces(own, crate::Identity { group_id, node_id: 0 });
+        let is_rival = |(_, group): &(String, Uuid)| *group != own && !is_replaced(*group);
+        let (address, group) = self.recent().into_iter().find(is_rival)?;
         Some(format!(
             "a member of the group {group} calls from {address}, but this member is in the group {own}: two groups use \
              the same machines; stop the members of the one that is not wanted"

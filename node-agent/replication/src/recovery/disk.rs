@@ -175,7 +175,7 @@ fn apply_whole_log(log: &Wal, machine: &dyn Machine) -> io::Result<u64> {
 
 /// Keeps a copy of the data directory, then gives the identity up. The service's own files also stay in place, so the
 /// new group gets the file content and the queued offline writes that only this member has.
-fn set_aside(data: &DataDir, old: Identity) -> io::Result<Option<String>> {
+pub(crate) fn set_aside(data: &DataDir, old: Identity) -> io::Result<Option<String>> {
     let all = data.path().join(SET_ASIDE_DIR);
     let kept = all.join(old.group_id.to_string());
     if !holds(data, old)? {
