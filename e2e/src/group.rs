@@ -46,6 +46,8 @@ pub struct GroupOptions {
     pub tftp_root: Option<PathBuf>,
     /// A backup that the group is restored from at its first start.
     pub restore: Option<PathBuf>,
+    /// An archive that the group is restored from at its first start, and the file with its key.
+    pub restore_encrypted: Option<(PathBuf, PathBuf)>,
     /// Options of the hub, as in the agent's configuration.
     pub adc_options: Option<Value>,
     /// Options of the TFTP server, as in the agent's configuration.
@@ -67,6 +69,7 @@ impl Default for GroupOptions {
             service: ServiceKind::Tftp,
             tftp_root: None,
             restore: None,
+            restore_encrypted: None,
             adc_options: None,
             tftp_options: None,
             tftp_uploads: None,
@@ -151,7 +154,18 @@ impl Group {
     /// Starts the processes and waits for nothing.
     pub fn launch_only(&mut self) -> anyhow::Result<()> {
         let service = self.options.service;
-        let mut command = self.agent_command(&["local", &service.to_string(), "--json"])?;
+        let mut command = match self.options.restore_encrypted.take() {
+            None => self.agent_command(&["local", &service.to_string(), "--json"])?,
+            Some((archive, key)) => {
+                let mut command = self.agent_command(&["restore", "--json"])?;
+                command
+                    .arg("--archive")
+                    .arg(archive)
+                    .arg("--archive-key")
+                    .arg(key);
+                command
+            }
+        };
         command.args(["--replicas", &self.options.replicas.to_string()]);
         let port = self.client_port;
         if let Some(listen) = self.options.listen {

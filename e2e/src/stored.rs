@@ -5,6 +5,7 @@
 //! test `stored_data` calls the second ones on the agent of today.
 
 mod adc;
+mod etcd;
 mod kv;
 mod tftp;
 
@@ -19,6 +20,7 @@ use crate::program::{source_root, stock};
 use crate::{Group, GroupOptions};
 
 pub use adc::{check_adc, store_adc};
+pub use etcd::{check_etcd, store_etcd};
 pub use kv::{check_kv, check_restored_kv, remember_kv, store_kv, store_kv_owned};
 pub use tftp::{check_tftp, store_tftp};
 
@@ -27,7 +29,16 @@ pub use tftp::{check_tftp, store_tftp};
 const FIRST_PORT: u16 = 19_400;
 
 /// The releases whose data is kept, by the commit that wrote it.
-pub const RELEASES: [&str; 1] = ["4bd572f"];
+pub const RELEASES: [&str; 2] = ["4bd572f", "4d3834e"];
+
+/// The key of the encrypted archives. It protects nothing.
+pub const ARCHIVE_KEY: &str = "the-key-of-the-archives-in-e2e-stored";
+
+/// Whether a release had etcd's API and archives, which the first one lacked.
+#[must_use]
+pub fn has_etcd_and_archives(release: &str) -> bool {
+    release != RELEASES[0]
+}
 
 /// A group at the ports that archived groups have; not started yet.
 pub fn prepare(service: ServiceKind) -> anyhow::Result<Group> {

@@ -6,7 +6,9 @@ use std::path::Path;
 use anyhow::Context;
 use clap::Parser;
 use e2e::Group;
-use e2e::stored::{archive, pack, prepare, remember_kv, store_adc, store_kv, store_kv_owned, store_tftp};
+use e2e::stored::{
+    ARCHIVE_KEY, archive, pack, prepare, remember_kv, store_adc, store_kv, store_kv_owned, store_tftp,
+};
 use operator_api::config::ServiceKind;
 
 #[derive(Parser)]
@@ -22,7 +24,10 @@ fn main() -> anyhow::Result<()> {
     std::fs::create_dir_all(place.parent().context("its directory")?)?;
     let backups = tempfile::tempdir()?;
     let stores: [(ServiceKind, Store); 3] = [
-        (ServiceKind::Tftp, |group, _| store_tftp(group)),
+        (ServiceKind::Tftp, |group, backups| {
+            store_tftp(group)?;
+            back_up(group, ServiceKind::Tftp, backups)
+        }),
         (ServiceKind::Kv, store_and_remember_kv),
         (ServiceKind::Adc, |group, backups| {
             store_adc(group)?;
@@ -51,9 +56,20 @@ fn store_and_remember_kv(group: &mut Group, backups: &Path) -> anyhow::Result<()
     remember_kv(group)
 }
 
+/// Writes the encrypted archive `SERVICE.archive` and, where one file can hold the state, the backup `SERVICE`.
 fn back_up(group: &Group, service: ServiceKind, to: &Path) -> anyhow::Result<()> {
-    let (name, file) = (service.to_string(), to.join(service.to_string()));
-    let file = file.to_str().context("a path that is not UTF-8")?;
-    group.succeed(&["backup", "--service", &name, file])?;
+    let (name, to) = (
+        service.to_string(),
+        to.to_str().context("a path that is not UTF-8")?,
+    );
+    let backup = ["backup", "--service", &name];
+    if service != ServiceKind::Tftp {
+        group.succeed(&[&backup[..], &[&format!("{to}/{name}")]].concat())?;
+    }
+    let key = group.scratch().join("key");
+    std::fs::write(&key, ARCHIVE_KEY).context("writing the key")?;
+    let key = key.to_str().context("a path that is not UTF-8")?;
+    let archive = ["--archive", &format!("{to}/{name}.archive"), "--archive-key", key];
+    group.succeed(&[&backup[..], &archive].concat())?;
     Ok(())
 }

@@ -23,7 +23,7 @@ fn put(port: u16, path: &str, value: &str) -> anyhow::Result<Value> {
     ask(port, path, &["-X", "PUT", "--data-binary", value])
 }
 
-fn post(port: u16, path: &str, body: &str) -> anyhow::Result<Value> {
+pub(super) fn post(port: u16, path: &str, body: &str) -> anyhow::Result<Value> {
     ask(port, path, &["-X", "POST", "--data-binary", body])
 }
 
@@ -34,8 +34,8 @@ fn ask(port: u16, path: &str, options: &[&str]) -> anyhow::Result<Value> {
     Ok(answer)
 }
 
-/// Stores values, lifetimes, leases, sessions, a transaction, a journal and marks of logs: once in a
-/// snapshot, and once in the log behind it.
+/// Stores values, lifetimes, leases, sessions, a transaction, a journal, marks of logs, and all of
+/// [`store_etcd`](super::store_etcd): once in a snapshot, and once in the log behind it.
 pub fn store_kv(group: &Group) -> anyhow::Result<()> {
     let port = group.kv_member_ports()[0];
     let binary = group.scratch().join("binary");
@@ -83,6 +83,7 @@ pub fn store_kv(group: &Group) -> anyhow::Result<()> {
                 "one\n"
             },
         )?;
+        super::store_etcd(port, part)?;
         if part == "snapshot" {
             fold_the_log(group)?;
         }
@@ -104,7 +105,9 @@ fn fold_the_log(group: &Group) -> anyhow::Result<()> {
             indexes.filter(|status| status.detail.as_ref().is_some_and(|one| one.snapshot_index > 0));
         ensure!(folded.count() == 3, "some have none");
         Ok(())
-    })
+    })?;
+    // An encrypted backup cannot be compressed, and is kept in git.
+    put(port, "/v1/kv/large", "small").map(drop)
 }
 
 /// Lets one member remember a write that no quorum has. The others are paused, and all are killed before the

@@ -1,58 +1,100 @@
 //! Promise: what a release stored opens, whole, in every later one.
 
 use anyhow::Context as _;
-use e2e::stored::{RELEASES, archive, check_adc, check_kv, check_restored_kv, check_tftp, prepare, unpack};
+use e2e::stored::{
+    ARCHIVE_KEY, RELEASES, archive, check_adc, check_etcd, check_kv, check_restored_kv, check_tftp,
+    has_etcd_and_archives, prepare, unpack,
+};
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 
+/// Looks for all that a release stored. A restored store lacks only the queued offline writes.
+fn check(group: &Group, service: ServiceKind, release: &str, is_restored: bool) -> anyhow::Result<()> {
+    match service {
+        ServiceKind::Tftp => check_tftp(group),
+        ServiceKind::Adc => check_adc(group),
+        ServiceKind::Kv => {
+            if is_restored {
+                check_restored_kv(group)
+            } else {
+                check_kv(group)
+            }?;
+            if has_etcd_and_archives(release) {
+                check_etcd(group)?;
+            }
+            Ok(())
+        }
+    }
+}
+
 /// Starts today's agents on what a release left, and looks for all that it stored; then again, on what
 /// today's agents made of it.
-fn opens(service: ServiceKind, check: fn(&Group) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn opens(service: ServiceKind) -> anyhow::Result<()> {
     for release in RELEASES {
         let mut group = prepare(service)?;
         unpack(&archive(release, &service.to_string()), &group.dir())?;
         group.launch()?;
-        check(&group).with_context(|| format!("{service} of {release}"))?;
+        check(&group, service, release, false).with_context(|| format!("{service} of {release}"))?;
         group.stop()?;
         group.launch()?;
-        check(&group).with_context(|| format!("{service} of {release}, started again"))?;
+        check(&group, service, release, false)
+            .with_context(|| format!("{service} of {release}, started again"))?;
     }
     Ok(())
 }
 
 #[test]
 fn files_of_every_release_are_served() -> anyhow::Result<()> {
-    opens(ServiceKind::Tftp, check_tftp)
+    opens(ServiceKind::Tftp)
 }
 
 #[test]
 fn keys_of_every_release_are_there() -> anyhow::Result<()> {
-    opens(ServiceKind::Kv, check_kv)
+    opens(ServiceKind::Kv)
 }
 
 #[test]
 fn a_sealed_hub_of_every_release_knows_its_users() -> anyhow::Result<()> {
-    opens(ServiceKind::Adc, check_adc)
+    opens(ServiceKind::Adc)
 }
 
 #[test]
-fn backups_of_every_release_begin_a_group() {
+fn backups_of_every_release_begin_a_group() -> anyhow::Result<()> {
     for release in RELEASES {
-        let backups = tempfile::tempdir().unwrap();
-        unpack(&archive(release, "backups"), backups.path()).unwrap();
-        for (service, check) in [
-            (
-                ServiceKind::Kv,
-                check_restored_kv as fn(&Group) -> anyhow::Result<()>,
-            ),
-            (ServiceKind::Adc, check_adc),
-        ] {
+        let backups = tempfile::tempdir()?;
+        unpack(&archive(release, "backups"), backups.path())?;
+        for service in [ServiceKind::Kv, ServiceKind::Adc] {
             let group = Group::start_with(GroupOptions {
                 service,
                 restore: Some(backups.path().join(service.to_string())),
                 ..GroupOptions::default()
-            });
-            check(&group.unwrap()).unwrap_or_else(|error| panic!("{service} backup of {release}: {error:#}"));
+            })?;
+            check(&group, service, release, true)
+                .with_context(|| format!("{service} backup of {release}"))?;
         }
     }
+    Ok(())
+}
+
+#[test]
+fn encrypted_archives_of_every_release_are_restored() -> anyhow::Result<()> {
+    for release in RELEASES
+        .into_iter()
+        .filter(|release| has_etcd_and_archives(release))
+    {
+        let backups = tempfile::tempdir()?;
+        unpack(&archive(release, "backups"), backups.path())?;
+        let key = backups.path().join("key");
+        std::fs::write(&key, ARCHIVE_KEY)?;
+        for service in ServiceKind::ALL {
+            let group = Group::start_with(GroupOptions {
+                service,
+                restore_encrypted: Some((backups.path().join(format!("{service}.archive")), key.clone())),
+                ..GroupOptions::default()
+            })?;
+            check(&group, service, release, true)
+                .with_context(|| format!("{service} archive of {release}"))?;
+        }
+    }
+    Ok(())
 }
