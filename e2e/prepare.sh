@@ -22,6 +22,26 @@ build_programs() {
     done
 }
 
+# build_commit COMMIT: builds the agent and the operator of an earlier commit. Sets `commit_sources` and `commit_programs` to
+# their folders.
+build_commit() {
+    local host built=$CARGO_TARGET_DIR/$1
+    commit_sources=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/oldest/$1
+    if [[ ! -d $commit_sources ]]; then
+        git cat-file -e "$1^{commit}" || { echo "this needs the whole history: git fetch --unshallow" >&2; exit 1; }
+        rm -rf "$commit_sources.new"
+        mkdir -p "$commit_sources.new"
+        git archive "$1" | tar -x -C "$commit_sources.new"
+        mv "$commit_sources.new" "$commit_sources"
+    fi
+    host=$(rustc -vV | sed -n 's/^host: //p')
+    # Little optimisation, since no benchmark uses them.
+    (cd "$commit_sources" && RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --release --target "$host" \
+        --target-dir "$built" -p node-agent -p operator --config 'profile.release.lto="off"' \
+        --config profile.release.codegen-units=16 --config 'profile.release.package."*".opt-level=1')
+    commit_programs=$built/$host/release
+}
+
 section_name=
 section_started=0
 # Where the time went, one line a section.

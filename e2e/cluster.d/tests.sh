@@ -133,23 +133,11 @@ oldest=4bd572f
 # Makes images of the oldest version, and keeps its sources, which have its chart.
 make_oldest() {
     section "images of the oldest version"
-    local place=$CARGO_TARGET_DIR/images host program
-    local built=$CARGO_TARGET_DIR/$oldest
-    export QUORATE_OLDEST=${XDG_CACHE_HOME:-$HOME/.cache}/quorate/oldest/$oldest
-    if [[ ! -d $QUORATE_OLDEST ]]; then
-        git cat-file -e "$oldest^{commit}" || { echo "this needs the whole history: git fetch --unshallow" >&2; exit 1; }
-        rm -rf "$QUORATE_OLDEST.new"
-        mkdir -p "$QUORATE_OLDEST.new"
-        git archive "$oldest" | tar -x -C "$QUORATE_OLDEST.new"
-        mv "$QUORATE_OLDEST.new" "$QUORATE_OLDEST"
-    fi
-    host=$(rustc -vV | sed -n 's/^host: //p')
-    # Soon built: nobody measures it.
-    (cd "$QUORATE_OLDEST" && RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --release --target "$host" \
-        --target-dir "$built" -p node-agent -p operator --config 'profile.release.lto="off"' \
-        --config profile.release.codegen-units=16 --config 'profile.release.package."*".opt-level=1')
+    local place=$CARGO_TARGET_DIR/images program
+    build_commit "$oldest"
+    export QUORATE_OLDEST=$commit_sources
     for program in agent operator; do
-        pack "oldest_$program" "/bin/quorate-$program" "$built/$host/release/quorate-$program=/bin/quorate-$program"
+        pack "oldest_$program" "/bin/quorate-$program" "$commit_programs/quorate-$program=/bin/quorate-$program"
     done
 }
 

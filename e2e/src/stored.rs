@@ -20,7 +20,7 @@ use crate::program::{source_root, stock};
 use crate::{Group, GroupOptions};
 
 pub use adc::{check_adc, store_adc};
-pub use etcd::{check_etcd, store_etcd};
+pub use etcd::{check_etcd, store_etcd, use_lease};
 pub use kv::{check_kv, check_restored_kv, remember_kv, store_kv, store_kv_owned};
 pub use tftp::{check_tftp, store_tftp};
 

@@ -77,3 +77,20 @@ pub fn check_etcd(group: &Group) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+/// Grants a lease at this port, attaches a key to it in a transaction that also reads a large value, and revokes it.
+pub fn use_lease(port: u16) -> anyhow::Result<()> {
+    let lease = call(port, "lease/grant", &json!({ "TTL": TTL_SECONDS }))?["ID"].clone();
+    let (leased, large) = (key("lease", b"key"), value(&"x".repeat(20_000)));
+    let steps = json!([
+        { "request_put": { "key": leased, "value": large, "lease": lease } },
+        { "request_range": { "key": leased } },
+    ]);
+    let response = call(port, "kv/txn", &json!({ "success": steps }))?;
+    let read = &response["responses"][1]["response_range"]["kvs"][0];
+    ensure!(read["value"] == large && read["lease"] == lease, "{response}");
+    call(port, "lease/revoke", &json!({ "ID": lease }))?;
+    let found = call(port, "kv/range", &json!({ "key": leased }))?;
+    ensure!(found["kvs"].is_null(), "the key outlives its lease");
+    Ok(())
+}
