@@ -28,6 +28,10 @@ impl Context {
             if !has_room {
                 let deadline = (!terms.blocking).then(|| now() + terms.timeout.unwrap_or(TIMEOUT));
                 claim.wait(deadline).await?;
+                // The token may have been withdrawn during the wait.
+                let present = self.access.renew(grant)?;
+                present.check_operation(&operation)?;
+                present.check_whole(&operation)?;
                 terms.timeout = deadline.map(|at| at.saturating_duration_since(now()));
             }
             let again = is_read(&operation).then(|| operation.clone());
