@@ -601,14 +601,11 @@ spec:
                     type: integer
                   uploadBytesMax:
                     default: 1Gi
-                    description: 'Size of the largest file that a client may upload. At least 1. Default: 1Gi.'
+                    description: 'Size of the largest file that a client may upload. With 0, only empty files are taken. Default: 1Gi.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                     x-kubernetes-int-or-string: true
-                    x-kubernetes-validations:
-                    - message: '`limits.uploadBytesMax` must be at least 1'
-                      rule: quantity(string(self)).compareTo(quantity('1')) >= 0
                   windowSizeMax:
                     default: 64
                     description: 'The largest `windowsize` (RFC 7440) that is granted, in blocks, but never more than 8192, or 32 for uploads. From 1 to 65535. Default: 64.'
@@ -1557,6 +1554,9 @@ spec:
                       maxLength: 200
                       pattern: ^([^/\s]\S*)?$
                       type: string
+                    writeOnly:
+                      description: Whether no client can read or list the files with this prefix, and edge caches do not get them. Reading them needs the group's token.
+                      type: boolean
                   type: object
                 maxItems: 16
                 type: array

@@ -555,14 +555,14 @@ spec:
                     type: integer
                   storageBytesMax:
                     default: 256Mi
-                    description: 'Size of all keys, values and journals together. What would grow beyond it is refused. Every member holds all of it in memory. From 1 to 8Gi. Default: 256Mi.'
+                    description: 'Size of all keys, values and journals together. What would grow beyond it is refused. Every member holds all of it in memory. More than 8Gi counts as 8Gi. At least 1. Default: 256Mi.'
                     maxLength: 12
                     minimum: 0
                     pattern: ^[0-9]{1,9}([KMGT]i|[kMGT])?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
-                    - message: '`limits.storageBytesMax` must be from 1 to 8Gi'
-                      rule: quantity(string(self)).compareTo(quantity('1')) >= 0 && quantity(string(self)).compareTo(quantity('8Gi')) <= 0
+                    - message: '`limits.storageBytesMax` must be at least 1'
+                      rule: quantity(string(self)).compareTo(quantity('1')) >= 0
                   unknownAfterSeconds:
                     default: 30
                     description: 'Seconds for which a request in doubt waits beyond its timeout, before it is answered with `unknown`. From 0 to 3600. Default: 30.'
