@@ -45,12 +45,18 @@ fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
         admin_address,
         client_address: config.client_address.clone().unwrap_or_default(),
     };
-    let known = node.status().members;
-    if known.is_empty() {
-        return vec![member(config.name.clone(), config.admin.advertise.clone())];
+    let own = || member(config.name.clone(), config.admin.advertise.clone());
+    let status = node.status();
+    if status.members.is_empty() {
+        return vec![own()];
     }
-    known
-        .into_iter()
-        .map(|known| member(known.name, known.admin_address))
-        .collect()
+    let known = status.members.into_iter().map(|known| {
+        // Without a quorum the group cannot record that this member has moved.
+        if Some(known.id) == status.node_id {
+            own()
+        } else {
+            member(known.name, known.admin_address)
+        }
+    });
+    known.collect()
 }
