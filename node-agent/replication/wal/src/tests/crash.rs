@@ -379,7 +379,10 @@ fn what_recovery_found_is_synced_before_anything_is_built_on_it() {
     let disk = SimDisk::default();
     let (wal, _) = Wal::open_on(Arc::new(disk.clone()), small()).unwrap();
     append(&wal, vec![entry(1, 0, 100)]).unwrap();
-    let disk = SimDisk::new(&disk.image());
+    let mut image = disk.image();
+    // The next segment may be half prepared just now, and recovery would begin by removing it.
+    image.retain(|name, _| !name.ends_with(".new"));
+    let disk = SimDisk::new(&image);
     let file = disk
         .image()
         .keys()
