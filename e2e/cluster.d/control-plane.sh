@@ -97,9 +97,13 @@ store() {
     stores=$(printf ',http://127.0.0.1:%s' "${ports[@]}")
     stores=${stores#,}
     if [[ -e configuration/quorate-agent ]]; then
+        # Tests keep all CPUs busy. A store that waits behind them loses its leader's lease, and the API server stalls.
+        # Benchmarks use a durable store, and keep the priority that etcd has.
+        local niceness=-10
+        [[ $durability == relaxed ]] || niceness=0
         # Its commands outside of the cluster must not take it for a group of theirs.
-        start store env XDG_RUNTIME_DIR="$PWD" configuration/quorate-agent local kv --dir store --kv-port 2379 \
-            --durability "$durability" --json
+        start store nice -n "$niceness" env XDG_RUNTIME_DIR="$PWD" configuration/quorate-agent local kv --dir store \
+            --kv-port 2379 --durability "$durability" --json
     elif [[ $durability == strict ]]; then
         peers=$(for port in "${ports[@]}"; do printf ',%s=http://127.0.0.1:1%s' "$port" "$port"; done)
         for port in "${ports[@]}"; do
