@@ -25,7 +25,6 @@ fn without_members(space: &Space<'_>, kind: &str, name: &str) {
         .kubectl(&["annotate", kind, name, "quorate.dev/pause=true"])
         .unwrap();
     space.await_condition(kind, name, "Paused", PATIENCE).unwrap();
-    // Scaled to none, they would lose their volumes.
     for arguments in [
         &["delete", "statefulset", name, "--cascade=orphan"][..],
         &[
