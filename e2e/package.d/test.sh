@@ -39,7 +39,7 @@ completions_and_manual_follow_the_program() {
     [[ $(inside $complete '' local --timing) == $'lan\nedge' ]]
     options=$(inside $complete - run tftp)
     manual=$(inside zcat /usr/share/man/man1/quorate-agent.1.gz)
-    for option in $("$agent" help run | sed -nE 's/^ +(--[a-z-]+).*/\1/p'); do
+    for option in $("$agent" help run | sed -nE 's/^ +(--[a-z0-9-]+).*/\1/p'); do
         grep -q "^$option"$'\t[A-Z]' <<<"$options"
         [[ $manual == *$'\n.B '"${option//-/\\-}"* ]]
     done
