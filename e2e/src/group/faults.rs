@@ -29,12 +29,17 @@ impl Group {
         Ok(leader)
     }
 
-    /// Hands leadership over until this member leads.
+    /// Transfers leadership to this member, and waits until it leads.
     pub fn let_lead(&self, member: &str) -> anyhow::Result<()> {
         eventually(&format!("{member} leads"), PATIENCE, || {
             let leader = self.leader()?;
             if leader.name != member {
-                self.transfer()?;
+                let mut statuses = self.statuses().into_iter().flatten();
+                let id = statuses
+                    .find(|status| status.name == member)
+                    .and_then(|status| status.node_id);
+                let (service, id) = (self.options.service.to_string(), id.context("it has no node id")?);
+                self.succeed(&["members", "--service", &service, "transfer", &id.to_string()])?;
             }
             ensure!(leader.name == member, "{} leads", leader.name);
             Ok(())
