@@ -249,7 +249,7 @@ pub(crate) async fn prune_network_policies(
     Ok(())
 }
 
-/// Deletes an object, unless it belongs to somebody else.
+/// Deletes an object, unless it has another owner.
 async fn delete_own<K>(client: &Client, group: &Validated, name: &str) -> Result<(), Apply>
 where
     K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
