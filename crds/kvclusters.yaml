@@ -1,4 +1,4 @@
-# Written by `quorate-operator crds`. Do not edit: change operator/api/src instead.
+# Written by `quorate-operator crds`. Do not edit: change api/src instead.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -58,7 +58,7 @@ fn schema(definition: &mut Value) -> Option<&mut Value> {
     definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
 }
 
-const HEADER: &str = "# Written by `quorate-operator crds`. Do not edit: change operator/api/src instead.\n";
+const HEADER: &str = "# Written by `quorate-operator crds`. Do not edit: change api/src instead.\n";
 
 #[cfg(test)]
 mod tests;

@@ -140,7 +140,7 @@ fn sources() -> anyhow::Result<BTreeMap<PathBuf, String>> {
         Ok(())
     }
     let mut found = BTreeMap::new();
-    for folder in ["operator", "node-agent", "e2e"] {
+    for folder in ["api", "operator", "node-agent", "e2e"] {
         walk(&source_root().join(folder), &mut found)?;
     }
     ensure!(
