@@ -65,7 +65,7 @@ pub struct KvConfig {
     /// meanwhile: a policy for each prefix of keys. The longest prefix of a key counts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conflicts: Vec<KvConflicts>,
-    /// A file with the clients' tokens, and what each of them allows (docs/kv.md, "Access"). Without it
+    /// A file with the clients' tokens, and what each of them allows (docs/guides/kv-authentication.md). Without it
     /// everybody may do everything. Changes of the file are followed within seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens_file: Option<PathBuf>,

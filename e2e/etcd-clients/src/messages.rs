@@ -147,7 +147,7 @@ fn refused(status: &Status) -> Answer {
     match status.code() {
         _ if says(Error::Compacted) => Answer::Compacted,
         _ if says(Error::FutureRev) => Answer::Future,
-        // docs/etcd.md promises it.
+        // docs/reference/etcd-api.md promises it.
         _ if says(Error::NoLeader) || says(Error::NoSpace) => Answer::Never,
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown => Answer::Unknown,
         // It comes from the connection, not from the member.

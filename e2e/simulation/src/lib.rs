@@ -1,4 +1,4 @@
-//! Whole members in one thread, in virtual time, from a seed: `e2e/run simulation`. See docs/testing.md.
+//! Whole members in one thread, in virtual time, from a seed: `e2e/run simulation`. See docs/internals/simulation.md.
 //!
 //! Each seed runs in a process of its own: chance that some libraries draw once a process is then the same
 //! every time.

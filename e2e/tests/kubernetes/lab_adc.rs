@@ -24,7 +24,7 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
     let space = Space::new(&cluster, "hub").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let hub = AdcHub::apply(&space, "lounge", SAMPLE).unwrap();
-    // Opened to the outside while it runs, as docs/operator.md says: a hub must see its users' addresses.
+    // Opened to the outside while it runs, as docs/reference/adchub.md says: a hub must see its users' addresses.
     hub.change(&json!({"service": {"type": "NodePort", "externalTrafficPolicy": "Local"}}))
         .unwrap();
     hub.await_ready().unwrap();

@@ -271,7 +271,7 @@ fn old_majority_that_restarts_never_serves_and_keeps_its_data_aside() {
         let status = site.machines.run(2, &["status"])?;
         ensure!(status.contains("/var/lib/quorate/kv/set-aside holds"), "{status}");
 
-        // The data that was set aside is read as docs/disaster-recovery.md says.
+        // The data that was set aside is read as docs/guides/disaster-recovery.md says.
         let kept = site.machines.disk(2).join("kv/set-aside").join(&old);
         std::fs::rename(kept, site.machines.disk(4).join("kv"))?;
         site.machines.plug(4, false)?;

@@ -35,7 +35,7 @@ pub(super) fn read(file: &Path, now_ms: u64, users: Users) -> anyhow::Result<Bac
         anyhow::ensure!(
             users == Users::Drop,
             "it is a snapshot of an etcd with authentication enabled. Its users and roles cannot be imported, so every \
-             client could read and write every key. Give the new store tokens (docs/kv.md, \"Access\"), or accept an open \
+             client could read and write every key. Give the new store tokens (docs/guides/kv-authentication.md), or accept an open \
              store with `quorate-agent restore FILE --drop-users`"
         );
         tracing::warn!("etcd's users and roles are not imported: its clients need this store's tokens");

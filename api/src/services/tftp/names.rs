@@ -57,7 +57,7 @@ pub struct NameRule {
         schemars(length(max = 8), inner(length(min = 1, max = 32)), extend("x-kubernetes-list-type" = "set"))
     )]
     pub ignored_options: Vec<String>,
-    /// Says that the file is a template, which is filled in for each client: docs/tftp.md describes how. Default: the file is
+    /// Says that the file is a template, which is filled in for each client: docs/reference/tftp-templates.md describes how. Default: the file is
     /// sent as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Template>,

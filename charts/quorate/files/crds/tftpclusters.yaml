@@ -689,7 +689,7 @@ spec:
                       description: Whether the client gets no file.
                       type: boolean
                     template:
-                      description: 'Says that the file is a template, which is filled in for each client: docs/tftp.md describes how. Default: the file is sent as it is.'
+                      description: 'Says that the file is a template, which is filled in for each client: docs/reference/tftp-templates.md describes how. Default: the file is sent as it is.'
                       properties:
                         tables:
                           description: 'JSON files of the group that the template may read, at most 8: `phones` is the content of `lab/phones.json`.'

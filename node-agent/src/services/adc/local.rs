@@ -19,7 +19,7 @@ pub(crate) struct LocalArgs {
     /// higher: 1521, 1522, 1523.
     #[arg(long, value_name = "PORT")]
     adc_port: Option<u16>,
-    /// A JSON file with options of the hub, such as `{"name": "My hub"}`; docs/adc.md lists them.
+    /// A JSON file with options of the hub, such as `{"name": "My hub"}`; docs/reference/adc-options.md lists them.
     ///
     /// With `"listen": "0.0.0.0:1511"` users from other machines get in, too.
     #[arg(long, value_name = "FILE")]

@@ -26,7 +26,7 @@ pub(crate) struct LocalArgs {
     /// Blocks larger than the network's MTU travel as IP fragments; 1428 avoids them on Ethernet (MTU 1500).
     #[arg(long, value_name = "BYTES", value_parser = block_size)]
     tftp_block_size_max: Option<u16>,
-    /// A JSON file with options of the server, such as `{"ignoreCase": true}`; docs/agent.md lists them.
+    /// A JSON file with options of the server, such as `{"ignoreCase": true}`; docs/reference/configuration.md lists them.
     #[arg(long, value_name = "FILE")]
     tftp_options: Option<PathBuf>,
     /// The UDP port for TFTP clients, on 127.0.0.1. By default 6969, or what --dir remembers.

@@ -76,7 +76,7 @@ fn leader(group: &Group, notes: &mut Notes) {
         let advice = match group.lost_quorum() {
             Some(advice) => advice,
             None if has_all && group.quorum() == Quorum::NoData => {
-                "no member holds data: if the group had any, restore a backup (docs/disaster-recovery.md)".to_owned()
+                "no member holds data: if the group had any, restore a backup (docs/guides/disaster-recovery.md)".to_owned()
             }
             None => "bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they \
                      do not elect one"

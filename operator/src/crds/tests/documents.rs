@@ -53,9 +53,15 @@ fn renewed(document: &str) -> String {
 #[test]
 fn tables_of_options_are_fresh() {
     let mut tables = 0;
-    for entry in std::fs::read_dir(tree("docs")).unwrap() {
-        let path = entry.unwrap().path();
-        if path.extension().is_some_and(|extension| extension == "md") {
+    let mut paths = vec![tree("docs")];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(
+                std::fs::read_dir(path)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path()),
+            );
+        } else if path.extension().is_some_and(|extension| extension == "md") {
             let text = std::fs::read_to_string(&path).unwrap();
             expect_file![path].assert_eq(&renewed(&text));
             tables += text.matches(TABLE).count();
