@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::ServiceKind;
 
-/// A member's part in its group, as Raft names it.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Orders the group's commands, and serves clients while a quorum hears it.
+    /// Orders the group's commands, and serves clients while it holds a lease from a quorum.
     Leader,
-    /// Holds a copy and votes.
+    /// Replicates the log and votes.
     Follower,
-    /// Holds a copy and does not vote; also a member that has not joined yet.
+    /// Replicates the log but does not vote. Also the role of a member that has not joined yet.
     #[default]
     Learner,
-    /// Asks for votes.
+    /// Requests votes in an election.
     Candidate,
-    /// Follows the group from outside, and is no member.
+    /// An edge cache: it replicates from the group but is not a member.
     Cache,
 }
 
@@ -35,29 +35,29 @@ impl std::fmt::Display for Role {
     }
 }
 
-/// What `quorate-agent backup --archive` did: the file that `--report` names.
+/// Result of `quorate-agent backup --archive`, written to the file given by `--report`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupDone {
     /// The backup's name in the archive.
     pub name: String,
-    /// The last log index whose effects it holds.
+    /// Last log index included in the backup.
     pub index: u64,
     /// Size of the state and of the content of all files, in bytes.
     pub bytes: u64,
-    /// Names of the backups that were removed because enough newer ones are there, or because they were too old.
-    /// Oldest first, and cut so that the report stays below the 4,096 bytes of a pod's termination message.
+    /// Names of the backups that retention removed, by count or by age. Oldest first, and truncated so that the report
+    /// fits the 4,096 bytes of a pod's termination message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
-    /// How many backups were removed, also those that `removed` has no room for.
+    /// Number of removed backups, including those truncated from `removed`.
     #[serde(default)]
     pub removed_count: usize,
-    /// Name of the oldest backup of this group's lineage that is left, not counting those that were given a name.
+    /// Name of the oldest remaining backup of this group's lineage, not counting backups that a user named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_kept: Option<String>,
 }
 
-/// What a member says of itself: `GET /v1/status`, and a row of `quorate-agent status --json`.
+/// A member's status: the response to `GET /v1/status`, and a row of `quorate-agent status --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
@@ -65,30 +65,30 @@ pub struct MemberStatus {
     pub service: ServiceKind,
     /// The member's name.
     pub name: String,
-    /// Its Raft node id; none before it has joined the group.
+    /// The member's Raft node id; `None` before it has joined the group.
     pub node_id: Option<u64>,
-    /// Its process id; none when it does not run.
+    /// The member's process id; `None` if it is not running.
     pub pid: Option<u32>,
-    /// Its part in the group.
+    /// The member's Raft role.
     pub role: Role,
-    /// The highest Raft term it knows.
+    /// Highest Raft term that the member has seen.
     pub term: u64,
-    /// The last log index it knows to be committed.
+    /// Last log index that the member knows to be committed.
     pub commit_index: u64,
-    /// The last log index it has applied.
+    /// Last log index that the member has applied.
     pub applied_index: u64,
     /// `host:port` where clients reach the leader of this group.
     pub client_address: String,
     /// `host:port` of this member's admin port.
     pub admin_address: String,
-    /// Further fields, which only the member's own answer has.
+    /// Fields that only the member itself can report; `None` in a row that stands in for an unreachable member.
     #[serde(flatten, default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<MemberDetail>,
 }
 
 impl MemberStatus {
-    /// Whether it leads and is heard by a quorum, so that it takes membership steps. It may still be unable
-    /// to serve clients, because it cannot open their port: these steps then repair the group.
+    /// Whether the member is the leader and holds its lease, so that it accepts membership changes. It may still be
+    /// unable to serve clients because it cannot open the client port; membership changes can then repair the group.
     #[must_use]
     pub fn leads(&self) -> bool {
         let detail = self.detail.as_ref();
@@ -98,51 +98,48 @@ impl MemberStatus {
     }
 }
 
-/// The fields of [`MemberStatus`] that only the member's own answer has.
+/// The fields of [`MemberStatus`] that only the member itself can report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberDetail {
-    /// The version of the program that it runs.
+    /// Version of the member's binary.
     pub version: String,
-    /// The group's UUID; none before it has joined.
+    /// The group's UUID; `None` before the member has joined.
     pub group_id: Option<String>,
-    /// The node id of the leader, as far as it knows.
+    /// Node id of the current leader, if the member knows one.
     pub leader_id: Option<u64>,
-    /// Whether it is the leader, a quorum heard it within the lease, and its port is open: clients are
-    /// served.
+    /// Whether the member serves clients: it is the leader, holds its lease, and has opened the client port.
     pub serving: bool,
-    /// Whether it is the leader and a quorum heard it within the lease, even if its port for clients is
-    /// closed. None if the member's program is older than this field; `serving` counts then.
+    /// Whether the member is the leader and holds its lease, even if its client port is closed. `None` from versions
+    /// that predate this field; use `serving` then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leading: Option<bool>,
-    /// Whether it has joined and has applied all that it knows to be committed: `/readyz`.
+    /// Whether the member has joined and has applied every entry that it knows to be committed. Same as `/readyz`.
     pub ready: bool,
-    /// The first log index it still holds.
+    /// First index in the member's log; earlier entries have been compacted.
     pub first_log_index: u64,
-    /// The last log index it holds.
+    /// Last index in the member's log.
     pub last_log_index: u64,
-    /// The last log index of its newest snapshot; 0 without one.
+    /// Last log index included in the member's newest snapshot; 0 if it has none.
     pub snapshot_index: u64,
-    /// The group's members, as far as it knows, in the order of their node ids.
+    /// The group's membership as this member knows it, sorted by node id.
     pub members: Vec<GroupMember>,
-    /// What is wrong with it and needs a person, in a sentence (its log is corrupt, its disk is full); none
-    /// when it is well.
+    /// A fault that needs an administrator, such as a corrupt log or a full disk; `None` if the member is healthy.
     pub alarm: Option<String>,
-    /// Hash of the authorities and the certificate chain that its new connections to peers use: SHA-256 over
-    /// `peerTls.caFile` and `peerTls.certFile`, each behind its length (64 bits, little-endian), in
-    /// hexadecimal. None without TLS.
+    /// Hash of the CA bundle and certificate chain that new peer connections use: hex SHA-256 over `peerTls.caFile` and
+    /// `peerTls.certFile`, each prefixed with its length (64 bits, little-endian). `None` without TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_certificates: Option<String>,
-    /// How it came to lead. None while it does not serve clients, or if the member's program is older than this field.
+    /// How the member became leader. `None` while it does not serve clients, and from versions that predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succession: Option<Succession>,
-    /// What its process takes. None if the member's program is older than this field.
+    /// Uptime and memory use of the process. `None` from versions that predate this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<ProcessUse>,
-    /// What the members tell each other. None if there is nothing to tell.
+    /// The member's view of the other members (by gossip) and of edge caches. `None` if there is nothing to report.
     #[serde(default, skip_serializing_if = "tells_nothing")]
     pub neighbours: Option<Neighbours>,
-    /// What the service adds, for the status page (running transfers and the like).
+    /// Service-specific data for the status page, such as running transfers.
     pub service_detail: serde_json::Value,
 }
 
@@ -152,47 +149,48 @@ fn tells_nothing(neighbours: &Option<Neighbours>) -> bool {
         .is_none_or(|neighbours| *neighbours == Neighbours::default())
 }
 
-/// How a member came to lead.
+/// How a member became leader: by leadership transfer or by failover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Succession {
-    /// Name of the leader before it. None if it knew of none since it started, or led last itself.
+    /// Name of the previous leader. `None` if this member has known no leader since it started, or was the previous
+    /// leader itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<String>,
-    /// Whether the former leader handed leadership over; otherwise it fell silent.
+    /// True after a leadership transfer; false if the previous leader became unreachable.
     pub handed_over: bool,
-    /// Milliseconds from the last call of the former leader until clients were served again.
+    /// Failover time: milliseconds from the previous leader's last RPC until clients were served again.
     pub pause_ms: u64,
 }
 
-/// The members as one of them sees them by gossip.
+/// One member's view of the group, learned by gossip.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Neighbours {
-    /// All that are known, this member included, in the order of their names.
+    /// All known members including this one, sorted by name.
     pub members: Vec<Neighbour>,
-    /// Whether all members that are up see the same ones up. For some seconds after a change they differ.
+    /// Whether all live members agree on which members are up. Views differ for a few seconds after a change.
     pub agreed: bool,
-    /// What is wrong between members, each in a sentence: one does not hear another, two have one name, a secret differs.
+    /// Problems between members, one sentence each: a one-way network partition, a duplicate name, a mismatched secret.
     pub troubles: Vec<String>,
-    /// The caches that asked this member in the last hour. Each one asks one member at a time.
+    /// Edge caches that polled this member in the last hour. A cache polls one member at a time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caches: Vec<ListedCache>,
 }
 
-/// A cache, by what it said when it asked last.
+/// An edge cache, as it described itself in its latest poll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListedCache {
-    /// Its name.
+    /// The cache's name.
     pub name: String,
-    /// `host:port` of its admin port.
+    /// `host:port` of the cache's admin port.
     pub admin_address: String,
-    /// `host:port` where its clients are.
+    /// `host:port` at which the cache serves clients.
     pub client_address: String,
-    /// Bytes that it should hold and has not fetched yet.
+    /// Bytes that the cache has yet to fetch.
     pub lacks_bytes: u64,
-    /// For how many milliseconds it has not asked. It does so every minute at least.
+    /// Milliseconds since the cache's last poll. A live cache polls at least once a minute.
     pub silent_ms: u64,
 }
 
@@ -200,33 +198,34 @@ pub struct ListedCache {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Neighbour {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Where it was heard last: address and UDP port.
+    /// Source address and UDP port of the member's latest gossip message.
     pub address: String,
     /// `joining`, `up`, `leaving`, `suspected` or `down`; later versions may add others.
     pub state: String,
-    /// How suspicious its silence is.
+    /// The failure detector's suspicion level for this member.
     pub phi: Phi,
-    /// For how many milliseconds nothing has been heard of it.
+    /// Milliseconds since the member's last heartbeat.
     pub silent_ms: u64,
 }
 
 impl Neighbour {
-    /// Whether it is silent though it should not be.
+    /// Whether the failure detector considers the member unreachable (`suspected` or `down`).
     #[must_use]
     pub fn is_silent(&self) -> bool {
         matches!(self.state.as_str(), "suspected" | "down")
     }
 }
 
-/// The negative decimal logarithm of the probability that a living member is silent for so long, to two digits.
+/// Suspicion level of the phi accrual failure detector, to two decimals: -log10 of the probability that a live member
+/// sends no heartbeat for this long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "f64", into = "f64")]
 pub struct Phi(u32);
 
 impl Phi {
-    /// Rounds it. What is no number is 0.
+    /// Rounds `phi` to two decimals. NaN becomes 0.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -256,13 +255,13 @@ impl std::fmt::Display for Phi {
     }
 }
 
-/// What a member's process takes of its machine.
+/// Uptime and memory use of a member's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProcessUse {
-    /// For how many seconds it has run.
+    /// Uptime in seconds.
     pub up_seconds: u64,
-    /// Its resident memory in bytes.
+    /// Resident memory in bytes.
     pub memory_bytes: u64,
 }
 
@@ -270,39 +269,39 @@ pub struct ProcessUse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupMember {
-    /// Its Raft node id.
+    /// The member's Raft node id.
     pub node_id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// `host:port` where peers reach it.
+    /// `host:port` of the member's peer port.
     pub peer_address: String,
-    /// `host:port` of its admin port.
+    /// `host:port` of the member's admin port.
     pub admin_address: String,
-    /// Whether it votes.
+    /// True for a voter, false for a learner.
     pub voter: bool,
-    /// The last log index it is known to hold; only the leader knows.
+    /// Last log index known to be replicated to the member. Only the leader reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched_index: Option<u64>,
-    /// Set while it does not answer the leader's calls; only the leader knows.
+    /// Set while the leader's RPCs to the member fail. Only the leader reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<Away>,
 }
 
-/// A member that does not answer its leader.
+/// How long and why the leader has been unable to reach a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Away {
-    /// For how many seconds it has not answered.
+    /// Seconds since the member last responded.
     pub seconds: u64,
-    /// Why the last call failed.
+    /// Error of the last failed RPC.
     pub reason: String,
 }
 
-/// `POST /v1/membership/initialize`: makes this member the only voter of a new group.
+/// `POST /v1/membership/initialize`: bootstraps a new group with this member as its only voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Initialize {
-    /// A fresh UUID that names the group for ever.
+    /// A fresh UUID that permanently identifies the group.
     pub group_id: String,
 }
 
@@ -312,13 +311,13 @@ pub struct Initialize {
 pub struct AddLearner {
     /// The new member's name.
     pub name: String,
-    /// `host:port` where peers will reach it.
+    /// `host:port` of the new member's peer port.
     pub peer_address: String,
-    /// `host:port` of its admin port.
+    /// `host:port` of the new member's admin port.
     pub admin_address: String,
 }
 
-/// The leader's answer to [`AddLearner`], and the body of `POST /v1/membership/join` to the new member.
+/// The leader's response to [`AddLearner`], and the body of `POST /v1/membership/join` to the new member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
@@ -333,25 +332,25 @@ pub struct Identity {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberRef {
-    /// Node id of the member to promote, to remove, or to hand leadership to.
+    /// Node id of the member to promote, remove, or transfer leadership to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<u64>,
 }
 
-/// What a member could bring into a disaster recovery: `GET /v1/recovery`.
+/// The data that a member can contribute to a disaster recovery: the response to `GET /v1/recovery`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Holdings {
-    /// The last entry of its log, committed or not.
+    /// Last entry of the member's log, committed or not.
     pub log_end: LogEnd,
-    /// How many files of a TFTP group it lists without having their content.
+    /// Number of TFTP files that the member's state lists but whose content it lacks.
     pub missing_files_count: usize,
-    /// The names of the first [`Holdings::MISSING_FILES_MAX`] of them.
+    /// Names of the first [`Holdings::MISSING_FILES_MAX`] files whose content is missing.
     pub missing_files: Vec<String>,
 }
 
 impl Holdings {
-    /// The most names in [`Holdings::missing_files`].
+    /// Maximum length of [`Holdings::missing_files`].
     pub const MISSING_FILES_MAX: usize = 100;
 }
 
@@ -361,7 +360,7 @@ impl Holdings {
 pub struct LogEnd {
     /// Raft term of the leader that wrote the entry.
     pub term: u64,
-    /// Node id of that leader.
+    /// Node id of the leader that wrote the entry.
     pub leader_id: u64,
     /// The entry's index.
     pub index: u64,
@@ -375,7 +374,7 @@ pub struct Recover {
     pub group_id: String,
 }
 
-/// The body of every answer that is not a success.
+/// Body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
@@ -389,29 +388,29 @@ pub struct Problem {
 /// Response header of `GET /v1/files`, set when the request had no valid token and access rules may have left files out.
 pub const FILTERED_HEADER: &str = "quorate-filtered";
 
-/// What a client gets for a name: the answer to `GET /v1/names`.
+/// How a requested file name resolves for a client: the response to `GET /v1/names`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NameExplained {
     /// Each step from the name to the file, as a sentence.
     pub steps: Vec<String>,
-    /// The name of the file that the client gets; none when it gets none.
+    /// Name of the file that the client gets; `None` if the request would fail.
     pub file: Option<String>,
 }
 
-/// A file of the TFTP service: `GET /v1/files` answers a list of these, sorted by path.
+/// A file of the TFTP service. `GET /v1/files` returns a list of these, sorted by path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FileInfo {
-    /// The name that clients ask for, without a leading slash.
+    /// The name that clients request, without a leading slash.
     pub path: String,
-    /// Its length in bytes.
+    /// File size in bytes.
     pub size: u64,
-    /// The SHA-256 of its bytes, in hexadecimal.
+    /// Hex SHA-256 of the content.
     pub sha256: String,
-    /// The log index of its last change.
+    /// Log index of the file's last change.
     pub version: u64,
-    /// Name of the source that it came from; none when somebody put or uploaded it.
+    /// Name of the file source that provided it; `None` if an administrator put it or a client uploaded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
 }

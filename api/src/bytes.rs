@@ -1,4 +1,4 @@
-//! Amounts of bytes as people write them: `64Mi`, `10G`, `512`.
+//! Byte sizes with unit suffixes: `64Mi`, `10G`, `512`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,17 +6,17 @@ use std::str::FromStr;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// An amount of bytes.
+/// A size in bytes.
 ///
-/// It is read from a whole number, or from text with a suffix of powers of 1024 (`Ki`, `Mi`, `Gi`, `Ti`,
-/// `Pi`) or of 1000 (`k`, `M`, `G`, `T`, `P`). More than fits into 64 bits counts as the most that does. It
-/// is written as a plain number, which agents of every version read.
+/// It deserializes from an integer, or from a string with a binary (`Ki`, `Mi`, `Gi`, `Ti`, `Pi`) or decimal (`k`, `M`,
+/// `G`, `T`, `P`) suffix, and saturates at `u64::MAX`. It serializes as a plain integer, which agents of every version
+/// accept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub struct Bytes(pub u64);
 
 impl Bytes {
-    /// More than any member can have.
+    /// The largest size, used to mean "no limit".
     pub const MAX: Self = Self(u64::MAX);
 
     /// `amount` times 1024.
@@ -52,7 +52,7 @@ const SUFFIXES: [(&str, u64); 10] = [
     ("P", 1_000_000_000_000_000),
 ];
 
-/// The bytes that a text stands for. `None` for anything but a whole number with a known suffix or none.
+/// Parses an integer with an optional unit suffix into bytes. Returns `None` for any other text.
 pub(crate) fn parse(text: &str) -> Option<u128> {
     let digits_end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (digits, suffix) = text.split_at(digits_end);
@@ -78,7 +78,7 @@ impl FromStr for Bytes {
 }
 
 impl fmt::Display for Bytes {
-    /// The shortest way to write the amount with a power of 1024: `1536Ki`.
+    /// Formats the size with the largest binary suffix that divides it evenly: `1536Ki`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut powers = SUFFIXES.iter().filter(|(suffix, _)| suffix.ends_with('i'));
         match powers.find(|(_, factor)| self.0 != 0 && self.0.is_multiple_of(*factor)) {
@@ -128,7 +128,7 @@ impl schemars::JsonSchema for Bytes {
         "Bytes".into()
     }
 
-    /// A whole number with a suffix that [`Bytes`] reads.
+    /// The schema accepts an integer, or a string with one of the suffixes that [`Bytes`] parses.
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
         schemars::json_schema!({
             "x-kubernetes-int-or-string": true,

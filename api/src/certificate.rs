@@ -1,19 +1,19 @@
-//! For how long a certificate is valid. Pure.
+//! The validity period of an X.509 certificate. Pure.
 
 use yasna::tags::TAG_UTCTIME;
 use yasna::{ASN1Result, BERReaderSeq};
 
-/// The time for which a certificate is valid, as Unix times in seconds.
+/// A certificate's validity period, in Unix seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Life {
-    /// The certificate cannot be used before.
+    /// Start of the validity period (`notBefore`).
     pub from: i64,
-    /// The certificate cannot be used from then on.
+    /// End of the validity period (`notAfter`), exclusive.
     pub until: i64,
 }
 
 impl Life {
-    /// Reads it from an X.509 certificate (RFC 5280 §4.1) in DER; `None` if the bytes are none.
+    /// Parses the validity of a DER-encoded X.509 certificate (RFC 5280 §4.1); `None` if it is malformed.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let life = yasna::parse_der(certificate, |certificate| {
@@ -26,13 +26,13 @@ impl Life {
         life.ok()
     }
 
-    /// Whether the certificate is valid at that time.
+    /// Whether the certificate is valid at the Unix time `now`.
     #[must_use]
     pub const fn holds(self, now: i64) -> bool {
         self.from <= now && now < self.until
     }
 
-    /// Whether the fraction `of / parts` of this life is over.
+    /// Whether the fraction `of / parts` of the validity period has elapsed at `now`.
     #[must_use]
     pub const fn is_past(self, (of, parts): (i64, i64), now: i64) -> bool {
         now.saturating_sub(self.from).saturating_mul(parts)
@@ -40,7 +40,7 @@ impl Life {
     }
 }
 
-/// The validity of a certificate's inner part: version, number, algorithm and issuer come before it.
+/// Reads the validity from a `TBSCertificate`, skipping the version, serial number, algorithm and issuer before it.
 fn read_life(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Life> {
     for _ in 0..4 {
         parts.next().read_der()?;

@@ -23,7 +23,7 @@ pub use crate::services::{Protocol, ServiceConfig, ServiceKind, Unknown};
 pub use archive::{ArchiveConfig, ArchivedBackup};
 pub use kubernetes::{KubernetesConfig, POD_USER, VARIABLES};
 
-/// The configuration of one member. The names of [`VARIABLES`] may stand in its strings as `$(POD_NAME)`.
+/// The configuration of one member. Its strings may refer to [`VARIABLES`], as in `$(POD_NAME)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentConfig {
@@ -33,65 +33,64 @@ pub struct AgentConfig {
     /// Where the member keeps its identity, log, snapshots and files. A lock file makes sure that only one
     /// process uses it.
     pub data_dir: PathBuf,
-    /// The port for peers.
+    /// The peer port, which carries Raft traffic.
     pub peer: Endpoint,
     /// The port for health, metrics, status and the admin API.
     pub admin: Endpoint,
-    /// How soon a lost leader is replaced.
+    /// Heartbeat and election timeouts, which determine the failover time.
     #[serde(default)]
     pub timing: Timing,
-    /// When a write counts as stored.
+    /// Whether writes are fsynced before they are acknowledged.
     #[serde(default)]
     pub durability: Durability,
     /// Mutual TLS between peers; plain TCP without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<PeerTls>,
-    /// A file with the token that admin requests must carry if they change something. Without it such
-    /// requests are refused.
+    /// File with the bearer token that mutating admin requests must carry. Without it, they are all refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
-    /// How log lines look.
+    /// Format of log lines.
     #[serde(default)]
     pub log_format: LogFormat,
-    /// Which log lines are written: a level for all, or levels by module (`info`, `info,tftp=debug`).
+    /// Log filter: one level, or levels by module (`info`, `info,tftp=debug`).
     #[serde(default = "default_log_level")]
     pub log_level: String,
-    /// Seconds for which a stopping member lets running work go on after it has handed leadership over.
+    /// Seconds for which a stopping member lets in-flight work finish after it has transferred leadership.
     #[serde(default = "default_drain_seconds")]
     pub drain_seconds: u32,
     /// `host:port` where clients reach the leader, as the status shows it. Without it the status shows the
     /// service's own address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_address: Option<String>,
-    /// Addresses that follow the leader, each with the length of its network's prefix (`10.0.0.100/24`), at most 8.
-    /// The leader's machine has them.
+    /// Virtual IPs in CIDR notation (`10.0.0.100/24`), at most 8. They are assigned to the leader's machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
-    /// The interface for `addresses`. Without it, the one that has another address in their network.
+    /// Network interface for the virtual IPs. Default: the interface that already has an address in their subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// Whether each IPv4 address of `addresses` has a hardware address of its own, which moves with it. GRUB needs that to go
-    /// on when another machine leads. Many wireless networks, and hosts of virtual machines, do not let such addresses pass.
+    /// Whether each virtual IPv4 address has its own MAC address, which moves with it. GRUB needs this to continue a
+    /// download after a failover to another machine. Many wireless networks and hypervisors drop frames from such
+    /// addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_mac: bool,
     /// The member's pod, and where the leader publishes its address. Only in Kubernetes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<KubernetesConfig>,
-    /// Makes this process a cache of a TFTP group, and no member. Without it, it is a member.
+    /// If set, this process runs as an edge cache of the group instead of as a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheConfig>,
-    /// End the process when standard input ends, because the parent process that held its other end is gone.
+    /// Exit when standard input closes, which means that the parent process has died.
     #[serde(default)]
     pub exit_with_stdin: bool,
-    /// A backup (`quorate-agent backup`) with which the group begins if this member founds it. A member that
-    /// is in a group already ignores it.
+    /// A backup (`quorate-agent backup`) to restore if this member bootstraps the group. Ignored by a member that
+    /// already belongs to a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<PathBuf>,
-    /// Wait with the founding of the group until the backup has been sent to the admin port
-    /// (`PUT /v1/backup`). It is kept at `restoreFrom` until the group exists.
+    /// Delay the bootstrap until a backup has been uploaded to the admin port (`PUT /v1/backup`). The backup is stored
+    /// at `restoreFrom` until the group exists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_backup: bool,
-    /// Fetch the backup with which the group begins from an archive, if this member is to found it. It is kept at
+    /// If this member bootstraps the group, download the backup to restore from this archive. The backup is stored at
     /// `restoreFrom` until the group exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_archived: Option<ArchivedBackup>,
@@ -100,45 +99,49 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
-    /// [`Self::addresses`] without their prefixes. What is no address is left out: members refuse it.
+    /// The virtual IPs of [`Self::addresses`] without their prefix lengths. Skips malformed entries, which members
+    /// reject at startup.
     pub fn leader_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let texts = self.addresses.iter();
         texts.filter_map(|text| text.split('/').next()?.trim().parse().ok())
     }
 
-    /// Where a Service leads to, instead of the leader's pod, if anywhere. Nodes translate a client's packets to an
-    /// address that follows the leader, and need not learn of a new leader: it goes on with the client at once.
+    /// The virtual IPs that a Kubernetes Service should route to instead of the leader's pod, if any. With a virtual IP
+    /// as the endpoint, the nodes' NAT needs no update after a failover, so the new leader resumes with the client at
+    /// once.
     ///
-    /// Connections end with their leader. A former leader's pod still serves those that it has, so they lead to the pod.
+    /// This applies to UDP only. TCP connections do not survive a failover, and a former leader's pod keeps serving its
+    /// open ones, so TCP is routed to the pod.
     pub fn service_leads_to(&self) -> impl Iterator<Item = IpAddr> {
         let has_connections = self.service.kind().protocol() == Protocol::Tcp;
         self.leader_addresses().filter(move |_| !has_connections)
     }
 }
 
-/// An address to listen on, and the name or address under which others reach it.
+/// An address to listen on, and the address to advertise to others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Endpoint {
     /// The socket address that this member binds.
     pub listen: SocketAddr,
-    /// `host:port` at which others reach it.
+    /// `host:port` at which others reach this member.
     pub advertise: String,
 }
 
-/// Files for TLS with clients, in PEM.
+/// PEM files for TLS on a client port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServerTls {
-    /// The certificate chain, the server's own first.
+    /// The certificate chain, leaf first.
     pub cert_file: PathBuf,
     /// The private key of the server's certificate.
     pub key_file: PathBuf,
 }
 
-// Custom resources write the names of values with a capital letter. Both ways can be read everywhere.
+// Custom resources capitalize enum values and the agent's configuration does not. Both spellings are accepted
+// everywhere.
 
-/// How soon a lost leader is replaced.
+/// Heartbeat and election timeouts, which determine the failover time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -153,26 +156,27 @@ pub enum Timing {
     Edge,
 }
 
-/// When a write counts as stored.
+/// Whether writes are fsynced before they are acknowledged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum Durability {
-    /// Synced to disk on a majority: survives power cuts.
+    /// A write is acknowledged once a majority has fsynced it. It survives a power failure.
     #[default]
     #[serde(alias = "Strict")]
     Strict,
-    /// Written, not synced, on a majority: survives killed processes. After an unclean boot of its machine a
-    /// member gives up its node id and joins anew, so that it never votes on a log that has lost entries.
+    /// A write is acknowledged once a majority has written it, without fsync. It survives process crashes. After an
+    /// unclean reboot a member discards its node id and rejoins, so that it never votes with a log that has lost
+    /// entries.
     #[serde(alias = "Relaxed")]
     Relaxed,
 }
 
-/// Files for mutual TLS between peers, in PEM. Changes are followed within seconds, for new connections.
+/// PEM files for mutual TLS between peers. They are reloaded within seconds of a change and apply to new connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PeerTls {
-    /// Certificates of the authorities. One of them must have signed each peer's certificate.
+    /// CA bundle. Every peer's certificate must be signed by one of these CAs.
     pub ca_file: PathBuf,
     /// This member's certificate chain.
     pub cert_file: PathBuf,
@@ -180,22 +184,22 @@ pub struct PeerTls {
     pub key_file: PathBuf,
     /// The DNS name that every peer's certificate carries (subject alternative name).
     pub server_name: String,
-    /// Whether this member also speaks with peers that have no certificates, as those of a group that is about to get its
-    /// first ones. Until it is taken out, everybody who reaches the port for peers is let in, as without certificates.
+    /// Whether this member also accepts and connects to peers without TLS, for migrating a running group to mTLS. While
+    /// it is set, the peer port is unauthenticated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }
 
-/// How log lines look.
+/// Format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum LogFormat {
-    /// One JSON object a line.
+    /// One JSON object per line.
     #[default]
     #[serde(alias = "Json")]
     Json,
-    /// Plain text for people.
+    /// Human-readable text.
     #[serde(alias = "Text")]
     Text,
 }

@@ -1,20 +1,19 @@
-//! Which leader of a group a published address belongs to.
+//! Leader epochs: fencing tokens for the leader's published address.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The annotation of the leader's EndpointSlices that holds the [`LeaderEpoch`]. It never falls: the
-/// admission policy refuses a lower epoch, and a leader that finds a higher one than its own writes nothing.
+/// Annotation on the leader's EndpointSlices that holds the [`LeaderEpoch`]. It never decreases: the admission policy
+/// rejects a lower epoch, and a leader that finds a higher one than its own writes nothing.
 pub const LEADER_EPOCH_ANNOTATION: &str = "quorate.dev/leader-epoch";
 
 /// The field manager under which members write to the API server.
 pub const AGENT_FIELD_MANAGER: &str = "quorate-agent";
 
-/// A leader of a group. Of two leaders the later one has the greater epoch: compared as numbers, the term
-/// first.
+/// Identifies one period of leadership. A later leader has a greater epoch; epochs compare by term, then by node id.
 ///
-/// Written `<term>.<node id>`. The term alone would not do: a vote orders the candidates of one term by their
-/// ids.
+/// Formatted as `<term>.<node id>`. The term alone is not enough, because a vote orders the candidates of one term by
+/// node id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderEpoch {
     /// The Raft term.
@@ -29,7 +28,7 @@ impl fmt::Display for LeaderEpoch {
     }
 }
 
-/// The error for text that is no epoch.
+/// Error from parsing a malformed [`LeaderEpoch`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotAnEpoch;
 

@@ -1,5 +1,5 @@
-//! What Quorate's programs exchange: the agent's configuration, the bodies of its admin API, and the
-//! decisions about membership that every driver of a group makes alike.
+//! Types shared by the agent, the operator and the kubectl plugin: the agent's configuration, the bodies of the admin
+//! API, the custom resources, and the membership planner.
 //!
 //! Types and pure functions only: no I/O, no clock, no Kubernetes client.
 

@@ -1,20 +1,21 @@
-//! Decisions about a group's membership, the same for every driver (`quorate-agent local`, the operator).
+//! Plans membership changes, identically for every driver (`quorate-agent local`, the operator).
 //!
-//! A driver observes (asks every member for its status), calls [`plan`], carries out the one [`Step`] it
-//! gets, and begins again. Every step is safe to repeat, and nothing is remembered between two rounds but
-//! what [`Observed`] holds: a driver may die anywhere.
+//! A driver loops: it fetches every member's status, calls [`plan`], and executes the one [`Step`] that it returns.
+//! Every step is safe to retry, and [`Observed`] is the only state between iterations, so a driver may crash at any
+//! point.
 //!
-//! The rules behind the decisions:
+//! The rules:
 //!
-//! - A group is initialised once. The mark that says so ([`Initialization`]) is written before the first
-//!   attempt, and no step ever makes a second group out of members that lost their disks.
-//! - A member's node id lives on its disk. A member that answers without the id that the group recorded for
-//!   it has lost that disk for good: the id is removed, and the member is admitted anew under another one.
-//!   The dead id goes first: it counts against the quorum and can never come back.
-//! - An id is offered to the new member once. When the answer is lost, the id is removed and another one is
-//!   made: an id handed out twice could vote twice.
-//! - No voter is removed unless the voters that remain and answer are a quorum of those that remain.
-//! - Only an administrator starts a disaster recovery ([`recovery`]). The mark then follows the recovered group.
+//! - A group is bootstrapped once. A durable marker ([`Initialization`]) is written before the first attempt, and no
+//!   step ever bootstraps a second group from members that lost their disks.
+//! - A member's node id is stored on its disk. A member that responds without the id that the group recorded for it has
+//!   lost that disk for good: the id is removed, and the member rejoins under a new one. The dead id is removed first,
+//!   because it counts against the quorum and can never return.
+//! - An id is offered to the new member at most once. If the response is lost, the id is removed and a new one is
+//!   allocated: an id handed out twice could vote twice.
+//! - A voter is removed only if the remaining voters that respond form a quorum of the remaining voters.
+//! - Only an administrator starts a disaster recovery ([`recovery`]). The marker is then updated to the recovered
+//!   group.
 
 mod observed;
 pub mod recovery;
@@ -23,21 +24,21 @@ use crate::admin::{GroupMember, Identity, MemberDetail, MemberStatus};
 
 pub use observed::{Initialization, Observed, Offer, WantedMember};
 
-/// The one next thing to do.
+/// The next action for a driver to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing can be done at the moment; ask again shortly.
+    /// Nothing can be done right now; plan again shortly.
     Wait {
-        /// What is waited for.
+        /// What the group is waiting for.
         why: String,
     },
-    /// No step of the driver helps; a person has to decide.
+    /// No automatic step helps; an administrator must intervene.
     Stuck {
         /// What happened.
         why: String,
     },
-    /// Write [`Initialization::Asked`] durably (with a fresh UUID unless it is written already), then ask
-    /// this member to found the group.
+    /// Write [`Initialization::Asked`] durably (with a fresh UUID unless it is already written), then request that this
+    /// member bootstrap the group.
     Initialize {
         /// The member's name.
         member: String,
@@ -47,22 +48,21 @@ pub enum Step {
         /// The group's UUID.
         group_id: String,
     },
-    /// Ask the leader for an identity for this member, and keep the answer as [`Observed::offer`].
+    /// Request an identity for this member from the leader, and keep the response as [`Observed::offer`].
     AddLearner {
         /// The leader's name.
         leader: String,
         /// The new member.
         member: WantedMember,
     },
-    /// Forget the offer, then hand this identity to the member. The order matters: it is handed over at most
-    /// once.
+    /// Drop the offer, then send this identity to the member. In this order, the identity is sent at most once.
     Join {
         /// The member's name.
         member: String,
-        /// Its identity.
+        /// The identity that the leader allocated.
         identity: Identity,
     },
-    /// Ask the leader to let this member vote.
+    /// Request that the leader promote this learner to a voter.
     Promote {
         /// The leader's name.
         leader: String,
@@ -76,20 +76,19 @@ pub enum Step {
         /// The id to remove.
         node_id: u64,
     },
-    /// Ask the leader to hand leadership over, because it is to be removed itself.
+    /// Request a leadership transfer, because the leader itself is to be removed.
     Transfer {
         /// The leader's name.
         leader: String,
-        /// Node id of the voter that is to lead.
+        /// Node id of the voter that should become leader.
         to: u64,
     },
-    /// Stop this member, empty its disk, start it: its node id was removed from the group and never comes
-    /// back.
+    /// Stop this member, wipe its disk and restart it: its node id was removed from the group and cannot be reused.
     Reset {
         /// The member's name.
         member: String,
     },
-    /// Stop this member for good and empty its disk: the group has no place for it.
+    /// Stop this member permanently and wipe its disk: the group was scaled down.
     Retire {
         /// The member's name.
         member: String,
@@ -123,7 +122,7 @@ pub fn plan(observed: &Observed, wanted: &[WantedMember]) -> Step {
     }
 }
 
-/// The member that leads and is heard by a quorum, if one does.
+/// The member that is the leader and holds its lease, if any.
 #[must_use]
 pub fn serving_leader(observed: &Observed) -> Option<&MemberStatus> {
     answered(observed)
@@ -142,7 +141,7 @@ fn group_of(status: &MemberStatus) -> Option<&str> {
         .and_then(|detail| detail.group_id.as_deref())
 }
 
-/// A member of another group must not be touched: its disk holds somebody's data.
+/// Reports a member that belongs to another group. It must not be touched, because its disk holds that group's data.
 fn foreign_member(observed: &Observed) -> Option<Step> {
     let mut ours = match &observed.initialization {
         Initialization::Never => None,
@@ -177,9 +176,9 @@ fn is_bootstrapped_as(group_id: &str, asked: &str) -> bool {
     parts.is_some_and(|((own, _), (asked, _))| own == asked)
 }
 
-/// The next step while the mark does not say that the group exists.
+/// The next step while the marker does not yet say that the group exists.
 fn found(observed: &Observed, first: &WantedMember) -> Step {
-    // A member that has an identity proves that the group exists, whatever the mark says.
+    // A member that has an identity proves that the group exists, whatever the marker says.
     if let Some(group_id) = answered(observed).find_map(group_of) {
         return Step::RecordInitialized {
             group_id: group_id.to_owned(),
@@ -200,8 +199,7 @@ fn found(observed: &Observed, first: &WantedMember) -> Step {
     }
 }
 
-/// The next step if the group exists and no member says that it leads and serves: wait, unless no election
-/// can ever succeed.
+/// The next step for an existing group without a serving leader: wait, unless no election can ever succeed.
 fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
     let silent = names(
         wanted
@@ -252,7 +250,7 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
     }
 }
 
-/// Whether the disk that held this id is gone: its member answers without it, and nobody else has it.
+/// Whether the disk that held this node id is gone: its member responds without the id, and no other member has it.
 fn is_lost(observed: &Observed, member: &GroupMember) -> bool {
     let own = observed.answers.get(&member.name).and_then(Option::as_ref);
     own.is_some() && !answered(observed).any(|status| status.node_id == Some(member.node_id))
@@ -266,7 +264,7 @@ fn names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-/// A group with a serving leader, whose word on the membership counts.
+/// A group with a serving leader, whose view of the membership is authoritative.
 struct Group<'a> {
     observed: &'a Observed,
     wanted: &'a [WantedMember],
@@ -285,7 +283,7 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// The rules are in the order of urgency: first what restores fault tolerance, last what tidies up.
+    /// Tries the rules in order of urgency: restoring fault tolerance first, cleaning up last.
     fn next(&self) -> Step {
         self.join()
             .or_else(|| self.remove_lost())
@@ -297,7 +295,7 @@ impl<'a> Group<'a> {
             .unwrap_or(Step::Done)
     }
 
-    /// Hands over the identity that was just made.
+    /// Sends the identity that the leader just allocated to the new member.
     fn join(&self) -> Option<Step> {
         let offer = self.observed.offer.as_ref()?;
         let is_recorded = self
@@ -314,7 +312,7 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// Removes ids whose disks are gone, also those that were made and never reached their member.
+    /// Removes node ids whose disks are gone, and ids that were allocated but never reached their member.
     fn remove_lost(&self) -> Option<Step> {
         let lost = self
             .detail
@@ -324,7 +322,7 @@ impl<'a> Group<'a> {
         Some(self.remove(lost))
     }
 
-    /// Lets a learner vote once it has caught up.
+    /// Promotes a learner once it has caught up.
     fn promote(&self) -> Option<Step> {
         let ready = self.detail.members.iter().find(|member| {
             !member.voter
@@ -338,7 +336,7 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// Admits wanted members that the group does not know.
+    /// Adds wanted members that are not in the group yet.
     fn admit(&self) -> Option<Step> {
         self.wanted
             .iter()
@@ -370,7 +368,7 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// Removes members that nobody wants any more, the leader last of all.
+    /// Removes members that are no longer wanted, the leader last.
     fn remove_surplus(&self) -> Option<Step> {
         let is_leader = |member: &&GroupMember| Some(member.node_id) == self.leader.node_id;
         let surplus = || {
@@ -410,7 +408,7 @@ impl<'a> Group<'a> {
         Some(Step::Retire { member: gone.clone() })
     }
 
-    /// Removes an id, unless the voters that remain and answer would be no quorum.
+    /// Removes a node id, unless the remaining voters that respond would not form a quorum.
     fn remove(&self, member: &GroupMember) -> Step {
         let stay = || {
             self.detail
@@ -462,7 +460,7 @@ impl<'a> Group<'a> {
     /// the entry that admitted it.
     fn has_caught_up(&self, member: &GroupMember) -> bool {
         let progress = self.progress(member);
-        // Its service may have to fetch more than the log brings: a copy without content is no copy.
+        // The service may need data beyond the log, such as file content. Without it the learner is no usable replica.
         let answer = self
             .answer(&member.name)
             .and_then(|answer| answer.detail.as_ref());

@@ -1,12 +1,11 @@
-//! The custom resources of `quorate.dev/v1alpha1`: what people ask for, and what the operator answers.
+//! The custom resources of `quorate.dev/v1alpha1`: their specs and statuses.
 //!
-//! Types only. Their schemas, with the rules that the API server itself checks (CEL), are generated from here
-//! into `crds/` by `quorate-operator crds`. They keep the API conventions of Kubernetes: no unsigned number,
-//! no float, durations in `...Seconds`, every list and text bounded, unions with a `type`.
+//! Types only. `quorate-operator crds` generates the CRDs in `crds/` from them, including the CEL validation rules.
+//! They follow the Kubernetes API conventions: no unsigned integers, no floats, durations in `...Seconds`, bounded
+//! lists and strings, unions with a `type`.
 //!
-//! What is here is common to all kinds. A service's own resource and options stand in `services/NAME.rs`.
-//! A field of a resource and the field of the [agent's configuration](crate::config) that it becomes have one
-//! name.
+//! This module has what all kinds share. Each service's own resource and options are in `services/NAME.rs`. A field of
+//! a resource has the same name as the corresponding field of the [agent's configuration](crate::config).
 
 mod backup;
 mod caches;
@@ -45,7 +44,7 @@ pub use pods::{
     EnvVar, InheritedMetadata, PodDisruptionBudgetSpec, PodMonitorSpec, PodPart, PodSecurityContext, PodSpec,
     SeccompProfile, SeccompProfileType, Volume, VolumeMount,
 };
-// The name that it had before volumes and variables had the same shape.
+// Former name of [`PodPart`], kept for compatibility.
 pub use pods::PodPart as Affinity;
 pub use quantity::Quantity;
 pub(crate) use restore::restore_from_stays;

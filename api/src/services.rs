@@ -1,8 +1,8 @@
 //! The services, each described once.
 //!
-//! A file here says what all programs have to know of a service: its name and ports, its options with their
-//! defaults and limits, and its custom resource. The members' configuration, the definitions of the custom
-//! resources, the chart's rules and the tables of options in the documents are made from it.
+//! Each submodule declares a service's name and ports, its options with their defaults and limits, and its custom
+//! resource. The members' configuration, the CRDs, the chart's rules and the manual's option tables are generated from
+//! it.
 
 pub mod adc;
 pub mod kv;
@@ -17,8 +17,8 @@ use tftp::TftpConfig;
 
 pub use options::Unknown;
 
-/// Makes everything that lists the services. Each line is a service: its name, the options of its members,
-/// and the file that describes it.
+/// Generates every item that enumerates the services. Each line gives a service's name, its configuration type, and the
+/// module that describes it.
 macro_rules! services {
     ($($(#[$about:meta])* $kind:ident($config:ty) in $file:ident;)+) => {
         /// The services Quorate runs. One group (one custom resource) runs one of them.
@@ -29,7 +29,7 @@ macro_rules! services {
         }
 
         impl ServiceKind {
-            /// Every service, in the order in which they are listed to people.
+            /// Every service, in display order.
             pub const ALL: [Self; [$(ServiceKind::$kind),+].len()] = [$(Self::$kind),+];
 
             const fn description(self) -> &'static Description {
@@ -55,14 +55,14 @@ macro_rules! services {
                 }
             }
 
-            /// Checks what the types cannot say; the error names the option and what is allowed.
+            /// Validates the options. The error names the option and its allowed values.
             pub fn validate(&self) -> Result<(), String> {
                 match self {
                     $(Self::$kind(options) => options.validate(),)+
                 }
             }
 
-            /// The certificate that clients are shown; none if their connections are not encrypted.
+            /// The server certificate of the client port; `None` without TLS.
             #[must_use]
             pub fn client_tls(&self) -> Option<&$crate::config::ServerTls> {
                 match self {
@@ -87,7 +87,7 @@ services! {
     Adc(Box<AdcConfig>) in adc;
 }
 
-/// What all programs have to know of a service, besides its options.
+/// A service's static properties, such as its name and ports.
 struct Description {
     name: &'static str,
     title: &'static str,
@@ -100,12 +100,12 @@ struct Description {
     has_web: bool,
 }
 
-/// How clients reach a service.
+/// The transport protocol of a service's client port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// Packets.
+    /// UDP.
     Udp,
-    /// Connections.
+    /// TCP.
     Tcp,
 }
 
@@ -116,13 +116,13 @@ impl ServiceKind {
         self.description().name
     }
 
-    /// What the service is, for people: `TFTP server`.
+    /// The service's display name, such as `TFTP server`.
     #[must_use]
     pub const fn title(self) -> &'static str {
         self.description().title
     }
 
-    /// How clients reach the service.
+    /// The transport protocol of the client port.
     #[must_use]
     pub const fn protocol(self) -> Protocol {
         self.description().protocol
@@ -134,7 +134,7 @@ impl ServiceKind {
         self.description().client_port
     }
 
-    /// The port for clients of a Kubernetes Service, unless the resource names another one.
+    /// Default port of the Kubernetes Service for clients.
     #[must_use]
     pub const fn service_port(self) -> u16 {
         self.description().service_port
@@ -146,14 +146,14 @@ impl ServiceKind {
         9401 + LOCAL_PORTS * self as u16
     }
 
-    /// The port for peers of the first member under `local`; each further member has the next one.
+    /// The peer port of the first member under `local`; each further member has the next one.
     #[must_use]
     pub const fn local_peer_port(self) -> u16 {
         7401 + LOCAL_PORTS * self as u16
     }
 
-    /// Under `local`, how far the first member's own client port is beyond the leader's; each further member
-    /// has the next port. `None` if members have no client port of their own.
+    /// Under `local`, the offset of the first member's own client port from the leader's port; each further member has
+    /// the next port. `None` if members have no client port of their own.
     #[must_use]
     pub const fn local_member_port_offset(self) -> Option<u16> {
         self.description().local_member_port_offset
@@ -166,13 +166,13 @@ impl ServiceKind {
         self.description().state_is_everything
     }
 
-    /// Whether members also answer HTTP, at a port of its own.
+    /// Whether members also serve HTTP on a separate port.
     #[must_use]
     pub const fn has_web(self) -> bool {
         self.description().has_web
     }
 
-    /// Whether a member also answers clients when it is cut off from the others.
+    /// Whether a member still serves clients while it is partitioned from the others.
     #[must_use]
     pub const fn answers_alone(self) -> bool {
         self.description().answers_alone
@@ -185,7 +185,7 @@ impl std::fmt::Display for ServiceKind {
     }
 }
 
-/// Ports that a service has under `local` for its members' admin ports, and as many for their peers.
+/// Size of each port range (admin, peer) that `local` reserves for one service.
 const LOCAL_PORTS: u16 = 10;
 
 #[cfg(test)]

@@ -1,39 +1,39 @@
-//! Bodies of `/v1/adc/...`: who is on the hub, and what operators order.
+//! Bodies of `/v1/adc/...`: the hub's users, bans and accounts, and moderation commands.
 
 use serde::{Deserialize, Serialize};
 
-/// A user: `GET /v1/adc/users` answers a list of these.
+/// A connected user. `GET /v1/adc/users` returns a list of these.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HubUser {
-    /// Its session id (SID).
+    /// The user's session id (SID).
     pub sid: String,
-    /// Its nick.
+    /// The user's nick.
     pub nick: String,
     /// `guest`, `registered`, `operator` or `owner`.
     pub class: String,
-    /// The IP address from which it connects.
+    /// The IP address that the user connects from.
     pub address: String,
-    /// Its IP address of the other family, if it has proved one.
+    /// The user's address in the other IP family, if the client has verified one (HBRI).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_address: Option<String>,
-    /// Its client id (CID).
+    /// The user's client id (CID).
     pub cid: String,
-    /// The node id of the member that serves it; none while it is disconnected and its place is kept.
+    /// Node id of the member that serves the user; `None` while the user is disconnected and the hub reserves the slot.
     pub member: Option<u64>,
-    /// When it came in, in seconds since the Unix epoch.
+    /// Login time in Unix seconds.
     pub since_unix_seconds: u64,
 }
 
-/// A ban: `GET /v1/adc/bans` answers a list of these.
+/// A ban. `GET /v1/adc/bans` returns a list of these.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HubBan {
-    /// Number of the ban, by which it is lifted.
+    /// The ban's id, used to lift it.
     pub id: u64,
     /// Who is banned: `nick bob`, `cid ...`, `address 10.0.0.0/8`.
     pub target: String,
-    /// When the ban ends, in seconds since the Unix epoch; none if it lasts until it is lifted.
+    /// Expiry time in Unix seconds; `None` for a permanent ban.
     pub until_unix_seconds: Option<u64>,
     /// Who made the ban: an operator's nick, or a name such as `the admin port`.
     pub by: String,
@@ -41,30 +41,30 @@ pub struct HubBan {
     pub reason: String,
 }
 
-/// A registered user: `GET /v1/adc/accounts` answers a list of these. Passwords are never told.
+/// A registered user. `GET /v1/adc/accounts` returns a list of these, never with passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HubAccount {
-    /// Its nick.
+    /// The account's nick.
     pub nick: String,
     /// `registered`, `operator` or `owner`.
     pub class: String,
 }
 
-/// An entry of the hub's audit: `GET /v1/adc/audit` answers a list of these, oldest first. Whatever changes
-/// something is in it.
+/// An entry of the hub's audit log, which records every change. `GET /v1/adc/audit` returns a list of these, oldest
+/// first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HubAudit {
-    /// When it was done, in seconds since the Unix epoch.
+    /// Time of the change in Unix seconds.
     pub unix_seconds: u64,
     /// Who did it: a nick, or a name such as `the admin port`.
     pub by: String,
-    /// What was done, in words.
+    /// Description of the change.
     pub what: String,
 }
 
-/// An order: the body of `POST /v1/adc/orders`, to the leader. It is answered with a [`HubDone`].
+/// A moderation command: the body of `POST /v1/adc/orders`, sent to the leader. The response is a [`HubDone`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum HubOrder {
@@ -72,33 +72,33 @@ pub enum HubOrder {
     Kick {
         /// The user's nick.
         nick: String,
-        /// What the user is told.
+        /// The reason shown to the user.
         reason: String,
     },
-    /// Keeps somebody out.
+    /// Bans a nick, a client or a network.
     Ban {
         /// A nick, `cid:CID`, an address, or a network such as `10.0.0.0/8`.
         target: String,
-        /// For how many seconds; without it until the ban is lifted.
+        /// Duration in seconds; permanent if unset.
         #[serde(default)]
         seconds: Option<u64>,
-        /// What the banned are told.
+        /// The reason shown to banned users.
         reason: String,
     },
     /// Lifts a ban.
     Unban {
-        /// Number of the ban.
+        /// The ban's id.
         id: u64,
     },
-    /// Silences a nick in the main chat.
+    /// Mutes a nick in the main chat.
     Mute {
         /// The nick.
         nick: String,
-        /// For how many seconds; without it until [`HubOrder::Unmute`].
+        /// Duration in seconds; if unset, until [`HubOrder::Unmute`].
         #[serde(default)]
         seconds: Option<u64>,
     },
-    /// Lets a nick speak again.
+    /// Lifts a mute.
     Unmute {
         /// The nick.
         nick: String,
@@ -110,7 +110,7 @@ pub enum HubOrder {
         /// Address of the other hub, or several addresses separated by commas, of which the client may
         /// choose.
         address: String,
-        /// What the user is told.
+        /// The reason shown to the user.
         reason: String,
         /// Whether the user's client may forget this hub.
         #[serde(default)]
@@ -138,11 +138,11 @@ pub enum HubOrder {
     },
 }
 
-/// The answer to an order that was carried out.
+/// Response to a successful [`HubOrder`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HubDone {
-    /// What was done, in words.
+    /// Description of what the command did.
     pub done: String,
 }
 

@@ -1,4 +1,4 @@
-//! What a member in a pod knows of its place, so that the address of its service follows the leader.
+//! What a member needs to know about its pod to point the Service's EndpointSlices at itself when it becomes leader.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,8 +16,7 @@ pub const VARIABLES: [(&str, &str); 6] = [
     ("NODE_NAME", "spec.nodeName"),
 ];
 
-/// The user that members in pods are, and their group. It is not root, and is the same as `nobody` in images without a
-/// user database.
+/// UID and GID of members in pods: the conventional `nonroot` user of distroless images.
 pub const POD_USER: u32 = 65_532;
 
 /// A member's pod, and where the leader among the members publishes its address.
@@ -37,20 +36,20 @@ pub struct KubernetesConfig {
     pub pod_ips: String,
     /// The node that the pod runs on.
     pub node_name: String,
-    /// Address of the API server, `https://host:port`. Without it, the one that Kubernetes tells every pod
-    /// (`KUBERNETES_SERVICE_HOST`, `KUBERNETES_SERVICE_PORT`).
+    /// URL of the API server, `https://host:port`. Default: from `KUBERNETES_SERVICE_HOST` and
+    /// `KUBERNETES_SERVICE_PORT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server: Option<String>,
-    /// The directory that holds the pod's `token` (read anew as it rotates) and the API server's `ca.crt`.
+    /// Directory with the service account's `token` (reloaded when it rotates) and the API server's `ca.crt`.
     #[serde(default = "default_service_account_dir")]
     pub service_account_dir: PathBuf,
 }
 
 impl KubernetesConfig {
-    /// The pod's addresses.
+    /// The pod's IP addresses.
     ///
     /// # Errors
-    /// When one is no IP address, or there are none.
+    /// If one is malformed, or there are none.
     pub fn addresses(&self) -> Result<Vec<IpAddr>, String> {
         let parsed = self.pod_ips.split(',').map(|address| {
             address
@@ -61,7 +60,7 @@ impl KubernetesConfig {
         parsed.collect()
     }
 
-    /// Checks what the types cannot say; the error names the field and what is expected there.
+    /// Validates the fields. The error names the field and the expected value.
     pub fn validate(&self) -> Result<(), String> {
         let names = [
             ("namespace", &self.namespace),

@@ -1,4 +1,4 @@
-//! What a driver wants and what it has seen.
+//! The planner's inputs: the desired members and the observed state.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,23 @@ use crate::admin::{Identity, MemberStatus};
 /// A member that the group should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedMember {
-    /// Its name, unique in the group and stable over restarts.
+    /// The member's name, unique in the group and stable across restarts.
     pub name: String,
-    /// `host:port` where peers reach it.
+    /// `host:port` of the member's peer port.
     pub peer_address: String,
-    /// `host:port` of its admin port.
+    /// `host:port` of the member's admin port.
     pub admin_address: String,
 }
 
-/// Whether the group exists yet: a durable mark that the driver keeps apart from the members' disks.
+/// The bootstrap marker: a durable record of whether the group exists, which the driver stores outside the members'
+/// disks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Initialization {
-    /// Nobody was ever asked to found the group.
+    /// Bootstrap has never been requested.
     Never,
-    /// This member was asked, or is about to be; whether it did is unknown. It alone may be asked again, with
-    /// the same UUID.
+    /// Bootstrap was requested from this member, or is about to be; the outcome is unknown. The request may be retried
+    /// only on this member and with the same UUID.
     Asked {
         /// The group's UUID.
         group_id: String,
@@ -38,7 +39,7 @@ pub enum Initialization {
     },
 }
 
-/// An identity that the leader made for a new member and that was not yet handed over. Kept in memory only.
+/// An identity that the leader allocated for a new member and that the driver has not sent yet. Kept in memory only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
     /// The new member's name.
@@ -47,13 +48,13 @@ pub struct Offer {
     pub identity: Identity,
 }
 
-/// What a driver found in one round.
+/// The state that a driver observed in one iteration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
-    /// The durable mark that says whether the group exists.
+    /// The bootstrap marker, which says whether the group exists.
     pub initialization: Initialization,
-    /// Every member that runs or should run, wanted or not, by name; `None` when it does not answer. All
-    /// answers were asked for after the last step had ended.
+    /// Status of every member that runs or should run, wanted or not, by name; `None` if it is unreachable. All
+    /// statuses must have been requested after the previous step finished.
     pub answers: BTreeMap<String, Option<MemberStatus>>,
     /// The identity made by the last [`super::Step::AddLearner`], until a [`super::Step::Join`] takes it.
     pub offer: Option<Offer>,

@@ -7,19 +7,19 @@ use std::collections::BTreeSet;
 use super::{Initialization, Observed, answered, group_of, is_quorum, names};
 use crate::admin::{GroupMember, Holdings, LogEnd, MemberStatus, Role};
 
-/// How the alarm of a member begins whose recovery has failed.
+/// Prefix of the alarm that a member raises when its recovery fails.
 pub const RECOVERY_FAILED: &str = "disaster recovery failed";
 
-/// Whether a group has a quorum, judged by the members that answer.
+/// Whether a group has a quorum, judged by the members that respond.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Quorum<'a> {
-    /// A member leads and is heard by a quorum.
+    /// A member is the leader and holds its lease.
     Held,
-    /// No member leads.
+    /// The group has no leader.
     Missing(Outage<'a>),
-    /// No member that answers holds data.
+    /// No reachable member holds data.
     NoData,
-    /// The members that answer hold the data of these different groups.
+    /// The reachable members hold the data of different groups, with these UUIDs.
     Mixed(BTreeSet<&'a str>),
 }
 
@@ -28,11 +28,11 @@ pub enum Quorum<'a> {
 pub struct Outage<'a> {
     /// The group's UUID.
     pub group_id: &'a str,
-    /// The members that answer and hold its data; at least one.
+    /// Reachable members that hold the group's data; at least one.
     pub survivors: Vec<&'a MemberStatus>,
-    /// Names of the voters that answer without their data.
+    /// Names of the voters that are reachable but have lost their data.
     pub emptied: Vec<&'a str>,
-    /// Names of the voters that do not answer.
+    /// Names of the unreachable voters.
     pub unreachable: Vec<&'a str>,
     /// How many voters the group has.
     pub voters: usize,
@@ -47,7 +47,7 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
         !members(status).is_empty() && !groups.any(|group| replaces(group, status))
     };
     let survivors: Vec<_> = answers.iter().copied().filter(is_current).collect();
-    // A follower is ready only while it hears a leader, whose admin port may be out of reach.
+    // A follower is ready only while it gets heartbeats, so a leader exists even if its admin port is unreachable.
     let follows = |status: &MemberStatus| {
         let detail = status.detail.as_ref();
         status.role == Role::Follower && detail.is_some_and(|detail| detail.ready)
@@ -83,11 +83,11 @@ pub fn quorum<'a>(answers: impl IntoIterator<Item = &'a MemberStatus>) -> Quorum
 }
 
 impl<'a> Quorum<'a> {
-    /// The outage, if a disaster recovery may end it. `force` is the administrator's word that the members that do not
-    /// answer are gone, and that the others will not elect a leader.
+    /// Returns the outage if disaster recovery is safe. With `force`, the administrator asserts that the unreachable
+    /// members are gone and that the others will not elect a leader.
     ///
     /// # Errors
-    /// A sentence on why the group must not be recovered.
+    /// The reason why the group must not be recovered.
     pub fn recoverable(self, force: bool) -> Result<Outage<'a>, String> {
         match self {
             Self::Held => Err("the group has a leader and a quorum: it needs no recovery".to_owned()),
@@ -114,7 +114,7 @@ impl<'a> Quorum<'a> {
 }
 
 impl<'a> Outage<'a> {
-    /// Whether enough voters answer with their data to elect a leader.
+    /// Whether enough voters are reachable and have their data to elect a leader.
     #[must_use]
     pub fn has_majority(&self) -> bool {
         is_quorum(self.intact(), self.voters)
@@ -126,7 +126,7 @@ impl<'a> Outage<'a> {
         !is_quorum(self.voters - self.emptied.len(), self.voters)
     }
 
-    /// What has happened and what to do, in sentences. `recover` is the command that recovers this group.
+    /// Describes the outage and what to do about it. `recover` is the command line that recovers this group.
     #[must_use]
     pub fn advice(&self, recover: &str) -> String {
         let survivors = names(self.survivors.iter().map(|status| status.name.as_str()));
@@ -192,8 +192,8 @@ impl<'a> Outage<'a> {
     }
 }
 
-/// How the recovery of the member that had the status `before` has ended, by its status `now`; none while it runs.
-/// An error is the member's alarm.
+/// The result of a recovery, from the survivor's status `before` it and `now`: the new group's UUID, or the member's
+/// alarm. `None` while the recovery is still running.
 #[must_use]
 pub fn outcome<'a>(before: &MemberStatus, now: &'a MemberStatus) -> Option<Result<&'a str, &'a str>> {
     let group = group_of(now)?;
@@ -204,7 +204,7 @@ pub fn outcome<'a>(before: &MemberStatus, now: &'a MemberStatus) -> Option<Resul
     alarm.contains(RECOVERY_FAILED).then_some(Err(alarm))
 }
 
-/// What to do about files whose content the new group lacks, in lines; empty if there are none.
+/// Advice on the files whose content the new group lacks; empty if there are none.
 #[must_use]
 pub fn missing_files_advice(holdings: &Holdings) -> String {
     if holdings.missing_files_count == 0 {
@@ -223,7 +223,7 @@ pub fn missing_files_advice(holdings: &Holdings) -> String {
 /// Checks that the group of `leader` keeps its quorum without `member`.
 ///
 /// # Errors
-/// A sentence on why the member must stay.
+/// The reason why the member must stay.
 pub fn check_removal(leader: &MemberStatus, member: &GroupMember) -> Result<(), String> {
     let stay = || {
         let others = members(leader).iter();
@@ -260,7 +260,7 @@ pub fn replaces(group: &str, member: &MemberStatus) -> bool {
     own != group && is_same_lineage(group, own) && first_index(group).is_some_and(|first| node_id < first)
 }
 
-/// The recovered group that has replaced the one in the driver's mark, if a member is in one.
+/// The UUID of a recovered group that has replaced the one in the bootstrap marker, if any member belongs to one.
 pub(super) fn unrecorded_successor(observed: &Observed) -> Option<&str> {
     let Initialization::Done { group_id: marked } = &observed.initialization else {
         return None;
@@ -288,7 +288,7 @@ pub(super) fn without_replaced(observed: &Observed) -> Cow<'_, Observed> {
     current
 }
 
-/// The log index at which a recovered group began; none for any other group.
+/// The first log index of a recovered group, decoded from its UUID; `None` for any other group.
 fn first_index(group: &str) -> Option<u64> {
     let [high, low, version, _, _] = group.split('-').collect::<Vec<_>>()[..] else {
         return None;

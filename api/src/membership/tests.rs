@@ -24,7 +24,7 @@ fn wanted(count: usize) -> Vec<WantedMember> {
         .collect()
 }
 
-/// The answer of a member with this node id, which knows these members of the group.
+/// The status of a member with this node id and this view of the membership.
 fn status(name: &str, node_id: Option<u64>, leads: bool, members: &[GroupMember]) -> MemberStatus {
     MemberStatus {
         service: ServiceKind::Tftp,
@@ -154,7 +154,7 @@ fn short(step: &Step) -> String {
     }
 }
 
-/// Checks rows of (mark, members, group, wanted, step).
+/// Checks rows of (bootstrap marker, members, group, wanted members, expected step).
 fn check(rows: &[(&str, &str, &str, usize, &str)]) {
     for (mark, members, group, count, step) in rows {
         let observed = situation(mark, members, group);
@@ -378,7 +378,7 @@ struct Machine {
     id: Option<u64>,
 }
 
-/// The simplest group that can go wrong in all the ways that matter to a driver.
+/// A minimal model of a group, with every failure that matters to a driver.
 #[derive(Debug, Default)]
 struct World {
     machines: BTreeMap<String, Machine>,
@@ -388,7 +388,7 @@ struct World {
     leader: Option<String>,
     mark: Option<(bool, String)>,
     offer: Option<Offer>,
-    /// Joins that are still on their way after the driver gave up waiting.
+    /// Join requests that are still in flight after the driver timed out.
     late: Vec<(String, u64)>,
     /// Ids that were handed to a disk.
     joined: BTreeSet<u64>,
@@ -401,7 +401,7 @@ enum Fate {
     Answered,
     LostOnTheWay,
     AnswerLost,
-    /// It arrives when the driver no longer waits.
+    /// The request arrives after the driver has timed out.
     Late,
 }
 
@@ -531,7 +531,7 @@ impl World {
         }
     }
 
-    /// Carries a step out, as far as its fate lets it, and checks that it was allowed.
+    /// Executes a step with the given fault, and checks that the step was safe.
     fn perform(&mut self, step: &Step, fate: Fate) {
         let arrives = fate != Fate::LostOnTheWay;
         match step {
@@ -606,8 +606,7 @@ impl World {
             Event::Wipe(number) => {
                 let id = self.machines.get(&name(*number)).and_then(|machine| machine.id);
                 self.machine(*number, |machine| machine.id = None);
-                // The group must be able to go on, and the model's mark does not survive the loss of its only
-                // voter.
+                // Skip faults that the group cannot survive, such as the loss of its only voter.
                 if !self.members.is_empty() && !self.can_recover() {
                     self.machine(*number, |machine| machine.id = id);
                 }
@@ -669,7 +668,7 @@ proptest! {
         for event in &events {
             world.happen(event, &mut count);
         }
-        // Faults end: everything runs, what was late has arrived, every request is answered.
+        // End all faults: every process runs, delayed requests arrive, and every request gets a response.
         for machine in world.machines.values_mut() {
             machine.up = true;
         }

@@ -1,4 +1,4 @@
-//! Backups that the operator takes: where they are kept, when they are taken, and single ones.
+//! Backups taken by the operator: the archive, the schedule, and on-demand backups.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::core::Rule;
@@ -8,48 +8,48 @@ use serde::{Deserialize, Serialize};
 
 use super::{LocalName, Resources};
 
-/// Where the group's backups are kept, and when they are taken.
+/// The group's backup archive and schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSpec {
-    /// When backups are taken, as `cron` writes it, in UTC: minute, hour, day of the month, month, day of the week. The
-    /// first one is taken when the group is bootstrapped. Default: only when a `QuorateBackup` asks for one.
+    /// Backup schedule in cron syntax, in UTC: minute, hour, day of the month, month, day of the week. The first backup
+    /// is taken when the group is bootstrapped. Default: only on demand, by a `QuorateBackup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 9, max = 100), regex(pattern = r"^\s*(\S+\s+){4}\S+\s*$"))]
     pub schedule: Option<String>,
-    /// Which of the backups that were taken by `schedule` stay. Those of a `QuorateBackup` of yours always do.
+    /// Retention of scheduled backups. Backups from a `QuorateBackup` that you created are never removed.
     #[serde(default)]
     pub keep: BackupKeep,
-    /// Where they are kept. Groups may share one place: each has a folder of its own there.
+    /// Where backups are stored. Groups may share a bucket or volume: each gets its own folder.
     pub archive: BackupArchive,
-    /// Days between two test restores of a scheduled backup, 0 to 365. 0 turns them off. Default: 7.
+    /// Days between test restores of a scheduled backup, 0 to 365. 0 disables them. Default: 7.
     #[serde(default = "trial_interval_days")]
     #[schemars(range(min = 0, max = 365))]
     pub trial_interval_days: i32,
-    /// Whether backups are written although the group's folder in the archive holds those of another group, which are never
-    /// removed. Default: false.
+    /// Write backups even if the group's folder in the archive holds backups of another group. Those are never removed.
+    /// Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt_archive: bool,
-    /// What the backup pod requests and may use. Default: the same as a member.
+    /// Resource requests and limits of the backup pod. Default: the same as a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
 }
 
-/// Which backups stay. The newest one always does.
+/// Retention of scheduled backups. The newest backup is always kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupKeep {
-    /// Number of backups that stay, 1 to 10000. Default: 30.
+    /// Number of backups to keep, 1 to 10000. Default: 30.
     #[serde(default = "kept")]
     #[schemars(range(min = 1, max = 10000))]
     pub last: i32,
-    /// Number of days for which a backup stays at most, 1 to 36500. Default: no limit.
+    /// Maximum age of a backup in days, 1 to 36500. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 36500))]
     pub days: Option<i32>,
 }
 
-/// Where backups are kept.
+/// Where backups are stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -59,7 +59,7 @@ pub struct BackupKeep {
         .message("`persistentVolumeClaim` must be set with type 'PersistentVolumeClaim', and may not be set otherwise")
 )]
 pub struct BackupArchive {
-    /// `S3`: a bucket of Amazon S3, or of a server that speaks its protocol. `PersistentVolumeClaim`: a volume.
+    /// `S3`: a bucket of Amazon S3 or an S3-compatible server. `PersistentVolumeClaim`: a volume.
     #[serde(rename = "type")]
     pub type_: ArchiveType,
     /// With type `S3`: the bucket.
@@ -68,36 +68,36 @@ pub struct BackupArchive {
     /// With type `PersistentVolumeClaim`: the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim: Option<VolumeArchive>,
-    /// A Secret whose entry `key` encrypts the backups: at least 32 characters, such as `openssl rand -hex 32` prints.
-    /// Without this very key nobody reads them again. Default: they are not encrypted.
+    /// A Secret whose entry `key` encrypts the backups: at least 32 characters, for example from
+    /// `openssl rand -hex 32`. The backups cannot be restored without this key. Default: no encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_secret_ref: Option<LocalName>,
 }
 
-/// Where backups are kept.
+/// The type of storage for backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ArchiveType {
-    /// A bucket of Amazon S3, or of a server that speaks its protocol.
+    /// A bucket of Amazon S3 or an S3-compatible server.
     S3,
     /// A volume of the same namespace.
     PersistentVolumeClaim,
 }
 
-/// A part of a bucket.
+/// A prefix in an S3 bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct S3Archive {
     /// The bucket's name.
     #[schemars(length(min = 1, max = 255), regex(pattern = r"^[A-Za-z0-9][-._A-Za-z0-9]*$"))]
     pub bucket: String,
-    /// What the keys of all objects begin with, such as `backups/site-1`. Default: nothing.
+    /// Key prefix of all objects, such as `backups/site-1`. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 500),
         regex(pattern = r"^[-._A-Za-z0-9]+(/[-._A-Za-z0-9]+)*$")
     )]
     pub prefix: Option<String>,
-    /// The server's address, such as `https://minio.example:9000`. Default: Amazon S3.
+    /// URL of the S3 server, such as `https://minio.example:9000`. Default: Amazon S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 8, max = 500), regex(pattern = r"^https?://[!-~]+$"))]
     pub endpoint: Option<String>,
@@ -105,8 +105,8 @@ pub struct S3Archive {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[-A-Za-z0-9]+$"))]
     pub region: Option<String>,
-    /// A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. It may also have `AWS_SESSION_TOKEN`, and
-    /// `ca.crt` with the authority of the server's certificate.
+    /// A Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Optional entries:
+    /// `AWS_SESSION_TOKEN`, and `ca.crt` with the CA of the server's certificate.
     pub secret_ref: LocalName,
 }
 
@@ -117,7 +117,7 @@ pub struct VolumeArchive {
     /// Name of the PersistentVolumeClaim. One pod at a time writes there.
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
-    /// Path of a folder on the volume, without a leading slash. Default: the volume's own.
+    /// Path of a folder on the volume, without a leading slash. Default: the volume's root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 500),
@@ -126,8 +126,8 @@ pub struct VolumeArchive {
     pub path: Option<String>,
 }
 
-/// One backup, taken now: a `TftpCluster`, `KvCluster` or `AdcHub` of the same namespace must say in `backup.archive` where
-/// it goes. The file stays when this object is deleted.
+/// An on-demand backup of a `TftpCluster`, `KvCluster` or `AdcHub` in the same namespace, which must set
+/// `backup.archive`. Deleting this object does not delete the backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[kube(
@@ -154,10 +154,10 @@ pub struct VolumeArchive {
 )]
 #[x_kube(validation = Rule::new("self == oldSelf").message("a QuorateBackup cannot be changed: make another one"))]
 pub struct QuorateBackupSpec {
-    /// The group of which it is taken.
+    /// The group to back up.
     pub of: BackupOf,
-    /// Whether the backup is tried: a group of one member is founded from it in a pod of its own, which nobody else reaches,
-    /// serves with all that is in it, and ends. Default: false.
+    /// Verify the backup with a test restore: an isolated pod restores a one-member group from it, checks that the
+    /// group serves all its data, and exits. Default: false.
     #[serde(default)]
     pub trial: bool,
 }
@@ -166,9 +166,9 @@ pub struct QuorateBackupSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupOf {
-    /// The kind of its resource.
+    /// Kind of the group's resource.
     pub kind: GroupKind,
-    /// The name of its resource.
+    /// Name of the group's resource.
     #[schemars(length(min = 1, max = 40))]
     pub name: String,
 }
@@ -184,32 +184,32 @@ pub enum GroupKind {
     AdcHub,
 }
 
-/// What became of a backup.
+/// Progress and result of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupStatus {
-    /// `Waiting`: another backup of the group is taken first. `Running`. `Done`. `Failed`: `message` says why.
+    /// `Waiting`: queued behind another backup of the group. `Running`. `Done`. `Failed`: `message` says why.
     #[serde(default)]
     pub state: BackupState,
-    /// Its name in the archive: a new group can begin with it.
+    /// The backup's name in the archive, for use in `restoreFrom`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 300))]
     pub backup: Option<String>,
-    /// The last index of the group's log whose effects it holds.
+    /// Last Raft log index included in the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_index: Option<i64>,
-    /// Bytes of the state and of all files.
+    /// Size of the state and all files, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
-    /// When it was done, or had failed.
+    /// When the backup completed or failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
-    /// Why it is delayed or has failed, in one word: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive` or
-    /// `TrialFailed`. None while nothing is wrong.
+    /// Machine-readable cause of a delay or failure: `BackupStuck`, `BackupRefused`, `BackupFailed`, `ForeignArchive`
+    /// or `TrialFailed`. Unset while nothing is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub reason: Option<String>,
-    /// What went wrong or is waited for, in a sentence.
+    /// What went wrong, or what the backup is waiting for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub message: Option<String>,
@@ -228,22 +228,22 @@ pub struct BackupTrial {
     pub passed: bool,
 }
 
-/// How far a backup is.
+/// The phase of a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum BackupState {
-    /// Another one of the same group is taken first, or something is missing.
+    /// Queued behind another backup of the same group, or a prerequisite is missing.
     #[default]
     Waiting,
-    /// A pod takes it.
+    /// A Job is taking the backup.
     Running,
-    /// It is in the archive; if it was to be tried, a group began with it.
+    /// The backup is in the archive, and passed its test restore if one was requested.
     Done,
-    /// There is none, or no group can begin with it.
+    /// The backup could not be taken, or failed its test restore.
     Failed,
 }
 
 impl BackupState {
-    /// Whether nothing more will happen.
+    /// Whether this state is terminal.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Done | Self::Failed)
@@ -267,7 +267,7 @@ const fn trial_interval_days() -> i32 {
     7
 }
 
-/// The rule of all kinds whose groups can begin with a backup of an archive.
+/// Validation rule for all kinds: restoring from an archive requires `backup.archive`.
 pub(crate) fn archive_is_named() -> Rule {
     Rule::new("!has(self.restoreFrom) || self.restoreFrom.type != 'Archive' || has(self.backup)")
         .message("`backup.archive` must say where the backup is, with type 'Archive' of `restoreFrom`")

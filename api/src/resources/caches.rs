@@ -1,13 +1,13 @@
-//! The rules of kinds whose groups can have caches.
+//! Validation rules for kinds that support edge caches.
 
 use kube::core::Rule;
 
-/// An entry has one cache unless it says how many.
+/// Default `replicas` of an entry of `caches`.
 pub(crate) const fn one() -> i32 {
     1
 }
 
-/// For the resource.
+/// Rule on the resource: its name and a cache's name must fit into a pod name together.
 pub(crate) fn cache_names() -> Rule {
     Rule::new(
         "!has(self.spec.caches) || self.spec.caches.all(cache, self.metadata.name.size() + cache.name.size() <= 45)",
@@ -18,14 +18,14 @@ pub(crate) fn cache_names() -> Rule {
     )
 }
 
-/// For the specification.
+/// Rule on the spec: edge caches require mTLS.
 pub(crate) fn caches_have_certificates() -> Rule {
     Rule::new("!has(self.caches) || self.caches.size() == 0 || self.tls.mode != 'Disabled'").message(
         "`caches` need certificates, by which members know them: `tls.mode` must be 'SelfIssued' or 'Secret'",
     )
 }
 
-/// For an entry.
+/// Rule on an entry of `caches`: its budget must fit on its disk.
 pub(crate) fn budget_fits() -> Rule {
     Rule::new(
         "!has(self.budget) || quantity(string(self.budget)).compareTo(quantity(string(self.storage.size))) < 0",

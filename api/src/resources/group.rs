@@ -17,26 +17,26 @@ use super::tls::TlsSpec;
 use super::upgrade::UpgradeSpec;
 use crate::config::{self, Durability, LogFormat, Timing};
 
-/// The fields that all kinds share. They stand directly in `spec`, beside the service's own fields.
+/// The fields that all kinds share. They are flattened into `spec`, next to the service's own fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSpec {
-    /// Number of members: 1, 3, 5 or 7. A group of three goes on when one is lost, a group of five when two
-    /// are. Default: 3.
+    /// Number of members: 1, 3, 5 or 7. A group of three tolerates the loss of one member, a group of five the loss of
+    /// two. Default: 3.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self % 2 == 1").message("`replicas` must be odd: 1, 3, 5 or 7"))]
     pub replicas: i32,
-    /// Whether the group hibernates: no pod runs and nobody is served, while every volume stays with its data. With
-    /// false again, the group goes on where it was. Default: false.
+    /// Hibernate the group: stop all pods and keep every volume with its data. No clients are served. Set it back to
+    /// false to resume. Default: false.
     #[serde(default)]
     pub hibernate: bool,
     /// The members' image. Default: the agent image with which the operator was installed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512), regex(pattern = r"^[!-~]+$"))]
     pub image: Option<String>,
-    /// When nodes pull the image: `Always` (before each start), `IfNotPresent` (when the node does not have
-    /// it) or `Never`. Without it Kubernetes decides by the image's tag.
+    /// Image pull policy: `Always` (before each start), `IfNotPresent` (if the node lacks the image) or `Never`. If
+    /// unset, Kubernetes decides by the image's tag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_pull_policy: Option<ImagePullPolicy>,
     /// Secrets of this namespace with the credentials for the image's registry, at most 8.
@@ -44,8 +44,8 @@ pub struct GroupSpec {
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub image_pull_secrets: Vec<LocalName>,
-    /// What each pod requests and may use. Without a request or a limit, 50m of `cpu` and 64Mi of `memory`
-    /// are requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
+    /// Resource requests and limits of each pod. Without a request or a limit, 50m of `cpu` and 64Mi of `memory` are
+    /// requested. A CPU limit throttles heartbeats and so causes elections; there is none by default.
     #[serde(default)]
     pub resources: Resources,
     /// Where members keep their log, snapshots and files.
@@ -54,31 +54,29 @@ pub struct GroupSpec {
     /// The Service for clients.
     #[serde(default)]
     pub service: ServiceSpec,
-    /// How soon a lost leader is replaced. `Lan`, for members at one site: heartbeats every 30 ms, a new
-    /// leader after about 0.3 s. `Edge`, for slow or lossy links between members: every 100 ms, after about 1
-    /// s. Default: `Lan`.
+    /// Raft timeouts, which determine the failover time. `Lan`, for members at one site: heartbeats every 30 ms,
+    /// failover in about 0.3 s. `Edge`, for slow or lossy links between members: heartbeats every 100 ms, failover in
+    /// about 1 s. Default: `Lan`.
     #[serde(default)]
     pub timing: Timing,
-    /// When a write counts as stored. `Strict`: when a majority has synced it to disk; it survives power
-    /// cuts. `Relaxed`: when a majority has written it, not synced; it survives killed processes.
-    /// Default: `Strict`.
+    /// When a write is acknowledged. `Strict`: after a majority has fsynced it; it survives a power failure. `Relaxed`:
+    /// after a majority has written it without fsync; it survives process crashes. Default: `Strict`.
     #[serde(default)]
     pub durability: Durability,
     /// On which nodes pods may run, and how they are spread.
     #[serde(default)]
     pub scheduling: Scheduling,
-    /// What the members' pods have besides what the operator gives them. A change replaces the pods one by one,
-    /// as an upgrade does.
+    /// Additional settings for the members' pods. A change triggers a rolling update.
     #[serde(default)]
     pub pod: PodSpec,
-    /// Labels and annotations of all objects that the operator makes for the resource, except the members' pods, volumes, Secrets and
-    /// EndpointSlices. Pods and the clients' Service can have more. A change replaces no pod.
+    /// Labels and annotations for all objects that the operator creates for the resource, except the members' pods,
+    /// volumes, Secrets and EndpointSlices. Pods and the client Service can have more. A change restarts no pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_metadata: Option<InheritedMetadata>,
     /// How many members may be evicted at a time, for example while nodes are drained.
     #[serde(default)]
     pub pod_disruption_budget: PodDisruptionBudgetSpec,
-    /// The PodMonitor by which Prometheus finds the members, where the Prometheus operator is installed.
+    /// The PodMonitor for the members, created if the Prometheus operator is installed.
     #[serde(default)]
     pub pod_monitor: PodMonitorSpec,
     /// Which sources may connect. Default: all to the client and admin ports, only the group's own pods to the peer port.
@@ -87,8 +85,8 @@ pub struct GroupSpec {
     /// Mutual TLS between members.
     #[serde(default)]
     pub tls: TlsSpec,
-    /// Which log lines are written: `off`, `error`, `warn`, `info`, `debug` or `trace`, for all or by module
-    /// (`info,tftp=debug`). Default: `info`.
+    /// Log filter: `off`, `error`, `warn`, `info`, `debug` or `trace`, globally or by module (`info,tftp=debug`).
+    /// Default: `info`.
     #[serde(default = "default_log_level")]
     #[schemars(
         length(min = 1, max = 256),
@@ -97,18 +95,18 @@ pub struct GroupSpec {
         )
     )]
     pub log_level: String,
-    /// How log lines look. `Json`: one JSON object a line. `Text`: plain text for people. Default: `Json`.
+    /// Log format. `Json`: one JSON object per line. `Text`: human-readable text. Default: `Json`.
     #[serde(default)]
     pub log_format: LogFormat,
-    /// Seconds for which a stopping member lets running work go on after it has handed leadership over, 0 to
+    /// Seconds for which a stopping member lets in-flight work finish after it has transferred leadership, from 0 to
     /// 600. Default: 5.
     #[serde(default = "default_drain_seconds")]
     #[schemars(range(min = 0, max = 600))]
     pub drain_seconds: i32,
-    /// How a new image or configuration reaches the members: one at a time, followers first, the leader last.
+    /// Rolling updates of the image or configuration: one member at a time, followers first, the leader last.
     #[serde(default)]
     pub upgrade: UpgradeSpec,
-    /// Backups that happen by themselves, and where all backups of the group are kept.
+    /// Scheduled backups, and the archive for all backups of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
 }
@@ -133,15 +131,15 @@ pub struct LocalName {
     pub name: String,
 }
 
-/// What each pod requests and may use.
+/// Resource requests and limits of each pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// What the scheduler reserves for each pod, by resource: `cpu`, `memory`.
+    /// Resources that the scheduler reserves for each pod: `cpu`, `memory`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     pub requests: BTreeMap<String, Quantity>,
-    /// What a pod may use at most, by resource: `cpu`, `memory`. Default: no limit.
+    /// Maximum resources that a pod may use: `cpu`, `memory`. Default: no limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16))]
     pub limits: BTreeMap<String, Quantity>,

@@ -1,4 +1,4 @@
-//! What the kinds of custom resources have in common as objects of Kubernetes.
+//! The Kubernetes boilerplate that all kinds of custom resources share: names, columns, subresources and common rules.
 
 use kube::core::{ApiResource, GroupVersionKind};
 
@@ -12,14 +12,14 @@ pub struct Kind {
     pub kind: &'static str,
     /// Its name in the paths of the API, such as `tftpclusters`.
     pub plural: &'static str,
-    /// The short name that people type, such as `tftp`.
+    /// The short name for `kubectl`, such as `tftp`.
     pub short: &'static str,
     /// The service that its groups run.
     pub service: ServiceKind,
 }
 
 impl Kind {
-    /// How its objects are found in the API.
+    /// The kind's [`ApiResource`], for dynamic API requests.
     #[must_use]
     pub fn api_resource(&self) -> ApiResource {
         let kind = GroupVersionKind::gvk(API_GROUP, "v1alpha1", self.kind);
@@ -27,13 +27,13 @@ impl Kind {
     }
 }
 
-/// Defines a kind of custom resource, and its names as `KIND`. Its specification has the fields that are
-/// given, and those of [`GroupSpec`](super::GroupSpec).
+/// Defines a kind of custom resource, and its names as `KIND`. Its spec has the given fields and those of
+/// [`GroupSpec`](super::GroupSpec).
 ///
 /// ```ignore
 /// resource! {
-///     Echo, "EchoServer", "echoservers", "echo", "An echo server that survives its machines.";
-///     /// The wanted state of an echo server.
+///     Echo, "EchoServer", "echoservers", "echo", "A highly available echo server.";
+///     /// The desired state of an echo server.
 ///     pub struct EchoServerSpec {
 ///         /// Limits for packets and clients.
 ///         #[serde(default)]
@@ -101,7 +101,7 @@ macro_rules! resource {
         #[x_kube(validation = Rule::new("!self.hibernate || self.storage.type == 'PersistentVolume'").message(
             "`storage.type` must be 'PersistentVolume' with `hibernate`: other disks are lost with their pods"
         ))]
-        // The members that are to go hold votes, without which the others may have no majority.
+        // Hibernating members cannot leave the group, and the remaining ones may have no majority without their votes.
         #[x_kube(validation = Rule::new("!oldSelf.hibernate || self.replicas >= oldSelf.replicas").message(
             "`replicas` may not fall while the group hibernates: members have to be awake to leave it"
         ))]

@@ -9,7 +9,8 @@ use super::pods::PodPart;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicySpec {
-    /// Whether the operator creates NetworkPolicies. With false it deletes its own, and yours decide. Default: true.
+    /// Whether the operator creates NetworkPolicies. If false, it deletes those that it created, and only yours apply.
+    /// Default: true.
     #[serde(default = "enabled")]
     pub enabled: bool,
     /// Sources that may reach the client ports, at most 32: each is a `NetworkPolicyPeer` of Kubernetes. An empty list
@@ -18,8 +19,8 @@ pub struct NetworkPolicySpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub clients_from: Option<Vec<PodPart>>,
-    /// The same for the admin port, which has the metrics. The operator and backup pods are always admitted. Default: all
-    /// sources.
+    /// Sources that may reach the admin port, which serves the metrics, in the format of `clientsFrom`. The operator
+    /// and backup pods are always admitted. Default: all sources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]

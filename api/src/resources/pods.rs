@@ -1,4 +1,4 @@
-//! What is added to the pods, and how they are measured.
+//! Pod settings, inherited metadata, the PodDisruptionBudget and the PodMonitor.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,8 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// What the members' pods have besides what the operator gives them. A change replaces the pods one by one, as an
-/// upgrade does.
+/// Additional settings for the members' pods. A change triggers a rolling update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -18,15 +17,14 @@ use serde_json::{Map, Value};
         .message("each of `pod.volumeMounts` must have the name of one of `pod.volumes`")
 )]
 pub struct PodSpec {
-    /// Labels of the pods, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the
-    /// operator's.
+    /// Labels of the pods, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
         .message("keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters"))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations of the pods, at most 64, for service meshes, log collectors and the like. Keys that begin
-    /// with `quorate.dev/` are the operator's.
+    /// Annotations of the pods, at most 64, for service meshes, log collectors and the like. The prefix `quorate.dev/`
+    /// is reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
@@ -35,25 +33,26 @@ pub struct PodSpec {
     /// The user and the groups that pods run as, and their seccomp profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security_context: Option<PodSecurityContext>,
-    /// Environment variables of the members, at most 32. The operator's own, such as `POD_NAME`, may not be among them.
+    /// Environment variables of the members, at most 32. Names that the operator sets, such as `POD_NAME`, are
+    /// reserved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub env: Vec<EnvVar>,
-    /// More volumes of the pods, at most 16: each is a `Volume` of Kubernetes, as in `pod.spec.volumes`.
+    /// Additional volumes of the pods, at most 16. Each is a Kubernetes `Volume`, as in `pod.spec.volumes`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub volumes: Vec<Volume>,
-    /// Where members find the files of `volumes`, which they only read; at most 16.
+    /// Read-only mounts of `volumes` in the members' container, at most 16.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["mountPath".into()]))]
     pub volume_mounts: Vec<VolumeMount>,
 }
 
-/// A part of a pod as Kubernetes defines it. Its schema would be larger than the rest of a resource's schema, so the
-/// operator checks it instead.
+/// A fragment of a Kubernetes pod spec. Its schema would be larger than the rest of the CRD, so the operator validates
+/// it instead of the API server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PodPart(pub Map<String, Value>);
@@ -101,7 +100,7 @@ impl JsonSchema for Volume {
     }
 }
 
-/// Where members find the files of a volume. They only read them.
+/// A read-only mount of a volume in the members' container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeMount {
@@ -124,7 +123,7 @@ pub struct EnvVar {
     /// Name of the variable.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[A-Za-z_][A-Za-z0-9_]*$"))]
     pub name: String,
-    /// Its value. Default: nothing.
+    /// Value of the variable. Default: empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub value: Option<String>,
@@ -137,25 +136,25 @@ pub struct EnvVar {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodSecurityContext {
-    /// The user id, which is also the group id of the members' volumes, 1 to 2147483647. Default: 65532.
+    /// The UID, which is also the `fsGroup` of the members' volumes, 1 to 2147483647. Default: 65532.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 2_147_483_647))]
     pub run_as_user: Option<i32>,
-    /// The group id, 0 to 2147483647. Default: the number of `runAsUser`.
+    /// The GID, 0 to 2147483647. Default: the value of `runAsUser`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub run_as_group: Option<i32>,
-    /// More group ids, at most 16, such as one that may read the files of a shared volume.
+    /// Supplemental GIDs, at most 16, for example to read the files of a shared volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(range(min = 0, max = 2_147_483_647)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub supplemental_groups: Vec<i32>,
-    /// Which system calls are allowed. Default: those of the container runtime's profile.
+    /// The seccomp profile. Default: the container runtime's profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seccomp_profile: Option<SeccompProfile>,
 }
 
-/// Which system calls are allowed.
+/// The seccomp profile, which limits system calls.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -184,17 +183,17 @@ pub enum SeccompProfileType {
     Unconfined,
 }
 
-/// Labels and annotations of the objects that the operator makes for a resource.
+/// Labels and annotations for the objects that the operator creates for a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InheritedMetadata {
-    /// Labels, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the operator's.
+    /// Labels, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
         .message("keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters"))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations, at most 64. Keys that begin with `quorate.dev/` are the operator's.
+    /// Annotations, at most 64. The prefix `quorate.dev/` is reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
@@ -206,8 +205,8 @@ pub struct InheritedMetadata {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodDisruptionBudgetSpec {
-    /// How many members may be missing after an eviction, 0 to 7. With 0 none is evicted, and whoever drains a node has to
-    /// delete the pod. With half of the members or more, evictions may stop the group. Default: 1.
+    /// How many members may be unavailable after an eviction, 0 to 7. With 0, no member is evicted, and you must delete
+    /// the pod to drain its node. With half of the members or more, evictions can cost the quorum. Default: 1.
     #[serde(default = "default_max_unavailable")]
     #[schemars(range(min = 0, max = 7))]
     pub max_unavailable: i32,
@@ -225,18 +224,17 @@ const fn default_max_unavailable() -> i32 {
     1
 }
 
-/// The PodMonitor by which Prometheus finds the members, where the Prometheus operator is installed. What is
-/// not set here is as the operator was installed.
+/// The PodMonitor for the members, created if the Prometheus operator is installed. Unset fields default to the
+/// operator's settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodMonitorSpec {
-    /// Labels of the PodMonitor, at most 32, besides those that the operator was installed with. Many a
-    /// Prometheus takes only PodMonitors with a certain label, such as `release: prometheus`.
+    /// Labels of the PodMonitor, at most 32, in addition to those in the operator's settings. Prometheus often selects
+    /// PodMonitors by a label such as `release: prometheus`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     pub labels: BTreeMap<String, String>,
-    /// Seconds between two scrapes of a member, 1 to 3600. Default: as the operator was installed, otherwise
-    /// as Prometheus is set up.
+    /// Scrape interval in seconds, 1 to 3600. Default: the operator's setting, or else that of Prometheus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 3600))]
     pub interval_seconds: Option<i32>,

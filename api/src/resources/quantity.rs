@@ -1,4 +1,4 @@
-//! Amounts as Kubernetes writes them: `64Mi`, `500m`, `10G`, `3`.
+//! Kubernetes quantities: `64Mi`, `500m`, `10G`, `3`.
 
 use std::fmt;
 
@@ -8,14 +8,14 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::bytes::parse;
 
-/// An amount as it was written. YAML may hold a bare number there, as everywhere in Kubernetes.
+/// A Kubernetes quantity, kept as written. As everywhere in Kubernetes, a bare number is accepted too.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub struct Quantity(pub String);
 
 impl Quantity {
-    /// The amount of bytes, if it is written like [`Bytes`](crate::Bytes). `None` for anything else
-    /// (fractions, `m`, exponents) and for more than a `u64` holds.
+    /// The quantity in bytes, if it has the syntax of [`Bytes`](crate::Bytes). `None` for anything else (fractions,
+    /// `m`, exponents) and on overflow of a `u64`.
     #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         u64::try_from(parse(&self.0)?).ok()

@@ -1,4 +1,4 @@
-//! A backup that a new group begins with.
+//! Restoring a new group from a backup.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
@@ -6,8 +6,8 @@ use kube::core::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A backup with which the group begins: the file that `kubectl quorate backup` or `quorate-agent backup`
-/// wrote. It is used once, when the group is founded, and may be removed afterwards.
+/// The backup to restore the group from, as written by `kubectl quorate backup` or `quorate-agent backup`. It is used
+/// once, at bootstrap, and may be removed afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -26,48 +26,48 @@ pub struct RestoreFrom {
     /// `backup.archive` names.
     #[serde(rename = "type")]
     pub type_: RestoreType,
-    /// With type `Secret`: the Secret that holds the backup. It has room for a megabyte at most.
+    /// With type `Secret`: the Secret that holds the backup. A Secret is limited to 1 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<BackupSecret>,
     /// With type `PersistentVolumeClaim`: the backup's file on a volume that every member can mount. It is
     /// mounted read-only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim: Option<BackupVolume>,
-    /// With type `Archive`: which of the backups there. Default: the newest one of a group that has the same kind, name and
+    /// With type `Archive`: selects the backup. Default: the newest backup of a group with the same kind, name and
     /// namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<FromArchive>,
-    /// With type `Archive`: whether the group bootstraps empty if the archive has no backup, so that one manifest serves
-    /// the first day and disaster recovery. An archive that cannot be read never counts as empty. Default: false.
+    /// With type `Archive`: bootstrap an empty group if the archive has no backup, so that one manifest serves both the
+    /// first deployment and disaster recovery. An unreadable archive never counts as empty. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }
 
-/// Which backup of an archive.
+/// Selects a backup in an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FromArchive {
-    /// Name of the group's resource. Default: that of this one.
+    /// Name of the resource that was backed up. Default: this resource's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: Option<String>,
-    /// Namespace of the group's resource. Default: that of this one.
+    /// Namespace of the resource that was backed up. Default: this resource's namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 63),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
     )]
     pub namespace: Option<String>,
-    /// The backup: its name in the archive, or that of a `QuorateBackup` of yours. Default: the newest one.
+    /// The backup's name in the archive, or the name of a `QuorateBackup` that you created. Default: the newest backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 300), regex(pattern = r"^[-._A-Za-z0-9]+$"))]
     pub backup: Option<String>,
-    /// The newest backup that was taken at this time or before, such as `2026-12-21T09:36:15Z`. Default: now.
+    /// Selects the newest backup taken at or before this time, such as `2026-12-21T09:36:15Z`. Default: now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Time>,
 }
 
-/// The rule of kinds whose groups can begin with a backup.
+/// Validation rule for all kinds: `restoreFrom` may be removed, but not added or changed unless it is optional.
 pub(crate) fn restore_from_stays() -> Rule {
     Rule::new(
         "!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || \
@@ -83,7 +83,7 @@ pub enum RestoreType {
     Secret,
     /// A PersistentVolumeClaim of the same namespace, mounted read-only.
     PersistentVolumeClaim,
-    /// Nowhere yet: the group waits until `kubectl quorate restore NAME FILE` sends it.
+    /// The group waits until `kubectl quorate restore NAME FILE` uploads the backup.
     Upload,
     /// The archive that `backup.archive` names.
     Archive,

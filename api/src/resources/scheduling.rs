@@ -22,20 +22,19 @@ pub struct Scheduling {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub tolerations: Vec<Toleration>,
-    /// How the pods are spread over nodes. `Required`: evenly; a pod waits until there is room on the right
-    /// node. `Preferred`: evenly where there is room. Default: `Required`.
+    /// How the pods are spread over nodes. `Required`: evenly; a pod stays pending until a suitable node has capacity.
+    /// `Preferred`: evenly where capacity allows. Default: `Required`.
     #[serde(default)]
     pub spread: Spread,
     /// Name of the pods' PriorityClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
-    /// Name of the scheduler that finds nodes for the pods. Default: that of Kubernetes.
+    /// Name of the scheduler for the pods. Default: the Kubernetes default scheduler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub scheduler_name: Option<String>,
-    /// Which nodes and which other pods the pods prefer, need or avoid: an `Affinity` of Kubernetes, as in
-    /// `pod.spec.affinity`.
+    /// Node and pod affinity of the pods: a Kubernetes `Affinity`, as in `pod.spec.affinity`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<PodPart>,
     /// How the pods are spread over racks, rooms or zones, at most 8 constraints. One for
@@ -54,23 +53,23 @@ pub struct TopologySpreadConstraint {
     /// The node label whose values name the racks, rooms or zones.
     #[schemars(length(min = 1, max = 317))]
     pub topology_key: String,
-    /// By how many pods two values of the label may differ, 1 to 7. Default: 1.
+    /// Maximum difference in the number of pods between two values of the label, 1 to 7. Default: 1.
     #[serde(default = "default_max_skew")]
     #[schemars(range(min = 1, max = 7))]
     pub max_skew: i32,
-    /// What happens to a pod that fits nowhere under this constraint. `DoNotSchedule`: it waits.
-    /// `ScheduleAnyway`: it runs elsewhere. Default: `DoNotSchedule`.
+    /// What happens to a pod that cannot satisfy this constraint. `DoNotSchedule`: it stays pending. `ScheduleAnyway`:
+    /// it runs elsewhere. Default: `DoNotSchedule`.
     #[serde(default)]
     pub when_unsatisfiable: WhenUnsatisfiable,
 }
 
-/// What happens to a pod that fits nowhere under a constraint.
+/// What happens to a pod that cannot satisfy a constraint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum WhenUnsatisfiable {
-    /// It waits.
+    /// The pod stays pending.
     #[default]
     DoNotSchedule,
-    /// It runs elsewhere.
+    /// The pod is scheduled regardless.
     ScheduleAnyway,
 }
 
@@ -81,10 +80,10 @@ const fn default_max_skew() -> i32 {
 /// How members are spread over nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Spread {
-    /// Evenly: no node has two members more than another one; a pod waits for room on the right one.
+    /// Evenly, with a maximum skew of 1. A pod stays pending until a suitable node has capacity.
     #[default]
     Required,
-    /// Evenly where there is room, otherwise anywhere.
+    /// Evenly where capacity allows, otherwise anywhere.
     Preferred,
 }
 
@@ -104,7 +103,7 @@ pub struct Toleration {
     /// Default: `Equal`.
     #[serde(default)]
     pub operator: TolerationOperator,
-    /// The taint's key. Without it every key fits; `operator` must be `Exists` then.
+    /// The taint's key. If unset, every key matches, and `operator` must be `Exists`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 316))]
     pub key: Option<String>,
@@ -112,13 +111,11 @@ pub struct Toleration {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub value: Option<String>,
-    /// The taint's effect. `NoSchedule`: new pods are not put on the node. `PreferNoSchedule`: they are put
-    /// there only if there is no other node. `NoExecute`: running pods have to leave, too. Without it every
-    /// effect fits.
+    /// The taint's effect. `NoSchedule`: new pods are not scheduled on the node. `PreferNoSchedule`: they are only if
+    /// no other node fits. `NoExecute`: running pods are evicted too. If unset, every effect matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<TolerationEffect>,
-    /// Seconds for which a pod stays on a node that gets the taint; only with effect `NoExecute`.
-    /// Default: for ever.
+    /// Seconds for which a pod stays on a node after it is tainted; only with effect `NoExecute`. Default: forever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_147_483_647))]
     pub toleration_seconds: Option<i32>,
@@ -127,20 +124,20 @@ pub struct Toleration {
 /// How the taint's value is compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TolerationOperator {
-    /// It must be the given value.
+    /// The taint's value must equal the given value.
     #[default]
     Equal,
-    /// It may be anything.
+    /// Any value matches.
     Exists,
 }
 
 /// What a taint does to pods that do not tolerate it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TolerationEffect {
-    /// New pods are not put there.
+    /// New pods are not scheduled on the node.
     NoSchedule,
-    /// New pods are put there only when there is no other node.
+    /// New pods are scheduled on the node only if no other node fits.
     PreferNoSchedule,
-    /// Running pods have to leave.
+    /// Running pods are evicted.
     NoExecute,
 }

@@ -24,7 +24,8 @@ use serde::{Deserialize, Serialize};
         .message("`loadBalancerClass` may not be changed while the type is 'LoadBalancer'"),
     validation = Rule::new("!has(self.addresses) || self.hostNetwork")
         .message("`service.addresses` may only be set with `service.hostNetwork`: a pod's own network does not have them"),
-    // Nodes would translate packets to such clients, and a new leader could not go on with them.
+    // The nodes would apply NAT to external clients of such a Service, and a new leader could not resume their
+    // transfers.
     validation = Rule::new("!has(self.addresses) || self.type == 'ClusterIP'")
         .message("`service.addresses` may only be set with type 'ClusterIP': clients outside the cluster use the addresses"),
     validation = Rule::new("!has(self.interface) || has(self.addresses)")
@@ -40,38 +41,33 @@ pub struct ServiceSpec {
     /// every node. `LoadBalancer`: also at the address of a load balancer. Default: `ClusterIP`.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
-    /// The port that clients use, 1 to 65535. Default: the service's own, such as 69 for TFTP, 2390 for a
-    /// key-value store and 1511 for a hub.
+    /// The port that clients use, 1 to 65535. Default: 69 for TFTP, 2390 for a key-value store and 1511 for a hub.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<i32>,
-    /// Annotations of the Service, at most 64, for load balancers and DNS. Keys that begin with
-    /// `quorate.dev/` are the operator's.
+    /// Annotations of the Service, at most 64, for load balancers and DNS. The prefix `quorate.dev/` is reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
         .message("keys of `annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters"))]
     pub annotations: BTreeMap<String, String>,
-    /// Labels of the Service, at most 32. Keys that begin with `app.kubernetes.io/` or `quorate.dev/` are the
-    /// operator's.
+    /// Labels of the Service, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
         .message("keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters"))]
     pub labels: BTreeMap<String, String>,
-    /// What nodes do with traffic from outside the cluster, with type `NodePort` or `LoadBalancer`.
-    /// `Cluster`: every node passes it on; members see the address of a node. `Local`: only the node of a
-    /// member that serves takes it; members see the client's address, and a download survives its leader.
-    /// Default: `Cluster`.
+    /// How nodes route external traffic, with type `NodePort` or `LoadBalancer`. `Cluster`: every node forwards it, and
+    /// members see a node's address. `Local`: only the node of a serving member accepts it; members see the client's
+    /// address, and downloads survive a failover. Default: `Cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<ExternalTrafficPolicy>,
-    /// The implementation of load balancers to use, with type `LoadBalancer`. May not be changed while that
-    /// is the type. Default: the cluster's.
+    /// The load balancer implementation, with type `LoadBalancer`. Immutable while the type is `LoadBalancer`. Default:
+    /// the cluster's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 317))]
     pub load_balancer_class: Option<String>,
-    /// Networks of the clients that the load balancer lets through, such as `192.0.2.0/24`, at most 64.
-    /// Default: all clients.
+    /// Client CIDRs that the load balancer admits, such as `192.0.2.0/24`, at most 64. Default: all clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 64)))]
     #[x_kube(
@@ -80,13 +76,12 @@ pub struct ServiceSpec {
             .message("each of `loadBalancerSourceRanges` must be an address range like '192.0.2.0/24'")
     )]
     pub load_balancer_source_ranges: Vec<String>,
-    /// The port of every node that leads to the Service, with type `NodePort` or `LoadBalancer`.
-    /// Default: Kubernetes chooses one.
+    /// The Service's port on every node, with type `NodePort` or `LoadBalancer`. Default: Kubernetes chooses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub node_port: Option<i32>,
-    /// IP families of the Service's addresses: `IPv4`, `IPv6` or both. The first one may not be changed.
-    /// Default: the cluster's first.
+    /// IP families of the Service: `IPv4`, `IPv6` or both. The first one is immutable. Default: the cluster's primary
+    /// family.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     #[x_kube(merge_strategy = ListMerge::Set)]
@@ -96,8 +91,8 @@ pub struct ServiceSpec {
     /// does not allow it. Default: false.
     #[serde(default)]
     pub host_network: bool,
-    /// Addresses that follow the leader, with `hostNetwork`: the leader's node has them, and clients outside the
-    /// cluster use them. Each stands with the length of its network's prefix, `10.0.0.100/24`; IPv4 or IPv6, at most 8.
+    /// Virtual IPs (VIPs) for clients outside the cluster, in CIDR notation such as `10.0.0.100/24`; IPv4 or IPv6, at
+    /// most 8. They are assigned to the leader's node and move on failover. Requires `hostNetwork`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
     #[x_kube(
@@ -109,12 +104,13 @@ pub struct ServiceSpec {
             .message("each of `service.addresses` must be one that a single node can have")
     )]
     pub addresses: Vec<String>,
-    /// The nodes' interface for `addresses`. Default: the one that has another address in their network.
+    /// The nodes' network interface for the virtual IPs. Default: the interface that already has an address in their
+    /// subnet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 15))]
     pub interface: Option<String>,
-    /// Each IPv4 address of `addresses` has a hardware address of its own, which moves with it. GRUB needs that to go on
-    /// when a whole node is lost. Hosts of virtual machines may drop its packets. Default: false.
+    /// Give each virtual IPv4 address its own MAC address, which moves with it. GRUB needs this to continue a download
+    /// when a whole node fails. Hypervisors may drop frames from such addresses. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_mac: bool,
 }
@@ -131,13 +127,12 @@ pub enum ServiceType {
     LoadBalancer,
 }
 
-/// What nodes do with traffic from outside the cluster. `Local` lets a download survive its leader for
-/// clients outside the cluster.
+/// How nodes route external traffic. With `Local`, the downloads of external clients survive a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ExternalTrafficPolicy {
-    /// Every node passes it on; members see the address of a node.
+    /// Every node forwards the traffic; members see a node's address.
     Cluster,
-    /// Only the node of a member that serves takes it; members see the client's address.
+    /// Only the node of a serving member accepts the traffic; members see the client's address.
     Local,
 }
 

@@ -9,15 +9,15 @@ use super::backup::BackupTrial;
 use crate::admin::Role;
 use crate::membership::Initialization;
 
-/// The group as the operator saw it last. All of it can be found out anew, except `initialization`, which is
-/// also kept in a Secret.
+/// The group's state as the operator last observed it. All of it can be rebuilt by observation, except
+/// `initialization`, which is also stored in a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupStatus {
-    /// Generation of the specification that this status describes.
+    /// Generation of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// What holds for the group. `Ready` sums up the other conditions.
+    /// The group's conditions. `Ready` summarizes the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
@@ -28,7 +28,7 @@ pub struct GroupStatus {
     /// Number of members that have joined and caught up.
     #[serde(default)]
     pub ready_replicas: i32,
-    /// Members that are ready, of those that are wanted: `2/3`.
+    /// Ready members out of the desired number, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub members_ready: Option<String>,
@@ -36,29 +36,29 @@ pub struct GroupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub selector: Option<String>,
-    /// The member that leads; none while there is no leader.
+    /// The current leader; unset while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderRef>,
-    /// The pod that the Service leads to.
+    /// The pod that the Service routes to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub route: Option<String>,
-    /// Addresses that the leader's node has for clients; none while there is no leader.
+    /// The virtual IPs on the leader's node; empty while there is no leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(max = 64)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub addresses: Vec<String>,
-    /// The members, in the order of their names.
+    /// The members, sorted by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub members: Vec<MemberReport>,
-    /// The caches, an entry for each place; an AdcHub has none.
+    /// The edge caches, one entry per site. An AdcHub has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub caches: Vec<CacheReport>,
-    /// The mark that the group was founded, or is about to be. A group is founded once.
+    /// Records that the group was bootstrapped, or is about to be. A group is bootstrapped only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initialization: Option<InitializationStatus>,
     /// The version that all members run; while they differ, the oldest.
@@ -69,7 +69,7 @@ pub struct GroupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     pub image: Option<String>,
-    /// What a running upgrade does right now.
+    /// The current step of a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_step: Option<UpgradeStep>,
     /// The newest test restore of a backup.
@@ -96,12 +96,12 @@ pub struct MemberReport {
     /// Name of the member and of its pod.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Raft node id of the member; none before it has joined. A member that lost its disk gets a new one.
+    /// Raft node id of the member; unset before it has joined. A member that lost its disk gets a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<i64>,
-    /// Role of the member. `Leader`: orders commands and serves clients. `Follower`: holds a copy and votes.
-    /// `Learner`: holds a copy and does not vote yet. `Candidate`: asks for votes. None while the member does
-    /// not answer.
+    /// Raft role of the member. `Leader`: orders commands and serves clients. `Follower`: replicates the log and votes.
+    /// `Learner`: replicates the log but does not vote yet. `Candidate`: requests votes. Unset while the member is
+    /// unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<MemberRole>,
     /// The node on which the member's pod runs.
@@ -111,37 +111,38 @@ pub struct MemberReport {
     /// Whether the member has joined and caught up.
     #[serde(default)]
     pub ready: bool,
-    /// How the leader sees the member: `joining`, `up`, `leaving`, `suspected` (silent for longer than a living member should
-    /// be) or `down` (silent for 5 seconds or longer). Later versions may add others.
+    /// The member's liveness as the leader sees it: `joining`, `up`, `leaving`, `suspected` (its heartbeats are
+    /// overdue) or `down` (no heartbeat for 5 seconds or more). Later versions may add others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub state: Option<String>,
-    /// Log entries by which the member is behind the leader, rounded up to a power of two; none up to 1000.
+    /// Replication lag in log entries, rounded up to a power of two; unset for a lag of up to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<i64>,
     /// The version that the member runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub version: Option<String>,
-    /// What is wrong with the member and needs a person, in a sentence.
+    /// A fault of the member that needs an administrator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub alarm: Option<String>,
 }
 
-/// The caches at one place.
+/// The edge caches at one site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheReport {
-    /// Name of the place, as the specification has it.
+    /// Name of the site, as in `spec.caches`.
     #[schemars(length(min = 1, max = 20))]
     pub name: String,
-    /// Number of caches that are wanted there.
+    /// Desired number of edge caches at the site.
     pub replicas: i32,
-    /// Number of caches that serve.
+    /// Number of edge caches that are ready.
     #[serde(default)]
     pub ready_replicas: i32,
-    /// Bytes that they have yet to fetch, all together, rounded up to a power of two; none if members know of none.
+    /// Bytes that the site's caches have yet to fetch in total, rounded up to a power of two; unset if none are
+    /// reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks_bytes: Option<i64>,
 }
@@ -151,11 +152,11 @@ pub struct CacheReport {
 pub enum MemberRole {
     /// Orders the group's commands and serves clients.
     Leader,
-    /// Holds a copy and votes.
+    /// Replicates the log and votes.
     Follower,
-    /// Holds a copy and does not vote yet.
+    /// Replicates the log but does not vote yet.
     Learner,
-    /// Asks for votes.
+    /// Requests votes in an election.
     Candidate,
 }
 
@@ -164,40 +165,40 @@ impl From<Role> for MemberRole {
         match role {
             Role::Leader => Self::Leader,
             Role::Follower => Self::Follower,
-            // No member of a cluster is a cache.
+            // Members never report the role `Cache`; the arm only completes the match.
             Role::Learner | Role::Cache => Self::Learner,
             Role::Candidate => Self::Candidate,
         }
     }
 }
 
-/// The mark that a group was founded: [`Initialization`] as the status holds it.
+/// The bootstrap marker, which records that the group exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InitializationStatus {
-    /// How far the founding is. `Asked`: a member was asked to found the group, or is about to be; whether it
-    /// did is unknown. `Done`: the group exists.
+    /// Bootstrap progress. `Asked`: bootstrap was requested from a member, or is about to be; the outcome is unknown.
+    /// `Done`: the group exists.
     pub state: InitializationState,
     /// The group's UUID.
     #[schemars(length(min = 1, max = 64))]
     pub group_id: String,
-    /// The member that was asked to found the group, until the group is known to exist.
+    /// The member chosen to bootstrap the group; unset once the group is known to exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub member: Option<String>,
 }
 
-/// How far the founding of a group is.
+/// Bootstrap progress of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum InitializationState {
-    /// A member was asked, or is about to be; whether it did is unknown.
+    /// Bootstrap was requested from a member, or is about to be; the outcome is unknown.
     Asked,
     /// The group exists.
     Done,
 }
 
 impl InitializationStatus {
-    /// The mark as the status holds it; `None` before any member was asked.
+    /// Converts the bootstrap marker to its status field; `None` before bootstrap was requested.
     #[must_use]
     pub fn from_mark(mark: &Initialization) -> Option<Self> {
         match mark {
@@ -215,8 +216,8 @@ impl InitializationStatus {
         }
     }
 
-    /// The mark itself. The operator never writes `Asked` without a member. It counts as `Done`, so that no
-    /// member is asked again.
+    /// Converts the status field to the bootstrap marker. The operator never writes `Asked` without a member; such a
+    /// value counts as `Done`, so that no second bootstrap is requested.
     #[must_use]
     pub fn to_mark(&self) -> Initialization {
         let group_id = self.group_id.clone();
@@ -230,14 +231,14 @@ impl InitializationStatus {
     }
 }
 
-/// What a running upgrade does right now.
+/// The current step of a rolling update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeStep {
-    /// The pod that is replaced or waited for.
+    /// The pod that the operator is replacing or waiting for.
     #[schemars(length(min = 1, max = 253))]
     pub pod: String,
-    /// What is done or waited for, in a sentence.
+    /// What the operator is doing or waiting for.
     #[schemars(length(max = 1024))]
     pub reason: String,
 }

@@ -21,9 +21,9 @@ use crate::Bytes;
         .message("`storage.whenDeleted` must be 'Delete' with type 'Ephemeral'")
 )]
 pub struct StorageSpec {
-    /// What kind of disk each member has. `PersistentVolume`: a volume that outlives its pod; a restarted
-    /// member goes on where it was. `Ephemeral`: a disk that is deleted with its pod; a restarted member
-    /// copies everything from the others. May not be changed. Default: `PersistentVolume`.
+    /// Type of each member's disk. `PersistentVolume`: a volume that outlives its pod; a restarted member resumes with
+    /// its data. `Ephemeral`: a disk that is deleted with its pod; a restarted member copies everything from the
+    /// others. Immutable. Default: `PersistentVolume`.
     #[serde(default, rename = "type")]
     pub type_: StorageType,
     /// Size of each member's disk, at least 256Mi. Volumes grow where their storage class allows it, and
@@ -33,13 +33,13 @@ pub struct StorageSpec {
     #[x_kube(validation = Rule::new("quantity(string(self)).compareTo(quantity('256Mi')) >= 0")
         .message("`storage.size` must be at least 256Mi"))]
     pub size: Quantity,
-    /// The storage class of the volumes. May not be changed. Default: the cluster's.
+    /// The storage class of the volumes. Immutable. Default: the cluster's default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
-    /// What happens to the volumes when the resource is deleted. `Retain`: they stay. `Delete`: they are
-    /// deleted, too; `Ephemeral` disks need this value. The volume of a member that is scaled away is always
-    /// deleted: it must not vote again. Default: `Retain`.
+    /// What happens to the volumes when the resource is deleted. `Retain`: they are kept. `Delete`: they are deleted
+    /// too; required for `Ephemeral` disks. The volume of a member that is removed by scaling down is always deleted,
+    /// because it must not vote again. Default: `Retain`.
     #[serde(default)]
     pub when_deleted: WhenDeleted,
 }
@@ -58,20 +58,21 @@ impl Default for StorageSpec {
 /// What kind of disk a member has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum StorageType {
-    /// A PersistentVolumeClaim: a restarted member goes on where it was.
+    /// A PersistentVolumeClaim: a restarted member resumes with its data.
     #[default]
     PersistentVolume,
-    /// A disk that goes with the pod: a restarted member is a new one and copies everything from the others.
+    /// A disk that is deleted with the pod: a restarted member rejoins as a new one and copies everything from the
+    /// others.
     Ephemeral,
 }
 
 /// What happens to the volumes when the resource is deleted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum WhenDeleted {
-    /// They stay.
+    /// The volumes are kept.
     #[default]
     Retain,
-    /// They are deleted with it.
+    /// The volumes are deleted with the resource.
     Delete,
 }
 

@@ -14,13 +14,13 @@ use super::group::LocalName;
         .message("`tls.secretRef` must be set with mode 'Secret', and may not be set otherwise")
 )]
 pub struct TlsSpec {
-    /// Where the members' certificates come from. `Disabled`: there are none, members use plain TCP.
-    /// `SelfIssued`: the operator issues and renews them. `Secret`: from `secretRef`. Default: `Disabled`.
+    /// Source of the members' certificates. `Disabled`: none; members use plain TCP. `SelfIssued`: the operator issues
+    /// and renews them. `Secret`: from `secretRef`. Default: `Disabled`.
     #[serde(default)]
     pub mode: TlsMode,
-    /// With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, which all members share;
-    /// cert-manager writes such Secrets. The certificate must carry the DNS name
-    /// `<name>-members.<namespace>.svc`. Members follow changes without a restart.
+    /// With mode `Secret`: a Secret with `ca.crt`, `tls.crt` and `tls.key`, shared by all members, as cert-manager
+    /// writes it. The certificate must have the DNS name `<name>-members.<namespace>.svc`. Members reload it without a
+    /// restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<LocalName>,
 }
@@ -29,18 +29,18 @@ pub struct TlsSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientTls {
-    /// A Secret with `tls.crt` and `tls.key`, which all members share; cert-manager writes such Secrets. Members
-    /// follow changes without a restart.
+    /// A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it
+    /// without a restart.
     pub secret_ref: LocalName,
 }
 
 /// Where the members' certificates come from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TlsMode {
-    /// There are none: members use plain TCP.
+    /// No certificates: members use plain TCP.
     #[default]
     Disabled,
-    /// The operator issues and renews them.
+    /// The operator issues and renews the certificates.
     SelfIssued,
     /// From a Secret that the operator does not write.
     Secret,

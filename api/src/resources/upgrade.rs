@@ -1,9 +1,9 @@
-//! How a new image or configuration reaches the members.
+//! Rolling updates of the image or configuration.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How a new image or configuration reaches the members: one at a time, followers first, the leader last.
+/// Rolling updates of the image or configuration: one member at a time, followers first, the leader last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeSpec {
@@ -11,7 +11,7 @@ pub struct UpgradeSpec {
     /// Default: `RollingUpdate`.
     #[serde(default, rename = "type")]
     pub type_: UpgradeType,
-    /// Seconds for which a restarted member must be ready and caught up before the next one follows, 0 to
+    /// Seconds for which a restarted member must be ready and caught up before the next one is replaced, from 0 to
     /// 3600. Default: 0.
     #[serde(default)]
     #[schemars(range(min = 0, max = 3600))]
@@ -36,10 +36,10 @@ impl Default for UpgradeSpec {
 /// Who replaces the pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum UpgradeType {
-    /// The operator.
+    /// The operator replaces the pods.
     #[default]
     RollingUpdate,
-    /// Whoever deletes them.
+    /// The administrator replaces the pods by deleting them.
     OnDelete,
 }
 

@@ -26,28 +26,28 @@ pub(super) const DESCRIPTION: Description = Description {
 };
 
 options! {
-    /// What the hub says of itself, its addresses, and its chat history.
+    /// The hub's name and description, its addresses, and its chat history.
     pub struct AdcHubOptions {
         /// The hub's name, 1 to 64 bytes.
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 64)))]
         name: String = "Quorate hub".to_owned();
 
-        /// What the hub says of itself while it has no topic, at most 256 characters.
+        /// The hub's description, shown while it has no topic; at most 256 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 256)))]
         description: String = String::new();
 
-        /// The message of the day: sent to each user who comes in, line by line. At most 4096 characters.
+        /// The message of the day, sent line by line to each user at login. At most 4096 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 4096)))]
         motd: String = String::new();
 
-        /// What the command `+rules` answers, line by line. At most 4096 characters.
+        /// The reply to the command `+rules`, sent line by line. At most 4096 characters.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[cfg_attr(feature = "resources", schemars(length(max = 4096)))]
         rules: String = String::new();
 
-        /// Where clients find the hub, `adc://host:port`. It is told to pingers, the programs of hub lists.
+        /// The hub's public address, `adc://host:port`. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(
             length(min = 1, max = 256),
@@ -58,48 +58,48 @@ options! {
         ))]
         public_address: Option<String> = None;
 
-        /// Who owns the hub. It is told to pingers, the programs of hub lists.
+        /// The hub's owner. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
         owner: Option<String> = None;
 
-        /// The hub's website. It is told to pingers, the programs of hub lists.
+        /// The hub's website. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
         website: Option<String> = None;
 
-        /// Name of the network that the hub belongs to. It is told to pingers, the programs of hub lists.
+        /// Name of the network that the hub belongs to. Reported to hub list pingers.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(length(min = 1, max = 256)))]
         network: Option<String> = None;
 
-        /// The hub's IPv4 and IPv6 addresses as clients reach them. Clients with addresses of both families prove
-        /// their second one there (HBRI). Without it nobody can.
+        /// The hub's public IPv4 and IPv6 addresses. Dual-stack clients connect there to verify their second address
+        /// (HBRI). If unset, HBRI is disabled.
         #[serde(skip_serializing_if = "Option::is_none")]
         hybrid: Option<AdcHybrid> = None;
 
-        /// Lines of chat that the hub remembers.
+        /// Lines of chat history that the hub keeps.
         history_lines_max: u16 = 200, 0..=1000, "every member has them in memory";
 
-        /// How many of the remembered lines each user who comes in is sent.
+        /// Lines of chat history sent to each user at login.
         history_lines_on_join: u16 = 5, 0..=1000;
     }
 }
 
 options! {
-    /// Who may come in, and what a user needs.
+    /// Who may log in, and the requirements for users.
     #[cfg_attr(feature = "resources", schemars(extend("x-kubernetes-validations" = [{
         "rule": "self.usersMax + self.reservedPlaces <= 100000",
         "message": "`admission.usersMax` and `admission.reservedPlaces` may be at most 100000 together",
     }])))]
     pub struct AdcAdmission {
-        /// Users at the same time, at most 100000 together with `reservedPlaces`.
+        /// Maximum concurrent users, at most 100000 together with `reservedPlaces`.
         users_max: u32 = 20_000, 1..=100_000;
 
-        /// Further places for registered users and operators, at most 100000 together with `usersMax`.
+        /// Extra slots reserved for registered users and operators, at most 100000 together with `usersMax`.
         reserved_places: u32 = 50, 0..=100_000;
 
-        /// Where a client is sent when the hub is full: `adc://host:port`, or several, separated by commas.
+        /// Where a client is redirected when the hub is full: `adc://host:port`, or several, separated by commas.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(feature = "resources", schemars(
             length(min = 1, max = 256),
@@ -110,80 +110,80 @@ options! {
         ))]
         redirect_when_full: Option<String> = None;
 
-        /// Whether only registered users may come in.
+        /// Whether only registered users may log in.
         registered_only: bool = false;
 
         /// Whether users may register their own nick, with `+regme PASSWORD`.
         self_registration: bool = false;
 
-        /// Whether nicks that differ only in case are different.
+        /// Whether nicks are case-sensitive.
         exact_nicks: bool = false;
 
-        /// Seconds that a client may take until it is let in.
+        /// Seconds that a client may take to log in.
         // A client with a large share has taken more than 15 s for its first INF.
         setup_seconds_max: u32 = 30, 1..=3600;
 
-        /// Seconds for which the users of a lost member keep their places.
-        // AirDC++ comes back 120 to 180 s after it lost its hub.
+        /// Seconds for which the users of a failed member keep their slots and nicks.
+        // AirDC++ reconnects 120 to 180 s after it loses its hub.
         grace_seconds: u32 = 200, 0..=86_400, "the log holds this time as a 32-bit number of milliseconds";
 
-        /// Size of the files that a user must share; registered users need not.
+        /// Minimum share size of a user. Registered users are exempt.
         share_bytes_min: Bytes = Bytes(0);
 
-        /// Upload slots that a user must offer; registered users need not.
+        /// Minimum number of upload slots of a user. Registered users are exempt.
         slots_min: u32 = 0, 0..=10_000;
 
-        /// How many hubs a user may be in without being registered there, this one included. Registered users of
-        /// this hub are not asked.
+        /// Maximum number of hubs in which a user may be unregistered, this one included. Registered users of this hub
+        /// are exempt.
         hubs_max: u32 = 1000, 1..=100_000;
 
-        /// Characters that a search must have, unless it is for a hash. Chinese characters and Korean syllables
+        /// Minimum length of a search in characters, except searches by hash. Chinese characters and Korean syllables
         /// count twice.
         search_chars_min: u32 = 3, 0..=100;
     }
 }
 
 options! {
-    /// Limits of a hub for connections, messages and what it keeps.
+    /// A hub's limits on connections, messages and stored data.
     pub struct AdcLimits {
-        /// Connections of each member at the same time. Further ones are told to come back later.
+        /// Maximum concurrent connections per member. Further clients get an error that asks them to retry later.
         connections_max: u32 = 25_000, 1..=1_000_000;
 
-        /// Connections of one address to each member; 0 for no limit. Behind a load balancer that hides the
-        /// clients' addresses it must be 0.
-        // A household or an office behind one address.
+        /// Maximum connections from one IP address to each member; 0 for no limit. Must be 0 behind a load balancer
+        /// that hides the clients' addresses.
+        // The default allows for a household or an office behind one NAT address.
         connections_per_address_max: u32 = 32, 0..=1_000_000;
 
         /// Length of the longest line that a client may send. Longer lines are dropped.
         // The default is that of ADCH++.
         line_bytes_max: Bytes = Bytes::kibi(16), Bytes::kibi(1)..=Bytes::mebi(1), "each connection may hold a line in memory";
 
-        /// How much may wait to be sent to one user, or 4Ki for each user of the hub if that is more. Who reads
-        /// too slowly for that is disconnected.
+        /// Maximum size of one user's send queue, or 4Ki per user of the hub if that is more. A user who reads too
+        /// slowly is disconnected.
         send_queue_bytes_max: Bytes = Bytes::mebi(4), Bytes(1)..=Bytes::gibi(1);
 
         /// Seconds after which a user that reads nothing at all is disconnected.
         slow_reader_seconds_max: u32 = 60, 1..=86_400;
 
-        /// Seconds of silence after which a user is sent an empty line. It must be less than load balancers keep
-        /// an idle connection. A connection whose other end is gone is given up after about as long.
+        /// Idle seconds after which the hub sends a user an empty line as a keepalive. Must be less than the idle
+        /// timeout of any load balancer. A dead connection is closed after about as long.
         // The shortest usual limit of load balancers is 60 s.
         keep_alive_seconds: u32 = 45, 1..=86_400;
 
-        /// How much a user may send, for each kind of message. Operators are not limited.
+        /// Rate limits per user, for each kind of message. Operators are exempt.
         flood_limits: AdcFloodLimits = AdcFloodLimits::default();
 
-        /// Registered users that the hub may have.
-        // A member can be configured with 0: nobody can be registered.
+        /// Maximum number of registered users.
+        // A member's configuration accepts 0, which disables registration.
         #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 10_000_000)))]
         accounts_max: u32 = 100_000;
 
-        /// Bans that the hub may have.
+        /// Maximum number of bans.
         #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 10_000_000)))]
         bans_max: u32 = 10_000;
 
-        /// Networks of load balancers, such as `10.0.0.0/8`, at most 32. They must begin each connection with a
-        /// PROXY header (version 1 or 2), which says where the client really connects from.
+        /// CIDRs of load balancers, such as `10.0.0.0/8`, at most 32. Their connections must start with a PROXY
+        /// protocol header (version 1 or 2) that gives the client's real address.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(feature = "resources", schemars(
             length(max = 32),
@@ -198,7 +198,7 @@ options! {
         ))]
         proxy_networks: Vec<String> = Vec::new();
 
-        /// Threads that serve connections; 0 for one for each processor, but at most 8.
+        /// Threads that serve connections; 0 for one per CPU, but at most 8.
         threads: u16 = 0, 0..=64;
     }
 }
@@ -207,32 +207,30 @@ options! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdcConfig {
-    /// The TCP address for clients, plain and TLS. A socket passed by the parent (`LISTEN_FDS`) takes its
-    /// place.
+    /// The TCP address for clients, plain and TLS. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
-    /// A further TCP address that only this member serves, whoever leads. Not allowed if only the leader
-    /// takes users in.
+    /// An additional TCP address that this member serves whether or not it is the leader. Not allowed if only the
+    /// leader accepts users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_listen: Option<SocketAddr>,
-    /// Which members take users in.
+    /// Which members accept users.
     #[serde(default)]
     pub frontends: AdcFrontends,
-    /// What the hub says of itself. Like the two groups of options below, these stand directly beside the
-    /// others.
+    /// The hub's name and description. Flattened into this struct, like `admission` and `limits`.
     #[serde(flatten)]
     pub hub: AdcHubOptions,
-    /// Who may come in, and what a user needs.
+    /// Who may log in, and the requirements for users.
     #[serde(flatten)]
     pub admission: AdcAdmission,
-    /// Limits for connections, messages and what the hub keeps.
+    /// Limits on connections, messages and stored data.
     #[serde(flatten)]
     pub limits: AdcLimits,
-    /// A file with the 32 bytes, in hexadecimal digits, with which passwords are encrypted in logs and
-    /// snapshots; the same on every member. Without it nobody can be registered.
+    /// File with the 32-byte key, in hex, that encrypts passwords in logs and snapshots; the same on every member.
+    /// Without it, registration is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_key_file: Option<PathBuf>,
-    /// A JSON file of registered users, `[{"nick": ..., "password": ..., "class": "operator"}]`, which the
-    /// leader brings into the group.
+    /// A JSON file of registered users, `[{"nick": ..., "password": ..., "class": "operator"}]`, which the leader
+    /// imports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users_file: Option<PathBuf>,
     /// The certificate for `adcs://`, the same on every member, because clients pin it. Without it there are
@@ -241,25 +239,25 @@ pub struct AdcConfig {
     pub tls: Option<ServerTls>,
 }
 
-/// Which members take users in.
+/// Which members accept users.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 pub enum AdcFrontends {
-    /// The leader alone. When another member leads, users stay with the former leader as long as it runs.
+    /// Only the leader. After a leader change, users stay connected to the former leader as long as it runs.
     Leader,
-    /// Each member: a change of leader disconnects nobody, and the loss of a member its own users only.
+    /// Every member. A leader change disconnects no users, and a member's failure disconnects only its own.
     #[default]
     EveryMember,
 }
 
-/// How much a user may send, for each kind of message.
+/// Rate limits per user, for each kind of message.
 // AirDC++ leaves a hub in which one user makes more than 60 searches a minute, so the defaults stay well below;
 // the bursts never hit what a client does by itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct AdcFloodLimits {
-    /// Lines to all users.
+    /// Main chat messages.
     pub chat: AdcRate,
     /// Private messages.
     pub private: AdcRate,
@@ -273,11 +271,11 @@ pub struct AdcFloodLimits {
         }]))
     )]
     pub search: AdcRate,
-    /// Changes of what a user says of itself.
+    /// Updates of a user's own information (INF).
     pub info: AdcRate,
     /// Everything else: results, requests to connect.
     pub other: AdcRate,
-    /// Fields that are no kind of message.
+    /// Unknown fields, collected so that validation can reject them.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
     pub unknown: Unknown,
@@ -300,12 +298,12 @@ impl Default for AdcFloodLimits {
     }
 }
 
-/// How many messages may come at once, and how soon one more is allowed.
+/// A token-bucket rate limit: a burst size and a refill interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct AdcRate {
-    /// Messages that may come at once, 1 to 1000000.
+    /// Messages allowed in one burst, 1 to 1000000.
     #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 1_000_000)))]
     pub burst: u32,
     /// Milliseconds until one more message is allowed, at most 3600000; 0 for no limit.
@@ -313,7 +311,7 @@ pub struct AdcRate {
     pub interval_milliseconds: u32,
 }
 
-/// The hub's IPv4 and IPv6 addresses as clients reach them. Any member takes what comes there.
+/// The hub's public IPv4 and IPv6 addresses. Any member can handle connections to them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(
     feature = "resources",
@@ -325,25 +323,25 @@ pub struct AdcRate {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct AdcHybrid {
-    /// The IPv4 address, for clients that came in over IPv6.
+    /// The IPv4 address, for clients that connected over IPv6.
     #[cfg_attr(feature = "resources", schemars(with = "String", length(min = 7, max = 15)))]
     pub ipv4: Ipv4Addr,
-    /// The IPv6 address, for clients that came in over IPv4.
+    /// The IPv6 address, for clients that connected over IPv4.
     #[cfg_attr(feature = "resources", schemars(with = "String", length(min = 2, max = 45)))]
     pub ipv6: Ipv6Addr,
     /// The port at both addresses, 1 to 65535. Default: the port that clients use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 65_535)))]
     pub port: Option<u16>,
-    /// Fields that are neither an address nor the port.
+    /// Unknown fields, collected so that validation can reject them.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
     pub unknown: Unknown,
 }
 
 impl AdcConfig {
-    /// The most that `usersMax` and `reservedPlaces` may be together: there are 2^20 SIDs, and most are to be
-    /// unused, so that none is used again soon.
+    /// Maximum of `usersMax` plus `reservedPlaces`. There are 2^20 SIDs, and most must stay free so that none is reused
+    /// soon.
     const PLACES_MAX: u32 = 100_000;
 
     /// The defaults, listening on `listen`, and on `member_listen` if there is one.
@@ -362,13 +360,13 @@ impl AdcConfig {
         }
     }
 
-    /// The certificate of its client port, if that is encrypted.
+    /// The server certificate of the client port; `None` without TLS.
     #[must_use]
     pub fn client_tls(&self) -> Option<&ServerTls> {
         self.tls.as_ref()
     }
 
-    /// Checks what the types cannot say; the error names the field and what is allowed.
+    /// Validates the options. The error names the field and its allowed values.
     pub fn validate(&self) -> Result<(), String> {
         self.hub.validate(DESCRIPTION.name)?;
         self.admission.validate(DESCRIPTION.name)?;

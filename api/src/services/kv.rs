@@ -25,25 +25,25 @@ pub(super) const DESCRIPTION: Description = Description {
     has_web: false,
 };
 
-/// The largest quota of a store. It is also the largest that etcd recommends. Members can send each other a state of this size
-/// and take it from a backup; a larger one could not be recovered.
+/// Maximum storage quota, equal to the maximum that etcd recommends. Members can still transfer and restore a state of
+/// this size; a larger one could not be recovered.
 pub const KV_STORAGE_BYTES_MAX: Bytes = Bytes::gibi(8);
 
 options! {
     /// Limits of a key-value store.
     pub struct KvLimits {
-        /// Size of the largest value.
+        /// Maximum size of a value.
         value_bytes_max: Bytes = Bytes::kibi(1536), Bytes(1)..=Bytes::kibi(1536), "etcd's limit for a request";
 
-        /// Client connections of each member at the same time, on both addresses together. Further ones get
-        /// status 503 after a second.
+        /// Maximum concurrent client connections per member, on both addresses together. Further ones get status 503
+        /// after a second.
         connections_max: u32 = 10_000, 1..=1_000_000;
 
-        /// Seconds for which a request in doubt waits beyond its timeout, before it is answered with `unknown`.
+        /// Seconds that a request with an uncertain outcome waits beyond its timeout before it fails with `unknown`.
         unknown_after_seconds: u32 = 30, 0..=3600;
 
-        /// Size of all keys, values and journals together. What would grow beyond it is refused. Every member
-        /// holds all of it in memory. More than 8Gi counts as 8Gi.
+        /// Storage quota for all keys, values and journals together. Writes that would exceed it are refused. Every
+        /// member holds all data in memory. Capped at 8Gi.
         // A member can be configured with 0, to accept nothing new.
         #[cfg_attr(feature = "resources", schemars(extend("minimum" = 1)))]
         storage_bytes_max: Bytes = Bytes::mebi(256);
@@ -54,63 +54,62 @@ options! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KvConfig {
-    /// The TCP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) takes its place.
+    /// The TCP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
-    /// The TCP address that this member serves, whoever leads.
+    /// The TCP address that this member serves whether or not it is the leader.
     pub member_listen: SocketAddr,
-    /// Limits for values, clients and storage. They stand directly beside the other options.
+    /// Limits for values, clients and storage. Flattened into this struct.
     #[serde(flatten)]
     pub limits: KvLimits,
-    /// What happens to a write that a member remembered without a quorum, if a quorum has written its key
-    /// meanwhile: a policy for each prefix of keys. The longest prefix of a key counts.
+    /// Conflict policies by key prefix, for a queued offline write whose key the quorum has written in the meantime.
+    /// The longest matching prefix applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conflicts: Vec<KvConflicts>,
-    /// A file with the clients' tokens, and what each of them allows (docs/guides/kv-authentication.md). Without it
-    /// everybody may do everything. Changes of the file are followed within seconds.
+    /// File with the clients' tokens and their permissions (docs/guides/kv-authentication.md). Without it,
+    /// authentication is disabled and every client has full access. Reloaded within seconds of a change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens_file: Option<PathBuf>,
-    /// TLS on the client ports; plain TCP without it. Changed files are followed within seconds, for new
-    /// connections.
+    /// TLS on the client ports; plain TCP without it. The files are reloaded within seconds of a change and apply to
+    /// new connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
-    /// A file with certificates of authorities, PEM. With it clients must show a certificate that one of them signed. Needs
-    /// `tls`. Changes of the file are followed within seconds, for new connections.
+    /// PEM bundle of client CAs. If set, clients must present a certificate signed by one of them (mTLS). Requires
+    /// `tls`. Reloaded within seconds of a change; applies to new connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca_file: Option<PathBuf>,
 }
 
-/// The policy for all keys that begin with a prefix.
+/// The conflict policy for one key prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct KvConflicts {
-    /// How the keys begin, at most 512 characters; empty for all keys. Each prefix may stand once.
+    /// Key prefix, at most 512 characters; empty for all keys. Prefixes must be unique.
     #[cfg_attr(feature = "resources", schemars(length(max = 512)))]
     pub prefix: String,
-    /// What happens to the remembered write. `Arrival`: it is stored when it arrives. `Base`: it is stored
-    /// only if the key has not changed since the member accepted it. `Latest`: the later of both writes
-    /// stays, by the members' clocks. `KeepQuorum`: it is stored only if the quorum holds no value for the
-    /// key.
+    /// What happens to the queued offline write. `Arrival`: it is applied when it arrives. `Base`: it is applied only
+    /// if the key has not changed since the member accepted the write. `Latest`: the later write wins, by the members'
+    /// clocks. `KeepQuorum`: it is applied only if the quorum holds no value for the key.
     pub policy: KvConflictPolicy,
 }
 
-/// What happens to a remembered write if a quorum has written its key meanwhile. Custom resources write the
-/// names with capital letters.
+/// What happens to a queued offline write if the quorum has written its key in the meantime. Custom resources
+/// capitalize the names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum KvConflictPolicy {
-    /// The remembered write is stored when it arrives.
+    /// The queued write is applied when it arrives.
     #[default]
     #[serde(alias = "Arrival")]
     Arrival,
-    /// The remembered write is stored only if the key has not changed since the member accepted it.
+    /// The queued write is applied only if the key has not changed since the member accepted the write.
     #[serde(alias = "Base")]
     Base,
-    /// The later of both writes stays, by the members' clocks.
+    /// The later write wins, by the members' clocks.
     #[serde(alias = "Latest")]
     Latest,
-    /// The remembered write is stored only if the quorum holds no value for the key.
+    /// The queued write is applied only if the quorum holds no value for the key.
     #[serde(alias = "KeepQuorum")]
     KeepQuorum,
 }
@@ -130,13 +129,13 @@ impl KvConfig {
         }
     }
 
-    /// The certificate of its client port, if that is encrypted.
+    /// The server certificate of the client port; `None` without TLS.
     #[must_use]
     pub fn client_tls(&self) -> Option<&ServerTls> {
         self.tls.as_ref()
     }
 
-    /// Checks what the types cannot say; the error names the field and what is allowed.
+    /// Validates the options. The error names the field and its allowed values.
     pub fn validate(&self) -> Result<(), String> {
         if self.client_ca_file.is_some() && self.tls.is_none() {
             return Err(

@@ -7,26 +7,24 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Defines a struct of options. Each has a type and a default, and if it is a number, the range that is
-/// allowed:
+/// Defines a struct of options. Each has a type, a default and, for numbers, an allowed range:
 ///
 /// ```ignore
 /// options! {
 ///     /// Limits of an echo server.
 ///     pub struct EchoLimits {
-///         /// Clients at the same time.
+///         /// Maximum concurrent clients.
 ///         clients_max: u32 = 1000, 1..=1_000_000;
-///         /// The largest packet that is answered, in bytes.
-///         packet_bytes_max: u16 = 1400, 1..=65_507, "the most that UDP carries";
+///         /// Maximum packet size in bytes.
+///         packet_bytes_max: u16 = 1400, 1..=65_507, "the maximum UDP payload";
 ///     }
 /// }
 /// ```
 ///
-/// Custom resources refuse any number outside its range. A member's configuration refuses smaller numbers,
-/// and larger ones only where a reason says why the service cannot work with them.
+/// Custom resources reject any number outside its range. A member's configuration rejects smaller numbers, and larger
+/// ones only if the option gives a reason why the service cannot handle them.
 ///
-/// The doc comment says what the option means. The definition of the custom resource and the tables in the
-/// documents add range and default to it.
+/// The doc comment says what the option means. The CRD and the manual's tables append the range and the default.
 macro_rules! options {
     (
         $(#[$about:meta])*
@@ -101,16 +99,16 @@ pub(super) fn camel_case(field: &str) -> String {
     })
 }
 
-/// Fields that were given for an object and that it does not have.
+/// The unknown fields of an object.
 ///
-/// A member's configuration refuses them, because they are typing errors. A custom resource must be readable
-/// all the same: one that cannot be read would keep the operator from all others of its kind.
+/// A member's configuration rejects them as typos. A custom resource must still deserialize, because one unreadable
+/// object would stop the operator from watching all others of its kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Unknown(BTreeMap<String, Value>);
 
 impl Unknown {
-    /// Fails if there is one; the error names it and `place`, the object that it was given for.
+    /// Fails if there is an unknown field. The error names the field and `place`, the object that contains it.
     pub(super) fn refuse(&self, place: &str) -> Result<(), String> {
         match self.0.keys().next() {
             Some(name) => Err(format!("{place}: there is no field `{}`", name.escape_debug())),
@@ -134,7 +132,7 @@ mod tests {
             limits.validate("tftp").err()
         };
         assert_eq!(refused(1, 65_464), None);
-        // More than a custom resource may have, but nothing that a member cannot do.
+        // Above the custom resource's maximum, but a member can handle it.
         assert_eq!(refused(2_000_000, 8), None);
         assert_eq!(
             refused(0, 8).unwrap(),

@@ -43,47 +43,45 @@ options! {
         "message": "`limits.sessionsPerClientMax` may not be larger than `limits.sessionsMax`",
     }])))]
     pub struct TftpLimits {
-        /// Transfers at the same time. Further requests are answered with an ERROR (code 0).
+        /// Maximum concurrent transfers. Further requests get an ERROR (code 0).
         sessions_max: u32 = 10_000, 1..=1_000_000;
 
-        /// Transfers of one client address at the same time, at most `sessionsMax`. Further requests are
-        /// answered with an ERROR (code 0).
-        // A phone system or a NAT in front of a rack shares one address; a boot ROM asks two or three times at
-        // once.
+        /// Maximum concurrent transfers per client address, at most `sessionsMax`. Further requests get an ERROR (code
+        /// 0).
+        // A phone system or a rack behind NAT shares one address, and a boot ROM sends two or three requests at once.
         sessions_per_client_max: u32 = 1_000, 1..=1_000_000;
 
-        /// How often a packet is sent again to a silent client, with growing pauses, before its transfer is
-        /// given up.
-        // With the exponential back-off of RFC 1123 4.2.3.2 this lasts about 50 s, as long as U-Boot's patience,
-        // and it bounds what a new leader sends to a client that is gone.
+        /// Maximum retransmissions of a packet, with exponential backoff, before the transfer is aborted.
+        // With the exponential backoff of RFC 1123 4.2.3.2 the default lasts about 50 s, like U-Boot's own timeout. It
+        // also bounds what a new leader sends to a client that is gone.
         retransmissions_max: u32 = 10, 1..=1000;
 
-        /// Seconds without any packet from the client after which its transfer is given up. curl waits 72 s
-        /// before it repeats anything.
+        /// Seconds without a packet from the client after which its transfer is aborted. curl waits 72 s before it
+        /// retransmits.
         idle_seconds_max: u32 = 120, 1..=86_400;
 
         /// The largest `blksize` (RFC 2348) that is granted, in bytes.
         block_size_max: u16 = 65_464, 8..=65_464, "RFC 2348";
 
-        /// Whether blocks may be larger than what the network carries in one packet. They travel as IP fragments then, which
-        /// some firmware puts together wrongly.
+        /// Whether blocks may exceed the path MTU. They are then sent as IP fragments, which some firmware reassembles
+        /// incorrectly.
         fragments: bool = false;
 
         /// The largest `windowsize` (RFC 7440) that is granted, in blocks, but never more than 8192, or 32 for
         /// uploads.
         window_size_max: u16 = 64, 1..=65_535;
 
-        /// How much file content each member keeps in memory, for all transfers together.
+        /// Size of each member's in-memory cache of file content, shared by all transfers.
         cache_bytes_max: Bytes = Bytes::mebi(64);
 
-        /// How much disk all files together may take on each member.
+        /// Maximum disk space for all files on each member.
         content_bytes_max: Bytes = Bytes::gibi(1024);
 
-        /// Files that the group may hold.
+        /// Maximum number of files.
         files_max: u32 = 100_000, 1..=10_000_000;
 
-        /// Size of the largest file that a client may upload. With 0, only empty files are taken.
-        // Firmware and crash dumps fit.
+        /// Maximum size of an upload. With 0, only empty files are accepted.
+        // The default is large enough for firmware images and crash dumps.
         upload_bytes_max: Bytes = Bytes::gibi(1);
     }
 }
@@ -92,27 +90,27 @@ options! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TftpConfig {
-    /// The UDP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) takes its place.
+    /// The UDP address that the leader serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
-    /// Limits for transfers and files. They stand directly beside the other options.
+    /// Limits for transfers and files. Flattened into this struct.
     #[serde(flatten)]
     pub limits: TftpLimits,
-    /// Directories and web servers from which the leader takes files by itself.
+    /// Directories and web servers from which the leader syncs files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<FileSource>,
     /// Which files clients may upload. Without any rule all uploads are refused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub uploads: Vec<UploadRule>,
-    /// Rules for the names that clients ask for.
+    /// Rules that rewrite or refuse requested file names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<NameRule>,
-    /// A file of rules as tftpd-hpa's `--map-file` takes it. They come before those of `names`.
+    /// A remap file in the format of tftpd-hpa's `--map-file`. Its rules apply before those of `names`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_file: Option<PathBuf>,
-    /// Whether a name that no file has also leads to a file whose name differs in letter case only.
+    /// Whether to fall back to a case-insensitive match if no file has the exact name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignore_case: bool,
-    /// The same files over HTTP. Without it they are not.
+    /// Also serve the files over HTTP. Disabled if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpConfig>,
 }
@@ -133,13 +131,13 @@ impl TftpConfig {
         }
     }
 
-    /// The certificate of its HTTP port, if that is encrypted.
+    /// The server certificate of the HTTP port; `None` without TLS.
     #[must_use]
     pub fn client_tls(&self) -> Option<&ServerTls> {
         self.http.as_ref()?.tls.as_ref()
     }
 
-    /// Checks what the types cannot say; the error names the field and what is allowed.
+    /// Validates the options. The error names the field and its allowed values.
     pub fn validate(&self) -> Result<(), String> {
         self.limits.validate(DESCRIPTION.name)?;
         uploads::validate(&self.uploads)?;

@@ -3,7 +3,7 @@ use crate::admin::{Away, Holdings, LogEnd};
 use crate::membership::recovery::{check_removal, quorum};
 
 const OLD: &str = "5e1f0000-0000-4000-8000-0123456789ab";
-/// Recovered from [`OLD`]; it begins at the log index 1,000,000.
+/// UUID of a group that was recovered from [`OLD`] at log index 1,000,000.
 const NEW: &str = "00000000-03e8-7000-8000-0123456789ab";
 
 /// The members as [`situation`] reads them. Without a leader no follower is ready.

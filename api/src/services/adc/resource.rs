@@ -9,47 +9,47 @@ use crate::resources::{ClientTls, LocalName, RestoreFrom, resource};
 resource! {
     Adc, "AdcHub", "adchubs", "adc",
     "A hub for clients of the ADC protocol that survives its machines: users keep their places and their names.";
-    /// The wanted state of a chat hub.
+    /// The desired state of a chat hub.
     #[x_kube(
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named()
     )]
     pub struct AdcHubSpec {
-        /// What the hub says of itself, its addresses, and its chat history.
+        /// The hub's name and description, its addresses, and its chat history.
         #[serde(default)]
         pub hub: AdcHubOptions,
-        /// Who may come in, and what a user needs.
+        /// Who may log in, and the requirements for users.
         #[serde(default)]
         pub admission: AdcAdmission,
-        /// Registered users that the hub takes from a Secret.
+        /// Registered users that the hub imports from a Secret.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub registered_users: Option<AdcRegisteredUsers>,
         /// TLS for clients that connect to `adcs://`. Plain connections (`adc://`) use the same port.
         /// Default: plain connections only.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub client_tls: Option<ClientTls>,
-        /// Which members take users in. `EveryMember`: all of them; the Service leads to every member, a change
-        /// of leader disconnects nobody, and the loss of a member only its own users. `Leader`: the leader alone;
-        /// the Service leads to it. May not be changed. Default: `EveryMember`.
+        /// Which members accept users. `EveryMember`: the Service routes to all members; a leader change disconnects no
+        /// users, and a member's failure disconnects only its own. `Leader`: the Service routes to the leader only.
+        /// Immutable. Default: `EveryMember`.
         #[serde(default)]
         #[x_kube(validation = Rule::new("self == oldSelf").message("`frontends` may not be changed: the Service's endpoints have another owner then"))]
         pub frontends: AdcFrontends,
-        /// Limits for connections, messages and what the hub keeps.
+        /// Limits on connections, messages and stored data.
         #[serde(default)]
         pub limits: AdcLimits,
-        /// The backup with which the new hub begins, as `kubectl quorate backup` writes it: registered users,
-        /// bans, mutes, topic, history and audit. It is used once; later it may be removed, but neither added nor
-        /// changed. Without it the hub begins empty.
+        /// The backup to restore the new hub from, as written by `kubectl quorate backup`: registered users, bans,
+        /// mutes, topic, history and audit log. It is used once, at bootstrap; later it may be removed, but not added
+        /// or changed. If unset, the hub starts empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub restore_from: Option<RestoreFrom>,
     }
 }
 
-/// Registered users that the hub takes from a Secret.
+/// Registered users that the hub imports from a Secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AdcRegisteredUsers {
-    /// A Secret with the key `users.json`: `[{"nick": ..., "password": ..., "class": "operator"}]`. A class
-    /// is `registered`, `operator` or `owner`. The hub follows changes of the Secret.
+    /// A Secret with the key `users.json`: `[{"nick": ..., "password": ..., "class": "operator"}]`. A class is
+    /// `registered`, `operator` or `owner`. The hub reloads the Secret when it changes.
     pub secret_ref: LocalName,
 }

@@ -11,7 +11,7 @@ use crate::resources::{LocalName, RestoreFrom, Scheduling, StorageSpec, resource
 resource! {
     Kv, "KvCluster", "kvclusters", "kvc",
     "A key-value store over HTTP that survives its machines: what it acknowledged is on a majority of disks.";
-    /// The wanted state of a key-value store.
+    /// The desired state of a key-value store.
     #[kube(validation = crate::resources::cache_names())]
     #[x_kube(
         validation = crate::resources::restore_from_stays(),
@@ -22,9 +22,8 @@ resource! {
         /// Limits for values, clients and storage.
         #[serde(default)]
         pub limits: KvLimits,
-        /// What happens to a write that a member remembered without a quorum, if a quorum has written its key
-        /// meanwhile: a policy for each prefix of keys, at most 64. The longest prefix of a key counts. Keys
-        /// without one follow the policy `Arrival`.
+        /// Conflict policies by key prefix, at most 64, for a queued offline write whose key the quorum has written in
+        /// the meantime. The longest matching prefix applies. Other keys use the policy `Arrival`.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 64))]
         #[x_kube(
@@ -33,18 +32,19 @@ resource! {
                 .message("each prefix may stand once in `conflicts`")
         )]
         pub conflicts: Vec<KvConflicts>,
-        /// Who may read and write. Without it everybody who reaches the store may do everything.
+        /// Token authentication and authorization. If unset, every client that reaches the store has full access.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub tokens: Option<KvTokens>,
         /// TLS for clients, instead of plain TCP. Default: plain TCP.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub client_tls: Option<KvClientTls>,
-        /// The backup with which the new store begins, as `kubectl quorate backup` writes it. It is used once;
-        /// later it may be removed, but neither added nor changed. Without it the store begins empty.
+        /// The backup to restore the new store from, as written by `kubectl quorate backup`. It is used once, at
+        /// bootstrap; later it may be removed, but not added or changed. If unset, the store starts empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub restore_from: Option<RestoreFrom>,
-        /// Caches near clients, an entry for each place, at most 32. They hold the store's keys and are no members: they
-        /// answer reads with `consistent=false`, and remember writes with it, also while the line to the members is down.
+        /// Edge caches, one entry per site, at most 32. They replicate the store's keys but are not members. With
+        /// `consistent=false` they serve reads and queue offline writes, even while the WAN link to the members is
+        /// down.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 32))]
         #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -52,26 +52,26 @@ resource! {
     }
 }
 
-/// The caches at one place. What is not set here, such as the image, is as members have it.
+/// The edge caches at one site. Other settings, such as the image, are inherited from the members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = crate::resources::budget_fits())]
 pub struct KvCache {
-    /// Name of the place, unique: 1 to 20 lowercase letters, digits or `-`. The Service `config-cache-NAME` of a resource
-    /// `config` leads to the caches there.
+    /// Unique name of the site: 1 to 20 lowercase letters, digits or `-`. For a resource `config`, the Service
+    /// `config-cache-NAME` routes to the site's caches.
     #[schemars(
         length(min = 1, max = 20),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
     )]
     pub name: String,
-    /// Number of caches there, 1 to 32. Each fetches the keys by itself. Default: 1.
+    /// Number of edge caches at the site, 1 to 32. Each fetches the keys independently. Default: 1.
     #[serde(default = "crate::resources::one")]
     #[schemars(range(min = 1, max = 32))]
     pub replicas: i32,
-    /// On which nodes they run, and how they are spread: the fields of the resource's own `scheduling`.
+    /// Scheduling of the caches' pods, with the same fields as `spec.scheduling`.
     #[serde(default)]
     pub scheduling: Scheduling,
-    /// How the keys begin that a cache holds, at most 64. Default: all keys.
+    /// Key prefixes to cache, at most 64. Default: all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 64),
@@ -79,17 +79,17 @@ pub struct KvCache {
         extend("x-kubernetes-list-type" = "atomic")
     )]
     pub prefixes: Vec<String>,
-    /// How many bytes the keys and values of a cache may have together. They have room in their order, and a cache asks
-    /// the members for the rest. Default: the resource's `limits.storageBytesMax`.
+    /// Maximum total size of a cache's keys and values. Keys are cached in sort order until it is reached; requests for
+    /// the rest go to the members. Default: the resource's `limits.storageBytesMax`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Bytes", extend("minimum" = 1))]
     pub budget: Option<Bytes>,
-    /// How much a cache fetches in a second at most, such as `256Ki`. Default: as much as the line carries.
+    /// Rate limit for fetching from the members, in bytes per second, such as `256Ki`. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Bytes", extend("minimum" = 1))]
     pub rate: Option<Bytes>,
-    /// The disk of each cache: the fields of the resource's own `storage`. The volumes of an entry that is taken out are
-    /// always deleted. Default: a volume of 2Gi.
+    /// The disk of each cache, with the same fields as `spec.storage`. Removing an entry always deletes its volumes.
+    /// Default: a volume of 2Gi.
     #[serde(default)]
     pub storage: StorageSpec,
 }
@@ -98,21 +98,21 @@ pub struct KvCache {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KvClientTls {
-    /// A Secret with `tls.crt` and `tls.key`, which all members share; cert-manager writes such Secrets. Members
-    /// follow changes without a restart.
+    /// A Secret with `tls.crt` and `tls.key`, shared by all members, as cert-manager writes it. Members reload it
+    /// without a restart.
     pub secret_ref: LocalName,
-    /// A Secret with `ca.crt`: certificates of authorities. Clients must show a certificate that one of them signed, as with
-    /// etcd's `--client-cert-auth`. Members follow changes without a restart. Default: clients need no certificate.
+    /// A Secret with a CA bundle in `ca.crt`. Clients must present a certificate signed by one of these CAs (mTLS), as
+    /// with etcd's `--client-cert-auth`. Members reload it without a restart. Default: clients need no certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca_secret_ref: Option<LocalName>,
 }
 
-/// Who may read and write.
+/// Token authentication and authorization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KvTokens {
-    /// A Secret with the key `tokens.json`: `{"tokens": [{"name": ..., "token": ..., "access": "read" |
-    /// "write" | "admin", "prefix": ...}]}`. Members follow its changes within a minute or two, without a
-    /// restart.
+    /// A Secret with the key `tokens.json`:
+    /// `{"tokens": [{"name": ..., "token": ..., "access": "read" | "write" | "admin", "prefix": ...}]}`. Members reload
+    /// it within a minute or two of a change, without a restart.
     pub secret_ref: LocalName,
 }

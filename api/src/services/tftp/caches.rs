@@ -1,30 +1,31 @@
-//! Caches: processes outside a group that hold its files near their clients.
+//! Edge caches: processes outside a group that keep a copy of its data near the clients.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Bytes;
 
-/// Makes a process a cache. It follows the members of a group, and is none itself.
+/// Configuration of an edge cache, which replicates from a group without being a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CacheConfig {
-    /// The members' ports for peers, `host:port`, 1 to 7 of them. The cache asks one at a time.
+    /// Peer addresses of 1 to 7 members, `host:port`. The cache polls one member at a time.
     pub members: Vec<String>,
-    /// The ports for peers of all caches at the same place, `host:port`, at most 32. This cache may be among them. Each
-    /// file comes from the members once, and the caches get it from each other.
+    /// Peer addresses of all edge caches at the same site, `host:port`, at most 32; may include this cache. They share
+    /// downloads, so each file crosses the WAN link once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub near: Vec<String>,
-    /// What the cache holds, and what it may cost. These fields stand directly beside the others.
+    /// What to cache, and limits on disk and bandwidth. Flattened into this struct.
     #[serde(flatten)]
     pub limits: CacheLimits,
 }
 
-/// What a cache holds, and what it may cost. Custom resources have the same fields; only there is a default for `budget`.
+/// What an edge cache holds, and its limits on disk and bandwidth. Custom resources have the same fields, and add a
+/// default for `budget`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct CacheLimits {
-    /// How the names of the files begin that a cache holds, the most important first, at most 64. Default: all files.
+    /// File name prefixes to cache, in order of priority, at most 64. Default: all files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
         feature = "resources",
@@ -35,15 +36,15 @@ pub struct CacheLimits {
         )
     )]
     pub prefixes: Vec<String>,
-    /// How much disk the files of a cache may take together. Those of the first prefixes have room first, and what does
-    /// not fit is left out. Default: three quarters of `storage.size`.
+    /// Maximum disk space for cached files. Files of earlier prefixes have priority; files that do not fit are not
+    /// cached. Default: three quarters of `storage.size`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(
         feature = "resources",
         schemars(with = "Bytes", extend("minimum" = 1))
     )]
     pub budget: Option<Bytes>,
-    /// How much a cache fetches in a second at most, such as `256Ki`. Default: as much as the line carries.
+    /// Rate limit for fetching from the members, in bytes per second, such as `256Ki`. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(
         feature = "resources",
@@ -53,7 +54,7 @@ pub struct CacheLimits {
 }
 
 impl CacheConfig {
-    /// Checks what the types cannot say; the error begins with the name of the field.
+    /// Validates the fields. The error starts with the field's name.
     pub fn validate(&self) -> Result<(), String> {
         let limits = &self.limits;
         for (name, given, most) in [
@@ -73,10 +74,10 @@ impl CacheConfig {
     }
 }
 
-/// As many as there are rules for uploads.
+/// Maximum number of prefixes; the same limit as for upload rules.
 const PREFIXES_MAX: usize = 64;
 
-/// All of them may be asked for each content.
+/// Maximum number of caches at one site, because a cache may query all of them for each file.
 const NEAR_MAX: usize = 32;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The files over HTTP.
+//! Options for serving the files over HTTP.
 
 use std::net::SocketAddr;
 
@@ -8,13 +8,13 @@ use crate::config::ServerTls;
 use crate::services::options::options;
 
 options! {
-    /// What the HTTP port of a TFTP server does.
+    /// Options of a TFTP server's HTTP port.
     pub struct HttpLimits {
-        /// Whether the address of a directory answers with a list of its files.
+        /// Whether a request for a directory returns a listing of its files.
         list_directories: bool = false;
 
-        /// HTTP connections to a member at the same time. Further clients are answered with the status 503.
-        // A rack of machines that boot at once opens a few each.
+        /// Maximum concurrent HTTP connections per member. Further clients get status 503.
+        // The default allows a whole rack to boot at once, with a few connections per machine.
         connections_max: u32 = 4_096, 1..=1_000_000;
     }
 }
@@ -23,9 +23,9 @@ options! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HttpConfig {
-    /// The TCP address that every member serves. A socket passed by the parent (`LISTEN_FDS`) takes its place.
+    /// The TCP address that every member serves. A socket passed by the parent (`LISTEN_FDS`) overrides it.
     pub listen: SocketAddr,
-    /// What the port does. These options stand directly beside the others.
+    /// Options of the port. Flattened into this struct.
     #[serde(flatten)]
     pub limits: HttpLimits,
     /// The certificate, for HTTPS; plain HTTP without it.

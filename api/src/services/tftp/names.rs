@@ -1,4 +1,4 @@
-//! Which file a client gets for the name that it asks for.
+//! Name rules, which map a requested name to a file.
 
 use regex_lite::RegexBuilder;
 use serde::{Deserialize, Serialize};
@@ -6,29 +6,28 @@ use serde::{Deserialize, Serialize};
 use super::networks;
 use crate::services::Unknown;
 
-/// Changes names that clients ask for, refuses them, or limits the options that clients get. A name goes through the rules
-/// from the first to the last.
+/// Rewrites or refuses requested file names, or limits the TFTP options of some clients. Rules apply in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct NameRule {
-    /// A regular expression that is searched in the name, which has no leading slash and no backslashes. Default: fits all
-    /// names.
+    /// A regular expression, searched in the requested name, which has no leading slash and no backslashes. Default:
+    /// matches all names.
     #[cfg_attr(feature = "resources", schemars(length(max = 500)))]
     pub pattern: String,
-    /// What takes the place of the part that the pattern matched, at most 16 of them: the first that leads to a file counts.
-    /// `$1` and `${name}` stand for groups of the pattern, `$0` for the whole part, `${address}` for the client's address.
-    /// Default: the name stays.
+    /// Replacements for the matched part, at most 16; the first that names an existing file wins. `$1` and `${name}`
+    /// expand to capture groups, `$0` to the whole match, `${address}` to the client's address. Default: the name is
+    /// unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(
         feature = "resources",
         schemars(length(min = 1, max = 16), inner(length(max = 500)), extend("x-kubernetes-list-type" = "atomic"))
     )]
     pub to: Option<Vec<String>>,
-    /// Whether the client gets no file.
+    /// Whether to refuse the request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refuse: bool,
-    /// Networks of the clients that the rule is for, such as `192.0.2.0/24`, at most 16. Default: all clients.
+    /// Client CIDRs that the rule applies to, such as `192.0.2.0/24`, at most 16. Default: all clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
         feature = "resources",
@@ -49,25 +48,25 @@ pub struct NameRule {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "resources", schemars(range(min = 1, max = 65_535)))]
     pub window_size_max: Option<u16>,
-    /// TFTP options that are treated as if these clients had not sent them, such as `blksize`: for firmware that asks for an
-    /// option and then cannot do it.
+    /// TFTP options to ignore from these clients, such as `blksize`: for firmware that requests an option and then
+    /// mishandles it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
         feature = "resources",
         schemars(length(max = 8), inner(length(min = 1, max = 32)), extend("x-kubernetes-list-type" = "set"))
     )]
     pub ignored_options: Vec<String>,
-    /// Says that the file is a template, which is filled in for each client: docs/reference/tftp-templates.md describes how. Default: the file is
-    /// sent as it is.
+    /// Treat the file as a template and render it for each client; see docs/reference/tftp-templates.md. Default: the
+    /// file is sent unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<Template>,
-    /// Fields that a rule does not have.
+    /// Unknown fields, collected so that validation can reject them.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
     pub unknown: Unknown,
 }
 
-/// How a file is made for a client.
+/// Options for rendering a template.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
@@ -79,7 +78,7 @@ pub struct Template {
         schemars(length(max = 8), inner(length(min = 1, max = 500)), extend("x-kubernetes-list-type" = "set"))
     )]
     pub tables: Vec<String>,
-    /// Fields that it does not have.
+    /// Unknown fields, collected so that validation can reject them.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
     pub unknown: Unknown,
@@ -91,7 +90,8 @@ impl NameRule {
         if self.pattern.len() > TEXT_BYTES_MAX {
             return Err(format!("the pattern has more than {TEXT_BYTES_MAX} bytes"));
         }
-        // A search keeps the positions of all groups for each state of the expression.
+        // Matching stores the positions of all capture groups for each NFA state, so more groups leave room for fewer
+        // states.
         let groups = 1 + self.pattern.matches('(').count();
         let compiled = RegexBuilder::new(&self.pattern)
             .size_limit(COMPILED_BYTES_MAX / groups)
@@ -144,13 +144,13 @@ pub(super) fn validate(rules: &[NameRule]) -> Result<(), String> {
 
 /// Maximum number of rules, because each request goes through all of them.
 const RULES_MAX: usize = 256;
-/// Tables that a template can read.
+/// Maximum number of tables that a template can read.
 const TABLES_MAX: usize = 8;
-/// Names that one rule can try.
+/// Maximum number of replacements in one rule.
 const NAMES_MAX: usize = 16;
-/// Memory of one compiled pattern, in bytes. `.{1,500}`, which fits the longest name, takes about 50 KiB.
+/// Memory limit of one compiled pattern, in bytes. `.{1,500}`, which matches the longest name, takes about 50 KiB.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
-/// Length of the longest pattern.
+/// Maximum length of a pattern.
 const TEXT_BYTES_MAX: usize = 500;
 
 #[cfg(test)]

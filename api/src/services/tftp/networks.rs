@@ -1,4 +1,4 @@
-//! Networks of clients, as rules name them.
+//! Validation of the client CIDRs in name and upload rules.
 
 use std::net::IpAddr;
 

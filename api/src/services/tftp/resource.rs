@@ -16,7 +16,7 @@ use crate::resources::{ClientTls, LocalName, RestoreFrom, Scheduling, StorageSpe
 resource! {
     Tftp, "TftpCluster", "tftpclusters", "tftp",
     "A TFTP server that survives its machines: running downloads go on when the leader is lost.";
-    /// The wanted state of a TFTP server.
+    /// The desired state of a TFTP server.
     #[kube(validation = crate::resources::cache_names())]
     #[x_kube(
         validation = crate::resources::caches_have_certificates(),
@@ -33,7 +33,7 @@ resource! {
         /// Limits for transfers and files.
         #[serde(default)]
         pub limits: TftpLimits,
-        /// ConfigMaps, volumes and web servers from which the server takes files by itself, at most 16.
+        /// ConfigMaps, volumes and web servers from which the server syncs files, at most 16.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 16))]
         #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
@@ -43,35 +43,35 @@ resource! {
         #[schemars(length(max = 16))]
         #[x_kube(merge_strategy = ListMerge::Map(vec!["prefix".into()]))]
         pub uploads: Vec<UploadRule>,
-        /// Rules for the names that clients ask for, at most 64. A name goes through them from the first to the last.
+        /// Rules that rewrite or refuse requested file names, at most 64. They apply in order.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 64))]
         #[x_kube(merge_strategy = ListMerge::Atomic)]
         pub names: Vec<NameRule>,
-        /// A file of rules as tftpd-hpa's `--map-file` takes it, in a ConfigMap. They come before those of `names`. Members
-        /// follow its changes.
+        /// A remap file in the format of tftpd-hpa's `--map-file`, in a ConfigMap. Its rules apply before those of
+        /// `names`. Members reload it when it changes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub map_file: Option<ConfigMapKey>,
-        /// Whether a name that no file has also leads to a file whose name differs in letter case only. Default: false.
+        /// Whether to fall back to a case-insensitive match if no file has the exact name. Default: false.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub ignore_case: bool,
-        /// The same files over HTTP. Without it they are not.
+        /// Also serve the files over HTTP. Disabled if unset.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub http: Option<TftpHttp>,
-        /// Caches near clients, an entry for each place, at most 32. They hold the server's files and are no members:
-        /// they serve also while the line to the members is down.
+        /// Edge caches, one entry per site, at most 32. They replicate the server's files but are not members, and keep
+        /// serving while the WAN link to the members is down.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         #[schemars(length(max = 32))]
         #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
         pub caches: Vec<TftpCache>,
-        /// The backup with which the new server begins. It is used once; later it may be removed, but neither added nor
-        /// changed. Without it the server begins without files.
+        /// The backup to restore the new server from. It is used once, at bootstrap; later it may be removed, but not
+        /// added or changed. If unset, the server starts without files.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub restore_from: Option<RestoreFrom>,
     }
 }
 
-/// HTTP for the files of a TFTP server. The clients' Service leads to the leader, and the Service `NAME-read` to every member.
+/// Serves the files over HTTP. The client Service routes to the leader, and the Service `NAME-read` to every member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TftpHttp {
@@ -79,7 +79,7 @@ pub struct TftpHttp {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: Option<i32>,
-    /// What the port does. These fields stand directly beside the others.
+    /// Options of the port. Flattened into this struct.
     #[serde(flatten)]
     pub limits: HttpLimits,
     /// The certificate, for HTTPS. Default: plain HTTP.
@@ -99,36 +99,37 @@ pub struct ConfigMapKey {
     pub key: String,
 }
 
-/// The caches at one place. What is not set here, such as the image, is as members have it.
+/// The edge caches at one site. Other settings, such as the image, are inherited from the members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = crate::resources::budget_fits())]
 pub struct TftpCache {
-    /// Name of the place, unique: 1 to 20 lowercase letters, digits or `-`. The Service `boot-cache-NAME` of a resource
-    /// `boot` leads to the caches there.
+    /// Unique name of the site: 1 to 20 lowercase letters, digits or `-`. For a resource `boot`, the Service
+    /// `boot-cache-NAME` routes to the site's caches.
     #[schemars(
         length(min = 1, max = 20),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
     )]
     pub name: String,
-    /// Number of caches there, 1 to 32. Each file comes over their line once. Default: 1.
+    /// Number of edge caches at the site, 1 to 32. They share downloads, so each file crosses the WAN link once.
+    /// Default: 1.
     #[serde(default = "crate::resources::one")]
     #[schemars(range(min = 1, max = 32))]
     pub replicas: i32,
-    /// On which nodes they run, and how they are spread: the fields of the resource's own `scheduling`.
+    /// Scheduling of the caches' pods, with the same fields as `spec.scheduling`.
     #[serde(default)]
     pub scheduling: Scheduling,
-    /// What they hold, and what they may cost. These fields stand directly beside the others.
+    /// What to cache, and limits on disk and bandwidth. Flattened into this struct.
     #[serde(flatten)]
     pub limits: CacheLimits,
-    /// The disk of each cache: the fields of the resource's own `storage`. The volumes of an entry that is taken out are
-    /// always deleted. Default: a volume of 2Gi.
+    /// The disk of each cache, with the same fields as `spec.storage`. Removing an entry always deletes its volumes.
+    /// Default: a volume of 2Gi.
     #[serde(default)]
     pub storage: StorageSpec,
 }
 
-/// A source of files: the group's files are kept the same as the source's. A file that somebody put or
-/// uploaded is never touched, even if a source has one of the same name.
+/// A file source, which the group keeps its files in sync with. A file that an administrator put or a client uploaded
+/// is never changed, even if a source has a file of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -142,26 +143,26 @@ pub struct TftpCache {
         .message("`http` must be set with type 'Http', and may not be set otherwise")
 )]
 pub struct TftpSource {
-    /// Name of the source, unique and stable, because files remember it: 1 to 40 lowercase letters, digits or
-    /// `-`.
+    /// Name of the source: 1 to 40 lowercase letters, digits or `-`. It must be unique and stable, because each file
+    /// records its source by name.
     #[schemars(
         length(min = 1, max = 40),
         regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")
     )]
     pub name: String,
-    /// What the source is. `ConfigMap` or `PersistentVolumeClaim`: such an object of this namespace. `Directory`: files
-    /// of one of `pod.volumes`. `Http`: a web server. Details are in the field of the same name.
+    /// Type of the source. `ConfigMap` or `PersistentVolumeClaim`: such an object in this namespace. `Directory`: files
+    /// in one of `pod.volumes`. `Http`: a web server. Details go in the field of the same name.
     #[serde(rename = "type")]
     pub type_: TftpSourceType,
-    /// With type `ConfigMap`: each key of the ConfigMap is a file. The group follows its changes.
+    /// With type `ConfigMap`: each key of the ConfigMap is a file. The group watches it for changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_map: Option<ConfigMapFiles>,
-    /// With type `PersistentVolumeClaim`: the files of a volume that every member can mount. It is mounted
-    /// read-only, and the group follows its changes.
+    /// With type `PersistentVolumeClaim`: the files of a volume that every member can mount. It is mounted read-only,
+    /// and the group watches it for changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent_volume_claim: Option<VolumeFiles>,
-    /// With type `Directory`: the files below a directory at which `pod.volumeMounts` mounts a volume, such as an NFS share.
-    /// The group follows their changes.
+    /// With type `Directory`: the files below a directory at which `pod.volumeMounts` mounts a volume, such as an NFS
+    /// share. The group watches it for changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<DirectoryFiles>,
     /// With type `Http`: one file from a web server.
@@ -169,7 +170,7 @@ pub struct TftpSource {
     pub http: Option<HttpFile>,
 }
 
-/// What a source is.
+/// The type of a file source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TftpSourceType {
     /// A ConfigMap of the same namespace.
@@ -189,7 +190,7 @@ pub struct ConfigMapFiles {
     /// The ConfigMap's name.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// Put before each file's name, without a slash at either end: `pxe` makes `pxe/NAME`. Default: nothing.
+    /// Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. Default: none.
     #[serde(default)]
     #[schemars(length(max = 200), regex(pattern = r"^([^/\s]+(/[^/\s]+)*)?$"))]
     pub prefix: String,
@@ -202,7 +203,7 @@ pub struct VolumeFiles {
     /// Name of the PersistentVolumeClaim.
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
-    /// Put before each file's name, without a slash at either end: `pxe` makes `pxe/NAME`. Default: nothing.
+    /// Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. Default: none.
     #[serde(default)]
     #[schemars(length(max = 200), regex(pattern = r"^([^/\s]+(/[^/\s]+)*)?$"))]
     pub prefix: String,
@@ -215,7 +216,7 @@ pub struct DirectoryFiles {
     /// The directory, at or below the `mountPath` of one of `pod.volumeMounts`.
     #[schemars(length(max = 253), regex(pattern = r"^/mnt(/[A-Za-z0-9_][-A-Za-z0-9_.]*)+$"))]
     pub path: String,
-    /// Put before each file's name, without a slash at either end: `pxe` makes `pxe/NAME`. Default: nothing.
+    /// Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. Default: none.
     #[serde(default)]
     #[schemars(length(max = 200), regex(pattern = r"^([^/\s]+(/[^/\s]+)*)?$"))]
     pub prefix: String,
@@ -225,16 +226,16 @@ pub struct DirectoryFiles {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HttpFile {
-    /// Address of the file, `http://` or `https://`.
+    /// URL of the file, `http://` or `https://`.
     #[schemars(length(min = 8, max = 2048), regex(pattern = r"^https?://[!-~]+$"))]
     pub url: String,
-    /// SHA-256 of the file's bytes, 64 hexadecimal digits. Other bytes are refused.
+    /// Expected SHA-256 of the file, 64 hex digits. A download that does not match is rejected.
     #[schemars(length(min = 64, max = 64), regex(pattern = r"^[0-9a-fA-F]{64}$"))]
     pub sha256: String,
-    /// The name by which clients ask for the file, without a leading slash.
+    /// The name that clients request, without a leading slash.
     #[schemars(length(min = 1, max = 500), regex(pattern = r"^[^/\s]+(/[^/\s]+)*$"))]
     pub path: String,
-    /// Size of the largest file that is taken. Default: 1Gi.
+    /// Maximum size of the download. Default: 1Gi.
     #[serde(default = "default_bytes_max")]
     pub bytes_max: Bytes,
     /// A ConfigMap with `ca.crt`: the CAs that may have signed the server's certificate. Default: the public CAs

@@ -1,4 +1,4 @@
-//! Where a TFTP group takes files from by itself.
+//! File sources: directories and URLs that a TFTP group syncs its files from.
 
 use std::path::PathBuf;
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Bytes;
 
-/// A source of files: the leader keeps the group's files the same as the source's. A file that came from a
-/// source is removed when the source has it no more. A file that somebody put or uploaded is never touched,
-/// even if a source has one of the same name.
+/// A file source, which the leader keeps the group's files in sync with. A file that came from a source is removed when
+/// it disappears there. A file that an administrator put or a client uploaded is never changed, even if a source has a
+/// file of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "type",
@@ -20,30 +20,28 @@ pub enum FileSource {
     /// The files below a directory that every member sees, such as a mounted ConfigMap. Symbolic links are
     /// followed as long as they stay inside; names that begin with `..` are left out.
     Directory {
-        /// The source's name, unique in its group and stable: files remember it.
+        /// The source's name. It must be unique and stable, because each file records its source by name.
         name: String,
         /// Absolute path of the directory.
         directory: PathBuf,
-        /// Put before each file's name, without a slash at either end: `pxe` makes `pxe/NAME`. Empty for
-        /// nothing.
+        /// Directory prefix for the file names, without a slash at either end: `pxe` gives `pxe/NAME`. May be empty.
         #[serde(default)]
         prefix: String,
     },
     /// One file, over HTTP or HTTPS.
     Http {
-        /// The source's name, unique in its group and stable: files remember it.
+        /// The source's name. It must be unique and stable, because each file records its source by name.
         name: String,
-        /// Address of the file, `http://` or `https://`.
+        /// URL of the file, `http://` or `https://`.
         url: String,
-        /// SHA-256 of the file's bytes, in hexadecimal. Other bytes are refused.
+        /// Expected hex SHA-256 of the file. A download that does not match is rejected.
         sha256: String,
-        /// The name by which clients ask for the file.
+        /// The name that clients request.
         path: String,
-        /// Size of the largest file that is taken.
+        /// Maximum size of the download.
         #[serde(default = "default_bytes_max")]
         bytes_max: Bytes,
-        /// Certificates of the authorities that may have signed the server's certificate, in PEM.
-        /// Default: the system's.
+        /// PEM bundle of the CAs to trust for the server's certificate. Default: the system's CAs.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ca_file: Option<PathBuf>,
     },
@@ -129,17 +127,17 @@ pub(super) const fn default_bytes_max() -> Bytes {
     Bytes::gibi(1)
 }
 
-/// The name of the directory that `quorate-agent local --tftp-root` serves. People cannot give it to another source by
-/// accident, as it has a space.
+/// Name of the source that `quorate-agent local --tftp-root` adds. It contains a space, so it cannot collide with a
+/// user's source.
 pub const LOCAL_ROOT: &str = "local --tftp-root";
 
-/// Maximum number of sources, because the leader looks at each of them again and again.
+/// Maximum number of sources, because the leader polls each of them.
 const SOURCES_MAX: usize = 64;
 
 /// The length limit of a DNS label (RFC 1035 §2.3.4): volumes are named like sources.
 const NAME_BYTES_MAX: usize = 63;
 
-/// Length of the longest name that a TFTP request can ask for.
+/// Maximum length of a file name in a TFTP request.
 const PATH_BYTES_MAX: usize = 500;
 
 #[cfg(test)]

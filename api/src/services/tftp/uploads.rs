@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 use super::networks;
 use crate::services::Unknown;
 
-/// Lets clients upload files. Of several rules that fit the file's name and the client's address, the one
-/// with the longest prefix counts.
+/// Allows clients to upload files. If several rules match the file's name and the client's address, the one with the
+/// longest prefix applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "resources", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct UploadRule {
-    /// How the files' names begin, without a leading slash, such as `backup/`. Default: all names.
+    /// File name prefix, without a leading slash, such as `backup/`. Default: all names.
     #[cfg_attr(
         feature = "resources",
         schemars(length(max = 200), regex(pattern = r"^([^/\s]\S*)?$"))
@@ -19,8 +19,8 @@ pub struct UploadRule {
     pub prefix: String,
     /// Whether files may be replaced.
     pub overwrite: bool,
-    /// Networks of the clients that may upload, such as `192.0.2.0/24`, at most 16. Default: all clients.
-    /// With `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.
+    /// Client CIDRs that may upload, such as `192.0.2.0/24`, at most 16. Default: all clients. With
+    /// `externalTrafficPolicy: Cluster`, clients outside the cluster have the address of a node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(
         feature = "resources",
@@ -33,14 +33,14 @@ pub struct UploadRule {
         ))
     )]
     pub from: Vec<String>,
-    /// Whether only the leader has an upload until it is complete. That is faster, but an upload is lost with its leader.
+    /// Replicate an upload only once it is complete. This is faster, but a partial upload does not survive a failover.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leader_only: bool,
-    /// Whether no client can read or list the files with this prefix, and edge caches do not get them. Reading them needs the
-    /// group's token.
+    /// Make files with this prefix write-only: clients cannot read or list them, and edge caches do not fetch them.
+    /// Reading them requires the group's token.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub write_only: bool,
-    /// Fields that a rule does not have.
+    /// Unknown fields, collected so that validation can reject them.
     #[serde(flatten)]
     #[cfg_attr(feature = "resources", schemars(skip))]
     pub unknown: Unknown,
@@ -70,7 +70,7 @@ pub(super) fn validate(rules: &[UploadRule]) -> Result<(), String> {
 
 /// Maximum number of rules, because each upload is compared with all of them.
 const RULES_MAX: usize = 64;
-/// Length of the longest name that a TFTP request can ask for.
+/// Maximum length of a file name in a TFTP request.
 const PREFIX_BYTES_MAX: usize = 500;
 
 #[cfg(test)]
