@@ -1,5 +1,5 @@
-//! The client of the API server. No request waits for ever: the machine behind a connection may be gone
-//! without a word.
+//! Clients of the API server. Every request has a timeout, because the machine behind a connection can vanish without
+//! closing it.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ pub(crate) async fn connect(metrics: &Metrics, purpose: &'static str) -> anyhow:
     Ok(client)
 }
 
-/// Like [`connect`], for watches. These are silent for minutes while nothing changes, so the kernel asks whether the machine
-/// behind a connection is still there. Otherwise each of some thirty watches would have to be opened anew twice a minute.
+/// Like [`connect`], for watches. A watch is idle for minutes while nothing changes, so TCP keepalives detect dead
+/// connections. A read timeout alone would reopen each of some thirty watches twice a minute.
 pub(crate) async fn connect_for_watches(metrics: &Metrics, purpose: &'static str) -> anyhow::Result<Client> {
     let config = infer().await?;
     let mut tcp = HttpConnector::new();
@@ -69,12 +69,12 @@ fn count(
     }
 }
 
-/// Limits how long requests may take: `kube` alone would wait for answers for ever.
+/// Sets timeouts, because `kube` by default waits forever for a response.
 fn with_timeouts(mut config: Config, silence_max: Duration) -> Config {
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = Some(silence_max);
     config.write_timeout = Some(silence_max);
-    // Otherwise the time for which a connection was idle would count, too.
+    // Otherwise the connection's idle time before the request would count toward the read timeout.
     config.reset_reader_on_write = true;
     config
 }
@@ -84,20 +84,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PREPARING: &str = "preparing requests to the API server";
 
-/// The longest silence on a connection that is waited on.
+/// Read timeout while a response is awaited.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// How long the API server keeps a watch open, in seconds; then it is taken up again. `kube` allows no more than 294.
+/// Server-side timeout of a watch, in seconds, after which it is resumed. `kube` allows at most 294.
 pub(crate) const WATCH_SECONDS: u32 = 290;
 
-/// The longest silence on a connection with watches.
+/// Read timeout on connections that carry watches.
 const WATCH_SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 10);
 
-/// When and how often the kernel asks whether a silent machine is there. With [`PROBES_MAX`], a change is seen after about
-/// 30 s at the latest when a connection with watches died.
+/// TCP keepalive idle time and probe interval. With [`PROBES_MAX`], a dead watch connection delays a change by at most
+/// about 30 s.
 const PROBE_EVERY: Duration = Duration::from_secs(6);
 
-/// So many questions remain unanswered until the connection counts as dead.
+/// Number of unanswered keepalive probes after which a connection counts as dead.
 const PROBES_MAX: u32 = 4;
 
 #[cfg(test)]
@@ -110,7 +110,7 @@ mod tests {
 
     #[tokio::test]
     async fn request_that_nobody_answers_ends() {
-        // The kernel takes the connection; nobody ever reads from it.
+        // The kernel accepts the connection, but the test never reads from it.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", silent.local_addr().unwrap());
         let config = with_timeouts(Config::new(url.parse().unwrap()), Duration::from_millis(50));

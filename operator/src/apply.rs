@@ -1,5 +1,4 @@
-//! Changes the cluster as it was decided: server-side apply of the children, and the one action of a plan.
-//! Does I/O.
+//! Writes to the cluster: server-side apply of the child objects, and the one action of a plan. Does I/O.
 
 pub(crate) mod caches;
 pub(crate) mod certificates;
@@ -35,24 +34,24 @@ use crate::plan::slices::SliceState;
 use crate::plan::{Action, Observed};
 use crate::validate::{Storage, Validated};
 
-/// Why something was not done. It is tried again later.
+/// Why a write failed. The reconcile is retried later.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Apply {
-    /// The API server refused or did not answer.
+    /// The API server rejected the request or was unreachable.
     #[error("{what} failed")]
     Api {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
         #[source]
         source: kube::Error,
     },
-    /// An object of that name exists and is somebody else's.
+    /// An object of that name exists and has another owner.
     #[error(transparent)]
     NotOurs(#[from] NotOurs),
     /// The group's secret cannot be used.
     #[error(transparent)]
     Secret(#[from] ReadSecret),
-    /// A member did not take its step.
+    /// A membership request to a member failed.
     #[error("the group's members could not be changed")]
     Member(#[from] AskMember),
     /// The storage class does not let volumes grow.
@@ -66,18 +65,18 @@ pub(crate) enum Apply {
         /// The API server's reason.
         why: String,
     },
-    /// No certificates could be made.
+    /// Generating a certificate failed.
     #[error("making certificates failed")]
     Certificates(#[source] rcgen::Error),
 }
 
 impl Apply {
-    /// Whether somebody else wrote at the same time, or a member is busy. The next round sees what came of it.
+    /// Whether this is a write conflict or a busy member. Both are transient and resolved by the next reconcile.
     pub(crate) fn is_conflict(&self) -> bool {
         self.failure() == Failure::Conflict
     }
 
-    /// What went wrong, as far as decisions need it.
+    /// Classifies the error for the planner.
     pub(crate) fn failure(&self) -> Failure {
         match self {
             Self::Api {
@@ -139,8 +138,8 @@ async fn apply_child(client: &Client, group: &Validated, child: &Child) -> Resul
     Ok(version(&applied))
 }
 
-/// Reads the group's secret, or creates it. If the secret was lost, the new one gets the mark that the status
-/// remembers, so that no group is founded twice.
+/// Reads the group's Secret, or creates it. If the Secret was lost, the new one gets the bootstrap marker from the
+/// status, so that no group is bootstrapped twice.
 pub(crate) async fn secret(
     client: &Client,
     group: &Validated,
@@ -153,8 +152,8 @@ pub(crate) async fn secret(
         if found.initialization == Initialization::Never && reported != Initialization::Never {
             return record(client, group, &found, reported).await;
         }
-        // An operator usually reads the secret of an existing group only once. It then also checks that the
-        // key for passwords has a copy.
+        // The operator usually reads an existing group's Secret only once, so this is when it checks that the password
+        // key has a copy.
         if matches!(found.initialization, Initialization::Done { .. }) {
             password_key::keep(client, group).await;
         }
@@ -177,7 +176,7 @@ pub(crate) async fn secret(
     })
 }
 
-/// Writes the mark whether the group was founded. Fails if somebody else wrote the secret since it was read.
+/// Writes the bootstrap marker. Fails with a conflict if the Secret changed since it was read.
 pub(crate) async fn record(
     client: &Client,
     group: &Validated,
@@ -215,7 +214,7 @@ fn mark(initialization: &Initialization) -> (String, String) {
     )
 }
 
-/// Deletes the configurations of former revisions: no pod has them any more.
+/// Deletes the ConfigMaps of old revisions, which no pod uses any more.
 pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> Result<(), Apply> {
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &group.names.namespace);
     let failed = |source| Apply::Api {
@@ -234,7 +233,7 @@ pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> 
     Ok(())
 }
 
-/// Deletes the NetworkPolicies of a group that wants none. Sends no request once they are known to be gone.
+/// Deletes the NetworkPolicies of a group that has disabled them. Sends no request once they are known to be gone.
 pub(crate) async fn prune_network_policies(
     client: &Client,
     group: &Validated,
@@ -294,7 +293,7 @@ pub(crate) fn post() -> PostParams {
     }
 }
 
-/// Makes a slice that is missing, with the leader in it if one is known.
+/// Creates a missing EndpointSlice, pointing at the leader if one is known.
 pub(crate) async fn make_slice(
     client: &Client,
     group: &Validated,
@@ -303,7 +302,7 @@ pub(crate) async fn make_slice(
 ) -> Result<(), Apply> {
     let wanted = build::leader_slice(group, family, leader);
     match create(client, group, &wanted, "making the leader's endpoint slice").await {
-        // The slice exists but was not seen: somebody removed its labels, or it was created a moment ago.
+        // The slice exists but is not in the watch cache: its labels were removed, or it was created a moment ago.
         Err(error) if error.is_conflict() => {}
         outcome => return outcome.map(drop),
     }
@@ -322,7 +321,7 @@ pub(crate) async fn make_slice(
     }
 }
 
-/// Writes what the leader should have written. Fails if the leader writes at the same moment.
+/// Points the slice at the leader, on the leader's behalf. Fails with a conflict if the leader writes at the same time.
 pub(crate) async fn repair_slice(
     client: &Client,
     group: &Validated,
@@ -346,8 +345,8 @@ pub(crate) async fn repair_slice(
     }
 }
 
-/// Leads clients to nobody, so that they do not reach a stranger who gets the address of a former leader. The epoch stays.
-/// Fails if somebody else writes at the same moment.
+/// Removes the slice's endpoints, so that clients do not reach an unrelated pod that reuses a former leader's IP. The
+/// epoch is kept. Fails with a conflict on a concurrent write.
 pub(crate) async fn empty_slice(
     client: &Client,
     group: &Validated,
@@ -371,7 +370,7 @@ pub(crate) async fn empty_slice(
     }
 }
 
-/// Deletes a slice, but only in the version that was seen.
+/// Deletes a slice, provided that it has not changed since it was observed.
 pub(crate) async fn delete_slice(
     client: &Client,
     group: &Validated,
@@ -392,7 +391,7 @@ pub(crate) async fn delete_slice(
     }
 }
 
-/// What an action needs to be carried out.
+/// The clients and observed state needed to execute an [`Action`].
 pub(crate) struct Hands<'a> {
     pub client: &'a Client,
     pub members: &'a Members,
@@ -402,7 +401,7 @@ pub(crate) struct Hands<'a> {
 }
 
 impl Hands<'_> {
-    /// Carries out the one action of a plan.
+    /// Executes the one action of a plan.
     pub(crate) async fn carry_out(&mut self, action: &Action, memory: &mut Memory) -> Result<(), Apply> {
         match action {
             Action::Nothing => Ok(()),
@@ -445,7 +444,7 @@ impl Hands<'_> {
                 };
                 *self.secret = record(self.client, self.group, self.secret, asked).await?;
             }
-            // An identity is handed over at most once.
+            // An identity is sent at most once.
             Step::Join { .. } => memory.offer = None,
             _ => {}
         }
@@ -464,7 +463,7 @@ impl Hands<'_> {
         Ok(())
     }
 
-    /// Deletes this very pod: one that took its name in the meantime stays.
+    /// Deletes a pod by UID, so that a newer pod of the same name is left alone.
     async fn delete_pod(&self, name: &str, uid: &str) -> Result<(), Apply> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.names.namespace);
         let params = DeleteParams::default().preconditions(Preconditions {

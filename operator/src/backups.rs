@@ -1,5 +1,4 @@
-//! Backups: takes those that a `QuorateBackup` asks for, one at a time for each group, and makes these objects when a
-//! schedule says so. Does I/O.
+//! The backup controller: runs each `QuorateBackup`, one at a time per group, and creates them on schedule. Does I/O.
 
 mod round;
 
@@ -30,7 +29,7 @@ use crate::plan::backups::{self as plan, Summary};
 use crate::validate::Validated;
 use round::round;
 
-/// All backups that the API server knows. Cheap to clone.
+/// Watch caches of all `QuorateBackup` objects. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Backups(Arc<Mutex<Vec<Store<QuorateBackup>>>>);
 
@@ -45,7 +44,7 @@ impl Backups {
         })
     }
 
-    /// Asks for a backup if the schedule says so, and tells how the group's backups stand.
+    /// Creates a `QuorateBackup` if the schedule is due, and summarizes the state of the group's backups.
     pub(crate) async fn look(
         &self,
         client: &Client,
@@ -94,7 +93,7 @@ fn group_kind(group: &Validated) -> GroupKind {
 async fn order(client: &Client, group: &Validated, backup: &QuorateBackup) -> Result<(), Apply> {
     let api: Api<QuorateBackup> = Api::namespaced(client.clone(), &group.names.namespace);
     match api.create(&post(), backup).await {
-        // This minute has its backup already.
+        // A backup for this minute already exists.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         outcome => outcome.map(drop).map_err(|source| Apply::Api {
             what: "asking for a backup".to_owned(),
@@ -103,14 +102,14 @@ async fn order(client: &Client, group: &Validated, backup: &QuorateBackup) -> Re
     }
 }
 
-/// What the controller of backups works with.
+/// Shared state of the backup controller.
 struct Context {
     shared: Shared,
-    /// The Jobs of backups, without their specifications.
+    /// The backups' Jobs, without their specs.
     jobs: Store<Job>,
 }
 
-/// Looks after all backups, in one namespace or in all, until the process ends.
+/// Runs the backup controller, in one namespace or in all, until the process exits.
 pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
     let client = shared.watching.clone();
     let api = api_in::<QuorateBackup>(&client, namespace.as_deref());
@@ -170,7 +169,7 @@ where
     }
 }
 
-/// Groups are looked after also where the definition of backups was not installed yet.
+/// Waits until the `QuorateBackup` CRD is installed. Groups are reconciled in the meantime.
 async fn wait_for_definition(api: &Api<QuorateBackup>) {
     let mut said = false;
     while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
@@ -202,11 +201,11 @@ async fn reconcile(backup: Arc<QuorateBackup>, context: Arc<Context>) -> kube::R
     outcome
 }
 
-/// Backups that are looked after at the same time.
+/// Maximum concurrent reconciles of backups.
 const ROUNDS_AT_ONCE_MAX: u16 = 8;
 
-/// Pause before something that failed or was missing is tried again.
+/// Delay before a retry after an error or a missing prerequisite.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// How often to look for the definition.
+/// Interval between checks for the CRD.
 const DEFINITION_INTERVAL: Duration = Duration::from_secs(60);

@@ -34,7 +34,7 @@ pub(crate) use secrets::{
 /// An object to apply.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Child {
-    /// Which API it belongs to.
+    /// The object's API resource.
     pub api: ApiResource,
     pub name: String,
     /// The whole object, as it is sent.
@@ -64,16 +64,16 @@ impl Child {
     }
 }
 
-/// What the objects depend on beyond the resource itself.
+/// Observed state that the objects depend on, in addition to the resource itself.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Surroundings {
-    /// How many pods there should be now. While members leave, these are more than the resource wants: see
-    /// `plan.rs`. Of caches, there are as many as it wants. None while the group hibernates.
+    /// Number of pods to run now. While members are leaving the group, this exceeds the resource's `replicas`: see
+    /// `plan.rs`. For edge caches it always equals `replicas`. Zero while the group hibernates.
     pub pods: i32,
-    /// Whether the cluster has the definition of `PodMonitor`.
+    /// Whether the `PodMonitor` CRD is installed.
     pub has_pod_monitors: bool,
-    /// Size in the volume claim template of the StatefulSet, which cannot be changed: see `plan/volumes.rs`.
-    /// `None` takes the resource's.
+    /// Size in the StatefulSet's volume claim template, which is immutable: see `plan/volumes.rs`. `None` uses the
+    /// resource's size.
     pub volume_size: Option<Quantity>,
     /// Value of [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION), which is kept.
     pub pods_certificates: Option<String>,
@@ -81,8 +81,8 @@ pub(crate) struct Surroundings {
     pub is_between_stateful_sets: bool,
 }
 
-/// Every object that is applied as a whole. An object comes after those that it needs. The secrets and the
-/// leader's EndpointSlice are not among them: their content must not be made again.
+/// Builds every object that is applied as a whole, each after its dependencies. The Secrets and the leader's
+/// EndpointSlice are excluded, because their content must not be regenerated.
 pub(crate) fn children(group: &Validated, around: &Surroundings) -> Vec<Child> {
     let mut children = vec![
         Child::of(&rbac::service_account(group)),
@@ -111,7 +111,8 @@ pub(crate) fn children(group: &Validated, around: &Surroundings) -> Vec<Child> {
     children
 }
 
-/// The same for the caches at one place. Nothing of it is for members only: caches have no leader and no quorum.
+/// Builds the objects for the edge caches at one site. Caches have no leader and no quorum, so they need fewer objects
+/// than members.
 pub(crate) fn caches(caches: &Validated, around: &Surroundings) -> Vec<Child> {
     let mut children = vec![
         Child::of(&config_map::config_map(caches)),
@@ -126,7 +127,7 @@ pub(crate) fn caches(caches: &Validated, around: &Surroundings) -> Vec<Child> {
     children
 }
 
-/// Gives all objects the labels and annotations that the resource wants them to have.
+/// Adds the resource's `inheritedMetadata` to all objects.
 fn inherit(group: &Validated, children: &mut [Child]) {
     let wanted = [
         ("labels", &group.metadata.labels),
@@ -142,7 +143,7 @@ fn inherit(group: &Validated, children: &mut [Child]) {
     }
 }
 
-/// Adds labels or annotations that the resource asks for. Those of the operator stay as they are: selectors need them.
+/// Adds the resource's labels or annotations without overriding the operator's own, which selectors depend on.
 fn add(own: &mut BTreeMap<String, String>, wanted: &BTreeMap<String, String>) {
     for (name, value) in wanted {
         own.entry(name.clone()).or_insert_with(|| value.clone());

@@ -1,4 +1,4 @@
-//! Makes random secrets: tokens, and the keys and certificates between members.
+//! Generates secrets: admin tokens, and the keys and certificates for mTLS between members.
 
 pub(crate) mod rotation;
 
@@ -17,7 +17,7 @@ pub(crate) fn token() -> String {
     hex::encode(bytes)
 }
 
-/// What all authorities of a group have in common.
+/// Certificate parameters shared by all CAs of a group.
 fn authority_of(group: &str) -> CertificateParams {
     let mut authority = CertificateParams::default();
     authority
@@ -28,8 +28,7 @@ fn authority_of(group: &str) -> CertificateParams {
     authority
 }
 
-/// Makes a new authority for a group. `now` is a Unix time in seconds. The authorities in `previous`, PEM,
-/// stay trusted.
+/// Generates a new CA for a group. `now` is a Unix time in seconds. The CAs in `previous` (PEM) stay trusted.
 pub(crate) fn authority(group: &str, previous: String, now: i64) -> Result<Authority, rcgen::Error> {
     let mut authority = authority_of(group);
     valid(&mut authority, now, now.saturating_add(AUTHORITY_SECONDS));
@@ -41,7 +40,7 @@ pub(crate) fn authority(group: &str, previous: String, now: i64) -> Result<Autho
     })
 }
 
-/// Makes a new certificate for all members. It ends no later than that of the authority that issues it.
+/// Issues the certificate that all members share. It expires no later than its CA.
 pub(crate) fn members(
     authority: &Authority,
     (group, server_name): (&str, &str),
@@ -74,16 +73,16 @@ fn valid(certificate: &mut CertificateParams, now: i64, until: i64) {
     certificate.not_after = at(until);
 }
 
-/// 256 bits: nobody guesses them.
+/// Length of a token: 256 random bits.
 const TOKEN_BYTES: usize = 32;
 
 const DAY: i64 = 24 * 3600;
 
-/// Life of an authority: five years.
+/// Validity of a CA certificate: five years.
 pub(crate) const AUTHORITY_SECONDS: i64 = 5 * 365 * DAY;
 
-/// Life of a members' certificate: three months.
+/// Validity of the members' certificate: three months.
 pub(crate) const MEMBERS_SECONDS: i64 = 90 * DAY;
 
-/// Certificates are valid from a day before they are made: members' clocks may be that late.
+/// Certificates are backdated by a day, to tolerate members whose clocks run behind.
 const BACKDATED_SECONDS: i64 = DAY;

@@ -1,5 +1,5 @@
-//! Runs one controller for each kind of resource and each scope (one namespace, or all). `round.rs` alone
-//! orders the steps of a round.
+//! Runs one controller per kind of resource and scope (one namespace, or all). `controller/reconcile.rs` orders the
+//! steps of a reconcile.
 
 mod recorders;
 mod round;
@@ -32,7 +32,7 @@ pub(crate) use recorders::Recorders;
 pub(crate) struct Shared {
     /// Client of the API server.
     pub client: Client,
-    /// The API server, for watches.
+    /// Client of the API server, for watches.
     pub watching: Client,
     /// Client of the members' admin ports.
     pub members: Members,
@@ -41,13 +41,13 @@ pub(crate) struct Shared {
     pub metrics: Metrics,
     /// The backups of all groups.
     pub backups: Backups,
-    /// What the operator was started with.
+    /// Settings from the operator's command line.
     pub settings: Settings,
-    /// Whether the cluster has the definition of `PodMonitor`.
+    /// Whether the `PodMonitor` CRD is installed.
     pub has_pod_monitors: bool,
 }
 
-/// What one controller works with. It handles one kind in one namespace, or in all.
+/// State of one controller, which handles one kind in one namespace or in all.
 struct Context {
     shared: Shared,
     stores: Stores,
@@ -57,7 +57,7 @@ struct Context {
     is_filled: watch::Receiver<bool>,
 }
 
-/// Looks after all resources of a kind, in one namespace or in all, until the process ends.
+/// Reconciles all resources of a kind, in one namespace or in all, until the process exits.
 pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
     let api: Api<K> = match &namespace {
         Some(namespace) => Api::namespaced(shared.watching.clone(), namespace),
@@ -92,7 +92,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
     let rounds = controller
         .run(reconcile::<K>, on_error::<K>, context)
         .for_each(|ended| {
-            // `reconcile` logs the errors of a round itself. Only errors of the queue are logged here.
+            // `reconcile` logs its own errors. Only errors of the queue are logged here.
             if let Err(error @ kube::runtime::controller::Error::QueueError(_)) = &ended {
                 tracing::warn!(kind = %K::kind(&()), error = chain(error), "a watch broke, and is taken up again");
             }
@@ -116,7 +116,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
     }
 }
 
-/// Why a round failed. It is repeated, after a longer pause each time.
+/// A failed reconcile. It is retried with exponential backoff.
 #[derive(Debug, thiserror::Error)]
 #[error("{complaint}")]
 struct RoundFailed {
@@ -194,25 +194,24 @@ fn on_error<K: Group>(_: Arc<K>, error: &RoundFailed, _: Arc<Context>) -> Action
     }
     let exponent = error.failures.min(BACKOFF_EXPONENT_MAX);
     let full = (BACKOFF_MIN * (1 << exponent)).min(BACKOFF_MAX);
-    // The pause is shortened by a random part of up to half, so that many resources are not retried at the
-    // same moment.
+    // Jitter of up to half the delay keeps many resources from being retried at the same moment.
     let part = rand::random_range(0.5..1.0);
     Action::requeue(full.mul_f64(part))
 }
 
-/// Rounds that one controller runs at the same time. They wait for members most of the time.
+/// Maximum concurrent reconciles per controller. They spend most of their time waiting for members.
 const ROUNDS_AT_ONCE_MAX: u16 = 32;
 
-/// How often the memory of deleted resources is dropped.
+/// How often the in-memory state of deleted resources is dropped.
 const TIDY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Pause after a write conflict. By then the watch has brought what the other writer wrote.
+/// Delay after a write conflict: long enough for the watch to deliver the other write.
 const CONFLICT_RETRY: Duration = Duration::from_millis(300);
 
-/// Shortest pause after a failed round.
+/// Minimum backoff after a failed reconcile.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-/// Longest pause after a failed round. What has failed for minutes is not repaired within seconds.
+/// Maximum backoff after a failed reconcile.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// 2^9 s is already more than `BACKOFF_MAX`.

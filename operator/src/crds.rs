@@ -1,7 +1,7 @@
-//! The definitions of the custom resources, as files.
+//! Generates the CRD files.
 //!
-//! What `kube` and `schemars` derive is nearly right. [`convention`] makes it what the API conventions of
-//! Kubernetes want and what the API server accepts.
+//! What `kube` and `schemars` derive is nearly right. [`convention`] adjusts it to the Kubernetes API conventions and
+//! to what the API server accepts.
 
 mod convention;
 
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::kinds::{self, Group};
 
-/// Every definition.
+/// The CRDs of all kinds.
 fn definitions() -> Vec<CustomResourceDefinition> {
     struct Definitions(Vec<CustomResourceDefinition>);
     impl kinds::Visitor for Definitions {
@@ -43,7 +43,7 @@ fn files() -> anyhow::Result<BTreeMap<String, String>> {
     Ok(files)
 }
 
-/// Writes every definition into `out`.
+/// Writes every CRD into the directory `out`.
 pub(crate) fn write(out: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(out).with_context(|| format!("making {}", out.display()))?;
     for (name, text) in files()? {
@@ -53,7 +53,7 @@ pub(crate) fn write(out: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The schema of a definition's only version.
+/// The schema of a CRD's only version.
 fn schema(definition: &mut Value) -> Option<&mut Value> {
     definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
 }

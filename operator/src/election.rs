@@ -1,7 +1,7 @@
-//! Which operator works: one Lease, taken, renewed and given back. Does I/O.
+//! Leader election among operator replicas, with one Lease. Does I/O.
 //!
-//! Clocks of machines differ, so the Lease's own times are only for people: a holder is gone when *this*
-//! process has seen the record unchanged for the whole duration, by its own monotonic clock.
+//! Machine clocks differ, so the Lease's timestamps are informational only. A holder counts as gone when *this* process
+//! has seen the record unchanged for the whole lease duration, by its own monotonic clock.
 
 use std::time::Duration;
 
@@ -66,16 +66,15 @@ impl Candidate {
         }
     }
 
-    /// Renews until the Lease is lost: then another operator may work, and this process has to end.
+    /// Renews the Lease, and returns when it is lost. Another replica may then be active, so this process must exit.
     pub(crate) async fn keep(&mut self) {
         let mut renewed = Instant::now();
         loop {
             tokio::time::sleep(RETRY_INTERVAL).await;
-            // Counted from before the request: the others count from when they saw its effect, which is
-            // later.
+            // Measured from before the request. Other replicas measure from when they see its effect, which is later.
             let began = Instant::now();
             let deadline = renewed + RENEW_DEADLINE;
-            // One request that hangs must not take all the time there is.
+            // One hanging request must not use up the whole renewal deadline.
             let until = deadline.min(began + REQUEST_TIMEOUT);
             match tokio::time::timeout_at(until, self.round()).await {
                 Ok(Ok(true)) => renewed = began,
@@ -104,7 +103,7 @@ impl Candidate {
         }
     }
 
-    /// Gives the Lease back, so that another operator need not wait.
+    /// Releases the Lease, so that another replica can take over at once.
     pub(crate) async fn release(&mut self) {
         let Ok(Some(mut lease)) = self.api.get_opt(&self.name).await else {
             return;
@@ -198,7 +197,7 @@ fn is_done<T>(outcome: Result<T, kube::Error>) -> Result<bool, kube::Error> {
 /// Duration of the Lease. It is the default of client-go's leader election, which other controllers use.
 const LEASE_SECONDS: i32 = 15;
 
-/// A holder that could not renew for so long stops working, well before another may begin.
+/// A holder that cannot renew for this long stops, well before another replica may take over.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How long reading and writing the record once may take.
@@ -215,7 +214,7 @@ mod tests {
         LeaseSpec {
             holder_identity: Some("other".to_owned()),
             lease_duration_seconds: Some(seconds),
-            // Long past by this machine's clock: it says nothing about the other's.
+            // Long expired by this machine's clock, which says nothing about the holder's clock.
             renew_time: Some(MicroTime(Timestamp::UNIX_EPOCH)),
             ..LeaseSpec::default()
         }

@@ -1,5 +1,5 @@
-//! The kinds of custom resources, and everything in which they differ for the operator. The rest of it treats
-//! them alike.
+//! The kinds of custom resources, and everything in which they differ. The rest of the operator is generic over
+//! [`Group`].
 
 mod adc;
 pub(crate) mod archive;
@@ -42,7 +42,7 @@ pub(crate) trait Group:
     /// The service that its members run.
     const SERVICE: ServiceKind;
 
-    /// The part of the specification that all kinds share.
+    /// The part of the spec that all kinds share.
     fn group(&self) -> &GroupSpec;
 
     /// The status that the operator wrote last.
@@ -51,12 +51,12 @@ pub(crate) trait Group:
     /// The service's part of the members' configuration.
     fn service_config(&self, listen: IpAddr) -> Result<ServiceConfig, Invalid>;
 
-    /// Port at which every member answers, whoever leads, if the service has one.
+    /// The port that every member serves, leader or not, if the service has one.
     fn member_port(&self) -> Option<u16> {
         None
     }
 
-    /// A port for HTTP, at which every member answers, if the resource asks for one.
+    /// The HTTP port that every member serves, if the resource enables one.
     fn web_port(&self) -> Result<Option<ClientPort>, Invalid> {
         Ok(None)
     }
@@ -66,12 +66,12 @@ pub(crate) trait Group:
         Vec::new()
     }
 
-    /// Whether the clients' Service leads to every member. Another Service then leads to the leader alone.
+    /// Whether the client Service routes to every member. A second Service then routes to the leader only.
     fn serves_everywhere(&self) -> bool {
         false
     }
 
-    /// The backup that the group begins with, if any.
+    /// The backup to restore the group from, if any.
     fn restore_from(&self) -> Option<&RestoreFrom> {
         None
     }
@@ -81,7 +81,7 @@ pub(crate) trait Group:
         false
     }
 
-    /// The group's caches, an entry for each place.
+    /// The group's edge caches, one entry per site.
     fn caches(&self) -> Vec<Caches<'_>> {
         Vec::new()
     }
@@ -92,20 +92,20 @@ pub(crate) trait Group:
     }
 }
 
-/// The caches at one place, as a resource asks for them.
+/// The spec of the edge caches at one site.
 #[derive(Debug, Clone)]
 pub(crate) struct Caches<'a> {
     pub name: &'a str,
     pub replicas: i32,
     pub scheduling: &'a Scheduling,
-    /// With a budget.
+    /// The limits, with `budget` always set.
     pub limits: CacheLimits,
     pub storage: &'a StorageSpec,
 }
 
-/// Does something for each kind.
+/// A callback that is generic over the kind of resource.
 pub(crate) trait Visitor {
-    /// Is called once for each kind.
+    /// Called once for each kind.
     fn visit<K: Group>(&mut self);
 }
 
@@ -126,10 +126,9 @@ pub(crate) struct ClientPort {
     pub service_port: u16,
     /// Port of the pod at which the leader serves.
     pub pod_port: u16,
-    /// `pod_port` where clients come by way of a Service only.
+    /// The pod port to use when clients arrive only through a Service, not at a virtual IP.
     pub inner_port: u16,
-    /// Port at which every member answers, whoever leads, if the service has one. The Service `-read` leads
-    /// there.
+    /// The port that every member serves, leader or not, if the service has one. The `-read` Service routes to it.
     pub member_port: Option<u16>,
 }
 
@@ -160,7 +159,7 @@ impl ClientPort {
         })
     }
 
-    /// A port for HTTP at which every member answers. `field` is where the resource names its number.
+    /// An HTTP port that every member serves. `field` is the path of its number in the resource, for errors.
     fn web(given: &ServiceSpec, field: &'static str, service_port: u16) -> Result<Self, Invalid> {
         check_port(given, field, service_port, None)?;
         let pod_port = pod_port(given, WEB_PORT, service_port);
@@ -180,14 +179,15 @@ impl ClientPort {
         std::iter::once(self.pod_port).chain(another)
     }
 
-    /// Port of the leader's pod to which the clients' Service leads. This is the port that every member keeps
-    /// open, if there is one: after a change of leader it refuses nobody before all nodes know the new route.
+    /// The port of the leader's pod that the client Service targets. It is the port that every member keeps open, if
+    /// there is one, so that a former leader refuses no connections while nodes learn the new route.
     pub(crate) fn route_port(&self) -> u16 {
         self.member_port.unwrap_or(self.pod_port)
     }
 }
 
-/// No node translates the port of clients that ask at an address of the group.
+/// The pod port. Traffic to a virtual IP is not translated by any node, so with one the pod listens on the Service's
+/// port.
 fn pod_port(given: &ServiceSpec, inner: u16, service_port: u16) -> u16 {
     if given.addresses.is_empty() {
         inner
@@ -212,7 +212,7 @@ fn check_port(
     )))
 }
 
-/// Files that members only read.
+/// A read-only volume mount of the members' pods.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Mount {
     pub volume: Volume,
@@ -220,13 +220,13 @@ pub(crate) struct Mount {
     pub path: String,
 }
 
-/// Mounts the certificate that members show to clients, from this Secret.
+/// Mounts the Secret with the server certificate for client TLS.
 fn client_tls_mount(secret: Option<&LocalName>) -> Option<Mount> {
     let keys = [CERTIFICATE, CERTIFICATE_KEY];
     secret.map(|secret| secret_mount("client-tls", secret, CLIENT_TLS_DIR, &keys))
 }
 
-/// Where members find that certificate.
+/// Paths of the server certificate and key that [`client_tls_mount`] mounts.
 fn server_tls(secret: Option<&LocalName>) -> Option<ServerTls> {
     secret.map(|_| ServerTls {
         cert_file: Path::new(CLIENT_TLS_DIR).join(CERTIFICATE),
@@ -256,7 +256,7 @@ fn secret_mount(volume: &str, secret: &LocalName, path: &str, keys: &[&str]) -> 
     }
 }
 
-/// Port of the pods for HTTP, where a Service leads to them.
+/// The pods' HTTP port behind a Service.
 const WEB_PORT: u16 = 8069;
 
 /// Where the certificate for clients is mounted.

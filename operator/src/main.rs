@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Parser, Subcommand};
 
-/// Runs replicated TFTP, key-value and chat services on Kubernetes.
+/// The Quorate operator: runs highly available TFTP, key-value and chat services on Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-operator", version)]
 struct Arguments {
@@ -39,7 +39,7 @@ struct Arguments {
 enum Command {
     /// Run the operator: create and maintain the groups that the cluster's resources describe.
     Run(Box<run::Args>),
-    /// Write the definitions of the custom resources, one file each.
+    /// Write the CustomResourceDefinitions (CRDs), one file each.
     Crds {
         /// The folder to write to; it is created if it is missing.
         #[arg(long, value_name = "DIR", default_value = "crds")]
@@ -59,6 +59,6 @@ fn main() -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The operator mostly waits. On large nodes a thread for each processor would cost memory and do nothing:
-/// the allocator keeps a heap for each.
+/// Worker threads. The operator mostly waits, and one thread per CPU would waste memory on large nodes, because the
+/// allocator keeps a heap per thread.
 const THREADS: usize = 2;

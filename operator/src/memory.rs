@@ -1,5 +1,5 @@
-//! What the operator remembers of each resource between two rounds. All of it may be lost at any time: a
-//! restarted operator finds everything again.
+//! Per-resource state that the operator keeps in memory between reconciles. It may be lost at any time: a restarted
+//! operator rebuilds it by observation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,10 +19,10 @@ use crate::plan::slices::SliceState;
 /// An object's kind and name.
 pub(crate) type ChildKey = (String, String);
 
-/// Something that was seen, and since when it has been the same; `None` before it is seen.
+/// An observed value, and since when it has been unchanged; `None` before the first observation.
 pub(crate) type Since<T> = Option<(T, Instant)>;
 
-/// Notes what is seen now. Returns for how long it has been the same.
+/// Records the current observation, and returns for how long it has been unchanged.
 pub(crate) fn lasting<T: PartialEq>(since: &mut Since<T>, seen: T, now: Instant) -> Duration {
     match since {
         Some((known, since)) if *known == seen => now - *since,
@@ -33,23 +33,22 @@ pub(crate) fn lasting<T: PartialEq>(since: &mut Since<T>, seen: T, now: Instant)
     }
 }
 
-/// What is remembered of one resource.
+/// The in-memory state of one resource.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     /// What was last applied of each child object.
     pub applied: BTreeMap<ChildKey, Applied>,
-    /// Identity that the leader made for a new member, until it is handed over to that member.
+    /// Identity that the leader allocated for a new member, until it is sent to that member.
     pub offer: Option<Offer>,
-    /// Token of the admin API, and the mark whether the group was founded; `None` before they are read.
+    /// The admin token and the bootstrap marker; `None` before they are read.
     pub secret: Option<(String, Initialization)>,
-    /// What the renewal of the certificates between members waits for, if for anything, and when it was last
-    /// checked.
+    /// What the rotation of the peer certificates is waiting for, if anything, and when it was last checked.
     pub renewal: Option<(Option<String>, Instant)>,
-    /// Whether the NetworkPolicies were deleted, since the resource wants none.
+    /// Whether the NetworkPolicies have been deleted because the resource disables them.
     pub has_no_network_policy: bool,
-    /// The ConfigMaps that were kept when all others were deleted.
+    /// The ConfigMaps that were current when the old ones were last pruned.
     pub pruned_for: Vec<String>,
-    /// What the volume claims of each StatefulSet were last brought in line with, by its name.
+    /// The state that each StatefulSet's volume claims were last reconciled against, by StatefulSet name.
     pub claims: BTreeMap<String, Wanted>,
     /// The states of the leader's EndpointSlices.
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
@@ -58,22 +57,22 @@ pub(crate) struct Memory {
     pub progress: Since<Progress>,
     /// Whether pods are missing.
     pub are_pods_missing: Since<bool>,
-    /// Rounds that failed in a row.
+    /// Number of consecutive failed reconciles.
     pub failures: u32,
     /// The last error that was logged, so that it is not logged again at each retry.
     pub complaint: String,
 }
 
-/// What was applied of a child.
+/// Fingerprint of the last apply of a child object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Applied {
     /// A hash of the object as it was sent.
     pub hash: [u8; 32],
-    /// The `version` of the object after that.
+    /// The object's [`version`] after the apply.
     pub version: String,
 }
 
-/// The memories of all resources, by UID.
+/// The in-memory state of all resources, by UID.
 #[derive(Debug, Default)]
 pub(crate) struct Memories {
     entries: Mutex<BTreeMap<String, Entry>>,
@@ -85,24 +84,24 @@ struct Entry {
     seen: Seen,
 }
 
-/// What was seen of a resource's children since the last round.
+/// Watch events of a resource's children since the last reconcile.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     /// Versions that the watches reported; `None` for a child that was deleted.
     versions: BTreeMap<ChildKey, Option<String>>,
-    /// Whether a watch began anew, and may have missed something.
+    /// Whether a watch restarted and may have missed events.
     is_incomplete: bool,
 }
 
 impl Memories {
-    /// The memory of a resource, with the versions of its children that were seen since it was last taken.
+    /// Returns a resource's state, and drains the watch events of its children.
     pub(crate) fn take(&self, uid: &str) -> (Arc<tokio::sync::Mutex<Memory>>, Seen) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry(uid.to_owned()).or_default();
         (Arc::clone(&entry.memory), std::mem::take(&mut entry.seen))
     }
 
-    /// Notes a watch event of a child.
+    /// Records a watch event of a child.
     pub(crate) fn saw<K>(&self, event: &watcher::Event<K>)
     where
         K: Resource<DynamicType = ()>,
@@ -129,7 +128,8 @@ impl Memories {
         let key = (K::kind(&()).into_owned(), child.name_any());
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         for owner in child.owner_references() {
-            // A resource without an entry had no round yet: its first round applies every child anyway.
+            // A resource without an entry has not been reconciled yet, and its first reconcile applies every child
+            // anyway.
             if let Some(entry) = entries.get_mut(&owner.uid) {
                 entry.seen.versions.insert(key.clone(), version.clone());
             }
@@ -161,8 +161,8 @@ impl Memory {
     }
 }
 
-/// Changes when somebody changes what an object should be. That is the generation, which ignores the status,
-/// or the resource version for kinds that have no generation.
+/// A version that changes when an object's desired state changes: its generation, which ignores the status, or its
+/// resource version for kinds without a generation.
 pub(crate) fn version<K: Resource>(object: &K) -> String {
     let meta = object.meta();
     match meta.generation {

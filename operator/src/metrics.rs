@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use crate::kinds::Group;
 use conditions::Conditions;
 
-/// What the operator counts. Cheap to clone; clones count together.
+/// The operator's Prometheus metrics. Cheap to clone; clones share the counters.
 #[derive(Debug, Clone)]
 pub(crate) struct Metrics {
     registry: Registry,
@@ -97,8 +97,8 @@ impl Metrics {
         })
     }
 
-    /// Adds the conditions of a kind's resources to the metrics, as they are at each scrape. The counters of
-    /// its rounds start at 0.
+    /// Exports the conditions of a kind's resources, read at each scrape, and initializes the kind's reconcile counters
+    /// to 0.
     pub(crate) fn show<K: Group>(&self, resources: Store<K>) {
         for result in ["ok", "error"] {
             self.reconciles.with_label_values(&[&*K::kind(&()), result]);
@@ -106,7 +106,7 @@ impl Metrics {
         self.conditions.show(resources);
     }
 
-    /// Counts one round.
+    /// Records one reconcile.
     pub(crate) fn reconciled(&self, kind: &str, took: Duration, is_ok: bool) {
         let result = if is_ok { "ok" } else { "error" };
         self.reconciles.with_label_values(&[kind, result]).inc();
@@ -132,7 +132,7 @@ impl Metrics {
             .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// From now on `/readyz` answers with status 200.
+    /// Makes `/readyz` return 200.
     pub(crate) fn set_ready(&self) {
         self.is_ready.store(true, Ordering::Relaxed);
     }
@@ -160,7 +160,7 @@ pub(crate) async fn serve(address: SocketAddr, metrics: Metrics) -> anyhow::Resu
         .context("serving metrics and probes")
 }
 
-/// Binds the port. `[::]` takes both IP families; on nodes without IPv6 it takes IPv4 alone.
+/// Binds the port. `[::]` accepts both IP families, and falls back to IPv4 on nodes without IPv6.
 async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
     match TcpListener::bind(address).await {
@@ -171,8 +171,8 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// Ready means that it can take over: it reached the API server and found the custom resource definitions.
-/// Whether it works or stands by does not matter.
+/// The operator is ready when it could take over: it has reached the API server and found the CRDs. Standby replicas
+/// are ready too.
 async fn readyz(State(metrics): State<Metrics>) -> Response {
     if metrics.is_ready.load(Ordering::Relaxed) {
         "ok\n".into_response()

@@ -11,29 +11,29 @@ use crate::ip_family::IpFamily;
 /// The field manager of all fields but the status.
 pub(crate) const MANAGER: &str = "quorate-operator";
 
-/// Label selector for all objects that this operator made.
+/// Label selector for all objects that the operator creates.
 pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by=quorate-operator";
 
 /// Value of the label `endpointslice.kubernetes.io/managed-by` on the leader's slice. With it no controller
 /// of Kubernetes touches the slice, and the admission policy recognises it.
 pub(crate) const SLICE_MANAGER: &str = "quorate.dev";
 
-/// Annotation of a resource. With the value `true` the operator looks on and changes nothing.
+/// Annotation of a resource. With the value `true`, the operator only observes and changes nothing.
 pub(crate) const PAUSE_ANNOTATION: &str = "quorate.dev/pause";
 
-/// Label of backups that a schedule asked for. They are removed when enough newer ones are there.
+/// Label of scheduled backups, which are subject to retention.
 pub(crate) const SCHEDULED_LABEL: &str = "quorate.dev/scheduled";
 
-/// Annotation of the group's secret that says whether the group exists. The status says it too, but a status
-/// can be lost: a backup that is restored does not have it.
+/// Annotation of the group's Secret that holds the bootstrap marker. The status has a copy, but is lost when the
+/// resource is restored from a cluster backup.
 pub(crate) const INITIALIZATION_ANNOTATION: &str = "quorate.dev/initialization";
 
 /// Annotation of a volume claim: the UUID of the group whose data it holds. The operator deletes no claim of another group.
 pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 
-/// Annotation of the StatefulSet: generation of the custom resource for which it was made. Until this is the
-/// newest one, nobody knows whether pods must be replaced. The pod template does not have it, so a change
-/// replaces no pod. A scheduled backup has it too: one that failed is retried when the resource changes.
+/// Annotation of the StatefulSet: the generation of the custom resource that it was built from. Until it is current,
+/// the operator cannot tell whether pods must be replaced. It is not on the pod template, so changing it restarts no
+/// pod. Scheduled backups have it too: a failed one is retried when the resource changes.
 pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 
 /// Annotation of the StatefulSet: hash of the configuration in its pod template, which the operator does not keep in memory.
@@ -41,12 +41,12 @@ pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 /// On the Job of a backup it is the hash of the Job's specification.
 pub(crate) const CONFIG_ANNOTATION: &str = "quorate.dev/configuration";
 
-/// Annotation of pods, with a hash of certificates. Former operators replaced a hub's pods by changing it. Where
-/// the pod template has it, it stays: without it the pods would be replaced once more.
+/// Legacy pod annotation with a hash of the certificates, which earlier operators changed to restart a hub's pods. An
+/// existing one is preserved, because removing it would restart the pods again.
 pub(crate) const CERTIFICATES_ANNOTATION: &str = "quorate.dev/certificates";
 
-/// Annotation of the StatefulSet that repeats [`CERTIFICATES_ANNOTATION`], because the operator does not keep the
-/// pod template in memory.
+/// Annotation of the StatefulSet with a copy of [`CERTIFICATES_ANNOTATION`], because the operator does not keep the pod
+/// template in memory.
 pub(crate) const PODS_CERTIFICATES_ANNOTATION: &str = "quorate.dev/pods-certificates";
 
 /// Port at which a member listens to its peers, in every pod.
@@ -70,12 +70,12 @@ pub(crate) const TOKEN_DIR: &str = "/etc/quorate/token";
 /// Key of the token in its Secret, and name of the mounted file.
 pub(crate) const TOKEN_KEY: &str = "token";
 
-/// Key, in the token's Secret, of the encryption key for passwords. Whoever loses it loses the passwords.
+/// Key of the password encryption key in the token's Secret. The stored passwords cannot be decrypted without it.
 pub(crate) const PASSWORD_KEY: &str = "password-key";
 
 /// Where the certificates between peers are mounted.
 pub(crate) const PEER_TLS_DIR: &str = "/etc/quorate/peer-tls";
-/// Name of the pods' volume that is mounted there.
+/// Name of the volume that is mounted at [`PEER_TLS_DIR`].
 pub(crate) const PEER_TLS_VOLUME: &str = "peer-tls";
 
 /// Where Kubernetes' clients look for their credentials.
@@ -87,17 +87,17 @@ pub(crate) const SECRET_MODE: i32 = 0o440;
 /// Name of the volume claim in the StatefulSet's template.
 pub(crate) const DATA_CLAIM: &str = "data";
 
-/// Name of the container that takes a backup, and says in its termination message what it did.
+/// Name of the container that takes a backup and reports the result in its termination message.
 pub(crate) const BACKUP_CONTAINER: &str = "backup";
 
 /// Name of the container that test-restores a backup.
 pub(crate) const TRIAL_CONTAINER: &str = "trial";
 
-/// What names a group, and a set of pods in it: its members, or the caches at one place. The names and addresses of its
-/// objects follow from it.
+/// Identifies a group and one set of its pods: the members, or the edge caches at one site. All object names and
+/// addresses are derived from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Names {
-    /// The resource's name. Most objects' names begin with it.
+    /// The resource's name, which is the prefix of most object names.
     pub resource: String,
     /// The resource's namespace, and that of all its objects.
     pub namespace: String,
@@ -105,12 +105,12 @@ pub(crate) struct Names {
     pub kind: ServiceKind,
     /// DNS domain of the cluster, such as `cluster.local`.
     pub cluster_domain: String,
-    /// The entry of the resource's `caches` whose pods are meant; `None` for the members.
+    /// Name of the entry of `caches` that these pods belong to; `None` for the members.
     pub cache: Option<String>,
 }
 
 impl Names {
-    /// The names of the caches at one place.
+    /// The names for the edge caches at one site.
     pub(crate) fn of_cache(&self, entry: String) -> Self {
         Self {
             cache: Some(entry),
@@ -128,7 +128,7 @@ impl Names {
         BTreeMap::from([
             ("app.kubernetes.io/name".to_owned(), "quorate".to_owned()),
             ("app.kubernetes.io/component".to_owned(), component),
-            // Not the resource's name on caches: people select members by this label alone.
+            // On caches this is not the resource's name, because users select the members by this label alone.
             ("app.kubernetes.io/instance".to_owned(), self.stateful_set()),
         ])
     }
@@ -152,8 +152,8 @@ impl Names {
         members.pod_labels()
     }
 
-    /// The labels of backup pods and their Jobs. They differ from the members': Services select by those, and people by
-    /// the `instance` alone.
+    /// Labels of backup Jobs and their pods. They differ from the members' labels, so that neither Services nor users
+    /// who select by `instance` match them.
     pub(crate) fn backup_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels();
         for name in ["app.kubernetes.io/component", "app.kubernetes.io/instance"] {
@@ -182,7 +182,7 @@ impl Names {
         }
     }
 
-    /// What the names of all StatefulSets with the group's caches begin with.
+    /// Name prefix of the StatefulSets of the group's edge caches.
     pub(crate) fn caches_prefix(&self) -> String {
         format!("{}-cache-", self.resource)
     }
@@ -212,7 +212,7 @@ impl Names {
     pub(crate) fn pods_service(&self) -> String {
         match &self.cache {
             None => self.members_service(),
-            // Not `-cache-`, with which the names of the clients' Services begin.
+            // Not `-cache-`, which is the prefix of the caches' client Services.
             Some(entry) => format!("{}-caches-{entry}", self.resource),
         }
     }
@@ -222,8 +222,8 @@ impl Names {
         format!("{}-read", self.resource)
     }
 
-    /// The Service of the leader alone. It exists only if the clients' Service, which has the group's name,
-    /// leads to every member.
+    /// The leader-only Service. It exists only if the client Service, which has the group's name, routes to every
+    /// member.
     pub(crate) fn leader_service(&self) -> String {
         format!("{}-leader", self.resource)
     }
@@ -233,18 +233,17 @@ impl Names {
         format!("{}-leader-{}", self.resource, family.name().to_lowercase())
     }
 
-    /// Secret with the token for requests that change something. Its annotation remembers that the group was
-    /// founded.
+    /// The Secret with the admin token. An annotation on it holds the bootstrap marker.
     pub(crate) fn token_secret(&self) -> String {
         format!("{}-token", self.resource)
     }
 
-    /// Secret with the copy of the key for passwords. It outlives the resource, as the volumes may do.
+    /// The Secret with the copy of the password key. It outlives the resource, as the volumes may.
     pub(crate) fn password_key_secret(&self) -> String {
         format!("{}-password-key", self.resource)
     }
 
-    /// Secret with the authority of the certificates between peers, and its key. Members do not get it.
+    /// The Secret with the peer CA's certificate and key. Members do not mount it.
     pub(crate) fn authority_secret(&self) -> String {
         format!("{}-peer-ca", self.resource)
     }
@@ -281,8 +280,7 @@ impl Names {
         format!("{}:{PEER_PORT}", self.host(pod))
     }
 
-    /// `host:port` of a member's admin port, for people. A member that refuses a request because it does not
-    /// lead names the leader's.
+    /// `host:port` of a member's admin port, by DNS name. Followers return the leader's when they redirect a request.
     pub(crate) fn admin_address(&self, pod: &str) -> String {
         format!("{}:{ADMIN_PORT}", self.host(pod))
     }
@@ -296,7 +294,7 @@ impl Names {
         )
     }
 
-    /// The members of a group of this size, or as many caches.
+    /// The desired members (or edge caches) for this number of replicas.
     pub(crate) fn members(&self, replicas: i32) -> Vec<WantedMember> {
         (0..replicas)
             .map(|ordinal| {

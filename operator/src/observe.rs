@@ -1,4 +1,4 @@
-//! Observes a group: its objects as they were last watched, and the answers of its members. Does I/O.
+//! Observes a group: its objects from the watch caches, and its members' statuses. Does I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,11 +28,11 @@ use crate::validate::{Storage, Validated};
 /// Watched objects that belong to one kind of resource, in one namespace or in all.
 #[derive(Debug, Clone)]
 pub(crate) struct Stores {
-    /// Pods, without the fields that nobody reads.
+    /// Pods, trimmed to the fields that the operator reads.
     pub pods: Store<core::Pod>,
     /// StatefulSets, without their pod templates.
     pub stateful_sets: Store<apps::StatefulSet>,
-    /// The EndpointSlices that lead clients to the leaders.
+    /// The EndpointSlices that route clients to the leaders.
     pub slices: Store<EndpointSlice>,
 }
 
@@ -48,40 +48,40 @@ impl Stores {
     }
 }
 
-/// What the secret of a group says.
+/// The contents of a group's Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GroupSecret {
-    /// Token that members require for requests that change something.
+    /// Bearer token that members require for mutating admin requests.
     pub token: String,
-    /// The mark whether the group was founded.
+    /// The bootstrap marker.
     pub initialization: Initialization,
-    /// Version for compare-and-swap writes. Empty if the secret was remembered, not read.
+    /// Resource version for compare-and-swap writes. Empty if the Secret came from memory.
     pub resource_version: String,
 }
 
 /// Why a group's secret could not be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadSecret {
-    /// The API server did not answer, or refused.
+    /// The API server was unreachable or rejected the request.
     #[error("the secret {name} cannot be read")]
     Api {
         name: String,
         #[source]
         source: kube::Error,
     },
-    /// The secret belongs to something else.
+    /// The Secret has another owner.
     #[error(transparent)]
     NotOurs(#[from] NotOurs),
     /// The secret does not hold what this operator writes.
     #[error("the secret {name} {why}")]
     Unusable {
         name: String,
-        /// What is wrong, and what helps.
+        /// What is wrong, and how to fix it.
         why: &'static str,
     },
 }
 
-/// Reads the group's secret; none before it is made.
+/// Reads the group's Secret; `None` if it does not exist yet.
 pub(crate) async fn group_secret(
     client: Client,
     group: &Validated,
@@ -122,8 +122,8 @@ pub(crate) async fn group_secret(
     }))
 }
 
-/// The volumes of the group's members that are older than the resource: a deleted one of the same name left
-/// them. Claims that somebody made by hand are not among them.
+/// Finds member volumes that are older than the resource, left by a deleted resource of the same name. Manually created
+/// claims are excluded.
 pub(crate) async fn old_volumes(client: Client, group: &Validated) -> Result<Vec<OldVolume>, kube::Error> {
     let (Storage::Persistent { .. }, Some(created)) = (&group.storage, &group.created) else {
         return Ok(Vec::new());
@@ -150,7 +150,7 @@ pub(crate) async fn old_volumes(client: Client, group: &Validated) -> Result<Vec
     Ok(old)
 }
 
-/// What the API server answered last when the controller of StatefulSets tried to make these pods.
+/// The API server's latest reason for rejecting the pods of this StatefulSet, taken from its events.
 pub(crate) async fn refusal(
     client: Client,
     group: &Validated,
@@ -196,24 +196,24 @@ fn last_refusal(events: &[core::Event], missing: &[String]) -> Option<String> {
     Some(shortened(why))
 }
 
-/// An object that has the name of one of the group's objects, but belongs to somebody else. It is left alone.
+/// An object that has a name the group needs, but another owner. The operator leaves it alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the {kind} {name} {whose}")]
 pub(crate) struct NotOurs {
     pub kind: String,
     pub name: String,
-    /// Whose it is, and what helps.
+    /// Who owns the object, and how to resolve the conflict.
     pub whose: String,
 }
 
 impl NotOurs {
-    /// Fails if the resource does not control this object. The error never tells anybody to delete what
-    /// belongs to another resource.
+    /// Fails if the resource does not control this object. The error never advises deleting an object that another
+    /// resource owns.
     pub(crate) fn check<K: Resource<DynamicType = ()>>(object: &K, group: &Validated) -> Result<(), Self> {
         Self::check_kind(object, &K::kind(&()), group)
     }
 
-    /// The same as `check`, for an object whose type does not tell its kind.
+    /// Like `check`, for an object whose Rust type does not determine its kind.
     pub(crate) fn check_kind<K: Resource>(object: &K, kind: &str, group: &Validated) -> Result<(), Self> {
         if is_owned(object, &group.owner.uid) {
             return Ok(());
@@ -251,7 +251,7 @@ pub(crate) fn is_owned<K: Resource>(object: &K, owner_uid: &str) -> bool {
         .any(|owner| owner.uid == owner_uid && owner.controller == Some(true))
 }
 
-/// Looks at the group's objects, and asks its members.
+/// Reads the group's objects from the watch caches, and requests every member's status.
 pub(crate) async fn observe(
     group: &Validated,
     stores: &Stores,
@@ -260,8 +260,7 @@ pub(crate) async fn observe(
     offer: Option<Offer>,
 ) -> Observed {
     let stateful_set = stateful_set(group, stores);
-    // Without a StatefulSet its pods may still be there. Before a group hibernates, pods of members that left it have to
-    // end.
+    // Pods can outlive their StatefulSet. Also, the pods of removed members must terminate before a group hibernates.
     let seats = stateful_set
         .as_ref()
         .filter(|_| !group.hibernates)
@@ -307,7 +306,7 @@ pub(crate) fn places<'a>(pods: impl Iterator<Item = &'a Pod>) -> Vec<Place> {
     .collect()
 }
 
-/// The leader's pod, to which clients should be led; `None` if no leader serves or its pod is not known.
+/// The leader's pod, which clients should be routed to; `None` if no leader serves or its pod is unknown.
 pub(crate) fn leader_endpoint(observed: &Observed) -> Option<LeaderEndpoint> {
     let leader = observed.leader()?;
     let pod = observed.pods.get(&leader.name)?;
@@ -367,7 +366,7 @@ fn caches(group: &Validated, stores: &Stores) -> BTreeMap<String, CacheSet> {
 
 fn read(found: &apps::StatefulSet) -> StatefulSet {
     let status = found.status.clone().unwrap_or_default();
-    // Until its controller has seen the newest change, its revision is that of the change before.
+    // Until the StatefulSet controller has observed the latest change, the reported revision is stale.
     let is_seen =
         status.observed_generation.is_some() && status.observed_generation == found.metadata.generation;
     let spec = found.spec.as_ref();
@@ -454,7 +453,7 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
     }
 }
 
-/// Why a container does not run, when Kubernetes has given up for the moment.
+/// Why a container is not running, if Kubernetes is backing off or cannot start it.
 fn container_trouble(pod: &str, status: &core::PodStatus) -> Option<String> {
     status.container_statuses.iter().flatten().find_map(|container| {
         let waiting = container.state.as_ref()?.waiting.as_ref()?;
@@ -487,7 +486,7 @@ fn seconds_since(time: Option<&Time>, now: Timestamp) -> i64 {
     time.map_or(0, |time| (now.as_second() - time.0.as_second()).max(0))
 }
 
-/// Reasons of a waiting container that do not pass by themselves soon.
+/// Waiting reasons of a container that are unlikely to resolve by themselves.
 const TROUBLES: [&str; 8] = [
     "CrashLoopBackOff",
     "ImagePullBackOff",
@@ -499,14 +498,14 @@ const TROUBLES: [&str; 8] = [
     "RunContainerError",
 ];
 
-/// Events that are read of one object. Repetitions are counted in one event, so there are few.
+/// Maximum number of events read per object. Kubernetes aggregates duplicates, so there are few.
 const EVENTS_MAX: u32 = 50;
 
-/// Characters of a Kubernetes message that are quoted in a condition.
+/// Maximum characters of a Kubernetes message quoted in a condition.
 const MESSAGE_CHARS_MAX: usize = 300;
 
-/// Pods of a group that are looked at. A group has seven members at most, and may be between two sizes; more
-/// is an edited StatefulSet.
+/// Maximum number of pods observed per group. A group has at most seven members and may be scaling; more pods mean a
+/// manually edited StatefulSet.
 const PODS_MAX: i32 = 16;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! What comes next for a group. Pure.
+//! Plans the next action for a group. Pure.
 //!
-//! Membership first (`operator_api::membership`), then the pods: never two things at once, and nothing that
-//! costs a group its quorum. Every action is safe to repeat, and is decided from what was just seen.
+//! Membership changes come first (`operator_api::membership`), then pod replacements. The plan never does two things at
+//! once, and never costs a group its quorum. Every action is safe to retry, and is decided from a fresh observation.
 
 pub(crate) mod backups;
 pub(crate) mod caches;
@@ -24,25 +24,25 @@ use operator_api::resources::Quantity;
 
 use crate::validate::Validated;
 
-/// A member's pod, as far as decisions need it.
+/// The fields of a member's pod that the planner needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Pod {
-    /// The member has the same name.
+    /// Name of the pod and of its member.
     pub name: String,
     pub uid: String,
-    /// Revision of the StatefulSet from which it was created.
+    /// The StatefulSet revision that the pod was created from.
     pub revision: String,
     /// Name of its node; `None` until it is scheduled.
     pub node: Option<String>,
     pub addresses: Vec<String>,
-    /// For how many seconds it has been ready; none when it is not.
+    /// Seconds for which the pod has been ready; `None` if it is not ready.
     pub ready_seconds: Option<i64>,
-    /// For how many seconds it has not been ready; 0 when it is.
+    /// Seconds for which the pod has been unready; 0 if it is ready.
     pub unready_seconds: i64,
     pub is_terminating: bool,
-    /// Whether it has the volume with the certificates between members.
+    /// Whether the pod mounts the peer certificates.
     pub has_certificates: bool,
-    /// Why it cannot run, in a sentence; none when nothing is known to be wrong.
+    /// Why the pod cannot run; `None` if no problem is known.
     pub trouble: Option<String>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct StatefulSet {
     pub replicas: i32,
     /// The size of the volumes that new pods get; none without volumes.
     pub volume_size: Option<Quantity>,
-    /// Whether it is being deleted. It is then created again around its running pods.
+    /// Whether the StatefulSet is being deleted. It is then recreated and adopts the running pods.
     pub is_terminating: bool,
     /// Generation of the custom resource for which it was last applied.
     pub of_generation: Option<i64>,
@@ -69,12 +69,12 @@ pub(crate) struct StatefulSet {
 }
 
 impl StatefulSet {
-    /// Whether its template is what the resource asks for.
+    /// Whether the pod template matches the resource's current spec.
     pub(crate) fn is_current(&self, group: &Validated) -> bool {
         self.of_generation == group.generation && self.config_hash.as_ref() == Some(&group.config_hash)
     }
 
-    /// Names of the pods that it should have but that do not exist.
+    /// Names of the StatefulSet's pods that do not exist.
     pub(crate) fn missing<'a>(&self, group: &'a Validated, pods: &'a BTreeMap<String, Pod>) -> Vec<String> {
         (0..self.replicas)
             .map(|ordinal| group.names.pod(ordinal))
@@ -83,38 +83,37 @@ impl StatefulSet {
     }
 }
 
-/// The StatefulSet of the caches at one place.
+/// The StatefulSet of the edge caches at one site.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CacheSet {
     pub stateful_set: StatefulSet,
-    /// How many pods it has, with those that end.
+    /// Number of pods, including terminating ones.
     pub pods: i32,
-    /// How many of its caches serve.
+    /// Number of ready pods.
     pub ready: i32,
-    /// Whether all its pods have its newest revision.
+    /// Whether all pods have the newest revision.
     pub is_rolled_out: bool,
 }
 
 /// What was observed of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Observed {
-    /// Its pods by name.
+    /// The members' pods, by name.
     pub pods: BTreeMap<String, Pod>,
-    /// Its StatefulSet, once there is one.
+    /// The members' StatefulSet, if it exists.
     pub stateful_set: Option<StatefulSet>,
-    /// The StatefulSets of its caches by name, also of places that the resource does not have any more.
+    /// The StatefulSets of the edge caches by name, including those of sites that were removed from the resource.
     pub caches: BTreeMap<String, CacheSet>,
-    /// The durable mark whether the group was founded.
+    /// The durable bootstrap marker.
     pub initialization: Initialization,
-    /// The status that each member reported, or `None` without an answer. Has every pod, and every member
-    /// that should have one.
+    /// Each member's status, or `None` if it is unreachable. Has an entry for every pod and every desired member.
     pub answers: BTreeMap<String, Option<MemberStatus>>,
-    /// Identity that the leader made for a new member, until it is handed over to that member.
+    /// Identity that the leader allocated for a new member, until it is sent to that member.
     pub offer: Option<Offer>,
 }
 
 impl Observed {
-    /// The member that leads and is heard by a quorum.
+    /// The member that is the leader and holds its lease.
     pub(crate) fn leader(&self) -> Option<&MemberStatus> {
         self.answers
             .values()
@@ -139,14 +138,14 @@ impl Observed {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
     Nothing,
-    /// A step of the group's membership, by its admin API.
+    /// Execute a membership step through the admin API.
     Membership(Step),
-    /// Delete a pod: its successor has the newest revision.
+    /// Delete a pod, so that it is recreated with the newest revision.
     Replace {
         pod: String,
         /// UID of the pod: a newer pod of the same name must not be deleted.
         uid: String,
-        /// Why, for people.
+        /// The reason, for the event.
         why: String,
     },
     /// Delete a pod and its disk: its node id was removed from the group and never comes back.
@@ -155,7 +154,7 @@ pub(crate) enum Action {
         /// UID of the pod: a newer pod of the same name must not be deleted.
         uid: String,
     },
-    /// Ask for larger volumes, and make the StatefulSet anew around its pods.
+    /// Expand the volumes, and recreate the StatefulSet without restarting its pods.
     GrowVolumes {
         /// Name of the StatefulSet: that of the members, or of some caches.
         stateful_set: String,
@@ -168,14 +167,14 @@ pub(crate) enum Action {
     },
 }
 
-/// How far the group is from what is wanted.
+/// How far the group is from its desired state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// It is as wanted.
+    /// The group matches its spec.
     Complete,
-    /// Work is under way, or waits for something. Holds a reason in one word, and a sentence.
+    /// A change is in progress or waiting. Holds the condition's reason and message.
     Moving(&'static str, String),
-    /// A person must help. Holds a reason in one word, and a sentence.
+    /// An administrator must intervene. Holds the condition's reason and message.
     Halted(&'static str, String),
 }
 
@@ -191,13 +190,13 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Whether the group is to have no pod: it hibernates.
+    /// Whether the group hibernates and so should have no pods.
     pub(crate) const fn is_hibernation(&self) -> bool {
         self.pods == 0
     }
 
-    /// Reports a complete group as moving while the renewal of its certificates waits for something. Members that hibernate
-    /// read the newest ones when they start.
+    /// Reports an otherwise complete group as progressing while its certificate rotation is waiting. A hibernating
+    /// group is exempt: its members read the newest certificates when they start.
     pub(crate) fn wait_for_certificates(&mut self, what: Option<String>) {
         if let Some(what) = what
             && self.progress == Progress::Complete
@@ -208,7 +207,7 @@ impl Plan {
     }
 }
 
-/// Decides what to do next for a group, and tells how far the group is.
+/// Decides the next action for a group, and reports its progress.
 pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     if let Some(plan) = hibernation::next(group, observed) {
         return plan;
@@ -234,8 +233,8 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     let upgrade = upgrade::next(group, observed, &step);
     let upgrading = upgrade.as_ref().and_then(|upgrade| upgrade.pod.clone());
     let (action, progress) = match (membership_action(observed, &step), upgrade) {
-        // A change of the membership is finished first. While it can only wait, an upgrade may go on: perhaps
-        // the members cannot run with their version at all.
+        // Membership changes take priority. While they can only wait, an upgrade may proceed, because the members may
+        // be unable to run their current version at all.
         (Some(action), _) => (action, membership_progress(group, observed, &step)),
         (None, Some(upgrade)) => (upgrade.action, upgrade.progress),
         (None, None) => volumes::next(group, observed.stateful_set.as_ref())
@@ -259,9 +258,9 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     }
 }
 
-/// Whether too few members have answered to found the group. Without the mark, only the members' disks can
-/// tell that a group exists. A majority of empty disks proves that there is nothing to lose. With fewer
-/// answers, a group that lost its mark and one disk could be founded twice.
+/// Whether too few members have responded to bootstrap the group safely. Without the bootstrap marker, only the
+/// members' disks show whether a group exists, and a majority of empty disks proves that it does not. With fewer
+/// responses, a group that lost its marker and one disk could be bootstrapped twice.
 fn is_too_early(group: &Validated, observed: &Observed) -> bool {
     let answered = observed.answers.values().flatten().count();
     observed.initialization == Initialization::Never && answered <= group.replicas_usize() / 2
@@ -273,7 +272,7 @@ fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
     let wanted = group.replicas;
     let there = match &observed.stateful_set {
         Some(found) => found.replicas,
-        // The StatefulSet was deleted, by us or by somebody else: its pods are still members.
+        // The StatefulSet was deleted, by the operator or by a user, but its pods are still members.
         None => observed
             .pods
             .keys()
@@ -289,8 +288,8 @@ fn pods(group: &Validated, observed: &Observed, step: &Step) -> i32 {
     }
 }
 
-/// How many pods it takes to run every voter of a group without a leader; 0 if it has one. A StatefulSet that was scaled
-/// or deleted by hand may lack voters that the resource no longer asks for, and that an election needs.
+/// Number of pods needed to run every voter of a leaderless group; 0 if it has a leader. A StatefulSet that was scaled
+/// or deleted by hand may lack voters that the resource no longer wants, but that an election needs.
 fn pods_of_voters(group: &Validated, observed: &Observed) -> i32 {
     if observed.leader().is_some() {
         return 0;
@@ -304,7 +303,7 @@ fn pods_of_voters(group: &Validated, observed: &Observed) -> i32 {
     highest.map_or(0, |highest| highest.saturating_add(1))
 }
 
-/// The action for a membership step; `None` if an upgrade may go on meanwhile.
+/// The action for a membership step; `None` if an upgrade may proceed in the meantime.
 fn membership_action(observed: &Observed, step: &Step) -> Option<Action> {
     match step {
         Step::Wait { .. } | Step::Stuck { .. } | Step::Done => None,
@@ -364,7 +363,7 @@ fn membership_progress(group: &Validated, observed: &Observed, step: &Step) -> P
     }
 }
 
-/// Progress of a group whose membership is right. Its pods may still be unready, or too many.
+/// Progress of a group whose membership is complete. Pods may still be unready or terminating.
 fn scaled_progress(group: &Validated, observed: &Observed) -> Progress {
     let waits_for = (0..group.replicas)
         .map(|ordinal| group.names.pod(ordinal))

@@ -1,4 +1,4 @@
-//! `quorate-operator run`: waits for the lease, then looks after every kind until it is asked to stop.
+//! `quorate-operator run`: waits for the leader election Lease, then runs the controllers until it gets a signal.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -29,10 +29,10 @@ use crate::members::Members;
 use crate::metrics::{self, Metrics};
 use crate::validate::Settings;
 
-/// What `quorate-operator run` takes. Every option may come from the environment.
+/// Arguments of `quorate-operator run`. Each can also be set in the environment.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The namespaces whose resources the operator maintains, separated by commas; by default all.
+    /// Comma-separated namespaces to watch; by default all.
     #[arg(
         long,
         env = "WATCH_NAMESPACES",
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// The address where metrics and probes are served.
     #[arg(long, env = "LISTEN", default_value = "[::]:8080", value_name = "ADDRESS")]
     listen: SocketAddr,
-    /// The members' image, for resources that name none.
+    /// The default image for members, used by resources that set no `image`.
     #[arg(long, env = "AGENT_IMAGE", value_name = "IMAGE")]
     agent_image: Option<String>,
     /// The DNS domain of the cluster.
@@ -56,12 +56,12 @@ pub(crate) struct Args {
     cluster_domain: String,
     /// The address of the API server's Service; Kubernetes sets it in every pod.
     ///
-    /// Its IP family is that of all resources that ask for none. Without it they get IPv4.
+    /// Its IP family is the default for resources that specify none. Without it, the default is IPv4.
     #[arg(long, env = "KUBERNETES_SERVICE_HOST", value_name = "ADDRESS")]
     service_host: Option<String>,
-    /// Labels of the members' PodMonitors, such as `release=prometheus`, separated by commas.
+    /// Comma-separated labels for the members' PodMonitors, such as `release=prometheus`.
     ///
-    /// Some installations of Prometheus take only PodMonitors that have a certain label.
+    /// Some Prometheus installations select PodMonitors by label.
     #[arg(
         long,
         env = "POD_MONITOR_LABELS",
@@ -70,17 +70,16 @@ pub(crate) struct Args {
         value_parser = label
     )]
     pod_monitor_labels: Vec<(String, String)>,
-    /// Seconds between two scrapes of a member by Prometheus, 1 to 3600; by default what Prometheus is set up
-    /// with.
+    /// Scrape interval for members in seconds, 1 to 3600; by default that of Prometheus.
     #[arg(long, env = "POD_MONITOR_INTERVAL_SECONDS", value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(1..=3600))]
     pod_monitor_interval_seconds: Option<i32>,
-    /// The operator's name in the lease, usually that of its pod; by default a random one.
+    /// This replica's identity in the Lease, usually its pod name; by default a random one.
     #[arg(long, env = "POD_NAME", value_name = "NAME")]
     pod_name: Option<String>,
-    /// The namespace of the lease; by default that of the operator's credentials.
+    /// The namespace of the Lease; by default that of the operator's credentials.
     #[arg(long, env = "POD_NAMESPACE", value_name = "NAMESPACE")]
     namespace: Option<String>,
-    /// The lease by which several operators agree which one works.
+    /// Name of the Lease for leader election among operator replicas.
     #[arg(
         long,
         env = "LEASE_NAME",
@@ -88,7 +87,7 @@ pub(crate) struct Args {
         value_name = "NAME"
     )]
     lease: String,
-    /// Which log lines are written to standard error, such as `info` or `info,kube=debug`.
+    /// Log filter, such as `info` or `info,kube=debug`. Logs go to standard error.
     #[arg(long, env = "LOG_LEVEL", default_value = "info", value_name = "FILTER")]
     log_level: String,
     /// The format of log lines.
@@ -99,13 +98,13 @@ pub(crate) struct Args {
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum LogFormat {
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Plain text for people.
+    /// Human-readable text.
     Text,
 }
 
-/// Runs until it is asked to stop, or loses its lease.
+/// Runs until the process gets a signal or loses the Lease.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     start_logging(&args)?;
     rustls::crypto::ring::default_provider().install_default().ok();
@@ -148,7 +147,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             tracing::info!(reason, "asked to stop");
             Ok(end(controllers, candidate).await)
         }
-        // The lease is lost, and another operator may be working: this one must not do anything more.
+        // The Lease is lost and another replica may be active, so this one must stop at once.
         () = candidate.keep() => Ok(ExitCode::FAILURE),
         ended = port.join_next() => Err(port_ended(ended)),
         _ = controllers.join_next() => bail!("a controller ended"),
@@ -159,7 +158,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 struct Controllers {
     running: JoinSet<()>,
     shared: Shared,
-    /// What each controller looks after: one namespace, or all.
+    /// The scope of each controller: one namespace, or `None` for all.
     scopes: Vec<Option<String>>,
 }
 
@@ -226,7 +225,7 @@ async fn stand_by(args: &Args, metrics: Metrics) -> anyhow::Result<(Shared, Cand
     Ok((shared, candidate))
 }
 
-/// Stops working, then lets another operator work at once.
+/// Stops the controllers, then releases the Lease so that another replica can take over at once.
 async fn end(mut controllers: JoinSet<()>, mut candidate: Candidate) -> ExitCode {
     controllers.shutdown().await;
     if tokio::time::timeout(RELEASE_TIMEOUT, candidate.release())
@@ -257,7 +256,7 @@ fn scopes(namespaces: &[String]) -> Vec<Option<String>> {
     named.into_iter().map(|name| Some(name.to_owned())).collect()
 }
 
-/// Waits until resources of a kind can be listed, and says what is missing until then.
+/// Waits until resources of a kind can be listed, and logs the error in the meantime.
 async fn reach(client: &Client, namespaces: &[String], kind: &Kind) {
     let resource = kind.api_resource();
     let api: Api<DynamicObject> = match scopes(namespaces).into_iter().next().flatten() {
@@ -283,8 +282,8 @@ async fn reach(client: &Client, namespaces: &[String], kind: &Kind) {
     }
 }
 
-/// Whether the Prometheus operator's definitions are installed. This is asked only at the start: if they are
-/// installed later, the operator needs a restart.
+/// Whether the Prometheus operator's CRDs are installed. Checked only at startup: if they are installed later, the
+/// operator needs a restart.
 async fn has_pod_monitors(client: &Client) -> bool {
     let resource = pod_monitor_resource();
     match client
@@ -312,9 +311,9 @@ fn start_logging(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Pause between two attempts to list resources. The API server or the definitions may come later than the
-/// operator.
+/// Interval between attempts to list resources. The API server or the CRDs may become available after the operator
+/// starts.
 const REACH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long giving back the lease may take at shutdown. Otherwise the lease expires by itself.
+/// Timeout for releasing the Lease at shutdown. If it passes, the Lease simply expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,7 +1,6 @@
-//! What the operator reports: conditions that a person can act on, and the members. Pure.
+//! Computes a resource's status: its conditions and its members. Pure.
 //!
-//! Nothing in it changes by itself: a group that nobody touches has the same status for ever, so that none is
-//! written.
+//! The status has no values that drift over time, so an idle group causes no status writes.
 
 mod caches;
 pub(crate) mod events;
@@ -27,13 +26,13 @@ pub(crate) struct Report<'a> {
     /// The group as it was seen.
     pub observed: &'a Observed,
     pub plan: &'a Plan,
-    /// The mark whether the group was founded, after this round's own writes.
+    /// The bootstrap marker, including this reconcile's own writes.
     pub initialization: &'a Initialization,
-    /// The pod that the Service leads to.
+    /// The pod that the Service routes to.
     pub route: Option<String>,
-    /// How the group's backups stand; `None` without an archive, and until the backups are listed.
+    /// State of the group's backups; `None` without an archive, and until the backups are listed.
     pub backups: Option<&'a Summary>,
-    /// What failed in this round, in a sentence.
+    /// The error of this reconcile, if any.
     pub problem: Option<&'a str>,
     /// For how many seconds the group's progress has been the same.
     pub stands_seconds: u64,
@@ -80,8 +79,8 @@ pub(crate) fn status(report: &Report<'_>, former: Option<&GroupStatus>, now: &Ti
     }
 }
 
-/// The status of a resource that the operator cannot work on: `reason` is one word, `why` a sentence. What
-/// `former` says about a running group stays as it was.
+/// The status of a resource that the operator cannot reconcile, with the conditions' `reason` and message `why`. What
+/// `former` says about a running group is preserved.
 pub(crate) fn blocked(
     former: Option<&GroupStatus>,
     generation: Option<i64>,
@@ -113,8 +112,8 @@ pub(crate) fn blocked(
     status
 }
 
-/// Whether a status must be written. `written` is what the operator wrote last, and how long ago. `stored` is
-/// what the watch has brought, which may still be older.
+/// Whether a status must be written. `written` is the operator's last write and its age. `stored` is the status from
+/// the watch cache, which may lag behind.
 pub(crate) fn must_be_written(
     status: &GroupStatus,
     written: Option<(&GroupStatus, Duration)>,
@@ -122,7 +121,7 @@ pub(crate) fn must_be_written(
 ) -> bool {
     let is_stored = stored == Some(status);
     match written {
-        // A status that the watch does not bring back was lost.
+        // If the watch does not deliver a written status in time, the status was lost.
         Some((written, age)) => written != status || (!is_stored && age >= WATCHED_WITHIN),
         None => !is_stored,
     }
@@ -185,8 +184,7 @@ fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, n
         .collect()
 }
 
-/// The summary of the other conditions: the leader serves clients, the Service leads to it, and every member
-/// is there.
+/// The `Ready` condition: the leader serves clients, the Service routes to it, and every member is ready.
 fn ready_verdict(report: &Report<'_>, ready: usize) -> Verdict {
     let wanted = report.group.replicas_usize();
     let verdict = |is_true, reason, message| Verdict::new("Ready", is_true, reason, message);
@@ -231,7 +229,7 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> Verdict {
 fn available(report: &Report<'_>) -> Verdict {
     let detail = |leader: &MemberStatus| leader.detail.clone();
     match report.observed.leader() {
-        // Its client port cannot be opened, for example.
+        // For example, the leader cannot open its client port.
         Some(leader) if !detail(leader).is_some_and(|detail| detail.serving) => {
             let why = detail(leader).and_then(|detail| detail.alarm);
             let why = why.unwrap_or_else(|| "it does not say why".to_owned());
@@ -277,7 +275,7 @@ fn leader_elected(report: &Report<'_>) -> Verdict {
     }
 }
 
-/// Goes on after who leads; `None` if nobody else led before.
+/// Suffix for the `LeaderElected` message that says how the leader took over; `None` if it had no predecessor.
 fn why_it_leads(succession: &Succession) -> Option<String> {
     let former = succession.former.as_ref()?;
     let seconds = Duration::from_millis(succession.pause_ms).as_secs_f64();
@@ -330,7 +328,7 @@ fn progressing(report: &Report<'_>) -> Verdict {
     }
 }
 
-/// Whether the group needs a person, or works with less than it should.
+/// The `Degraded` condition: the group needs an administrator, or runs with reduced redundancy.
 fn degraded(report: &Report<'_>) -> Verdict {
     let verdict = |reason, message| Verdict::new("Degraded", true, reason, message);
     if let Progress::Halted(reason, why) = &report.plan.progress {
@@ -391,7 +389,7 @@ fn degraded(report: &Report<'_>) -> Verdict {
     )
 }
 
-/// Which members the leader does not hear, or who else does not hear whom.
+/// Reason and message for `Degraded` if the leader cannot reach some members, or members cannot reach each other.
 fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, String)> {
     let leader = observed.leader()?;
     let neighbours = leader.detail.as_ref()?.neighbours.as_ref()?;
@@ -415,8 +413,8 @@ fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, Stri
     (!troubles.is_empty()).then(|| ("MembersDisconnected", troubles.join("; ")))
 }
 
-/// Warns whoever boots machines: behind address translation a new leader cannot send first, so a client must
-/// repeat its packet.
+/// The `ClientsMustRepeat` condition. Behind NAT a new leader cannot send first, so a transfer resumes only when the
+/// client retransmits.
 fn clients_must_repeat(report: &Report<'_>) -> Option<Verdict> {
     (report.group.names.kind == ServiceKind::Tftp).then(|| {
         if let Some(address) = report.group.agent.leader_addresses().next() {
@@ -434,7 +432,7 @@ fn clients_must_repeat(report: &Report<'_>) -> Option<Verdict> {
     })
 }
 
-/// Exists once a schedule has its first backup, and while any backup is in trouble.
+/// The `BackedUp` condition. It is present after a schedule's first backup, and while any backup has a problem.
 fn backed_up(standing: &Standing) -> Verdict {
     match standing {
         Standing::Kept(name) => Verdict::new("BackedUp", true, "Kept", format!("the archive has {name}")),
@@ -442,7 +440,8 @@ fn backed_up(standing: &Standing) -> Verdict {
     }
 }
 
-/// Exists only while the group is to have no pods: alerts about missing members look at that.
+/// The `Hibernated` condition. It is present only while the group should have no pods; alerts on missing members check
+/// it.
 fn hibernated(report: &Report<'_>) -> Option<Verdict> {
     let (is_true, reason) = match report.plan.progress {
         Progress::Complete => (true, "NoPods"),
@@ -497,7 +496,7 @@ fn members(report: &Report<'_>) -> Vec<MemberReport> {
         let seen = neighbours.members.iter().find(|member| member.name == name)?;
         Some(seen.state.clone())
     };
-    // Nobody waits for a member that hibernates.
+    // A hibernating member is not reported as missing.
     let is_there = |name: &str| !report.plan.is_hibernation() || observed.pods.contains_key(name);
     let answers = observed.answers.iter().filter(|(name, _)| is_there(name));
     let entries = answers.map(|(name, answer)| {
@@ -553,13 +552,13 @@ fn bounded(text: &str) -> String {
     text.chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
-/// How long the watch may take to bring back a status that the operator wrote.
+/// How long the watch may take to deliver a status that the operator wrote.
 const WATCHED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Length of a text, in characters, that the schema of the status allows.
+/// Maximum length of a message in the status schema, in characters.
 const MESSAGE_CHARS_MAX: usize = 1000;
 
-/// Length of the list of members that the schema of the status allows.
+/// Maximum number of members in the status schema.
 const MEMBERS_MAX: usize = 16;
 
 /// A smaller lag is not reported. One or two replication messages hold as many log entries.

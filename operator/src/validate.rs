@@ -36,10 +36,10 @@ pub(crate) use operator_api::resources::{UpgradeSpec, UpgradeType};
 pub(crate) use pod::{PodShape, resources};
 pub(crate) use schedule::Schedule;
 
-/// What the operator was started with.
+/// Settings from the operator's command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// The agent's image for resources that name none.
+    /// The default image for members.
     pub agent_image: Option<String>,
     /// The namespace in which the operator runs.
     pub namespace: String,
@@ -51,23 +51,24 @@ pub(crate) struct Settings {
     pub pod_monitor: PodMonitorSpec,
 }
 
-/// The wanted state of a group, or of its caches at one place: these are pods of the same program, and are built alike.
+/// The desired state of a group's members, or of its edge caches at one site. Both run the same binary and are built
+/// alike.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Validated {
     pub names: Names,
     /// The resource as the owner of its objects.
     pub owner: OwnerReference,
-    /// Generation of the specification from which this was made.
+    /// Generation of the spec that this was derived from.
     pub generation: Option<i64>,
-    /// When the resource was made, by the API server's clock.
+    /// Creation time of the resource, by the API server's clock.
     pub created: Option<Time>,
     pub replicas: i32,
-    /// Whether no pod is to run: see `plan/hibernation.rs`.
+    /// Whether the group hibernates: see `plan/hibernation.rs`.
     pub hibernates: bool,
     /// Whether the operator must change nothing: see `PAUSE_ANNOTATION`.
     pub is_paused: bool,
     pub pod: PodShape,
-    /// Labels and annotations of the objects around the pods.
+    /// Labels and annotations for the group's objects other than pods.
     pub metadata: InheritedMetadata,
     /// How many members may be missing after an eviction.
     pub max_unavailable: i32,
@@ -79,7 +80,7 @@ pub(crate) struct Validated {
     pub ports: Vec<ClientPort>,
     /// Volumes that members of this kind mount besides those of every member.
     pub mounts: Vec<Mount>,
-    /// Whether the clients' Service leads to every member, not only to the leader.
+    /// Whether the client Service routes to every member instead of only to the leader.
     pub serves_everywhere: bool,
     /// Whether the group's secret also holds a key for passwords.
     pub keeps_passwords: bool,
@@ -90,17 +91,17 @@ pub(crate) struct Validated {
     pub config_hash: String,
     /// Secret with the certificates between peers; `None` without TLS.
     pub tls_secret: Option<String>,
-    /// Whether the operator issues those certificates.
+    /// Whether the operator issues the peer certificates.
     pub issues_certificates: bool,
-    /// How a new version reaches the members.
+    /// Settings for rolling updates.
     pub upgrade: UpgradeSpec,
-    /// What the NetworkPolicy admits; `None` if there is to be none.
+    /// What the NetworkPolicy admits; `None` if it is disabled.
     pub ingress: Option<Ingress>,
     /// Where backups are kept and how they are taken; `None` without an archive.
     pub backup: Option<api::BackupSpec>,
-    /// When backups are taken by themselves, if they are.
+    /// The backup schedule, if any.
     pub backup_schedule: Option<Schedule>,
-    /// The group's caches, an entry for each place. An entry has none itself.
+    /// The group's edge caches, one entry per site. Empty in an entry itself.
     pub caches: Vec<Self>,
 }
 
@@ -109,7 +110,7 @@ impl Validated {
         usize::try_from(self.replicas).unwrap_or(0)
     }
 
-    /// The members, but they also speak with those that have no certificates yet.
+    /// Makes mTLS optional, so that members also talk to peers that have no certificates yet.
     pub(crate) fn with_optional_certificates(mut self) -> Self {
         if let Some(tls) = &mut self.agent.peer_tls {
             tls.optional = true;
@@ -119,12 +120,12 @@ impl Validated {
         self
     }
 
-    /// The members, then the caches of each place.
+    /// The members, then the edge caches of each site.
     pub(crate) fn sets(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.caches)
     }
 
-    /// Names of the ConfigMaps that pods are to have now.
+    /// Names of the ConfigMaps of the current revision.
     pub(crate) fn config_maps(&self) -> Vec<String> {
         let sets = self.sets();
         sets.map(|pods| pods.names.config_map(&pods.config_hash))
@@ -141,7 +142,7 @@ pub(crate) enum Storage {
         /// `size` in bytes.
         bytes: u64,
         class: Option<String>,
-        /// Whether it outlives the resource too.
+        /// Whether the volume outlives the resource too.
         is_kept: bool,
     },
     /// A disk that is deleted with its pod.
@@ -248,7 +249,7 @@ fn backup_schedule(spec: &GroupSpec) -> Result<Option<Schedule>, Invalid> {
     read.transpose()
 }
 
-/// What members of this kind mount. The archive is among it while they may have to begin with one of its backups.
+/// The volumes that members of this kind mount, including the archive if they may have to restore from it.
 fn mounts<K: Group>(resource: &K) -> Vec<Mount> {
     let mut mounts = resource.mounts();
     if let Some((backup, _)) = archived(resource) {
@@ -257,7 +258,7 @@ fn mounts<K: Group>(resource: &K) -> Vec<Mount> {
     mounts
 }
 
-/// The archive of the backup with which the group begins, and which backup that is.
+/// The archive to restore from, and the selection of the backup in it.
 fn archived<K: Group>(resource: &K) -> Option<(&api::BackupArchive, &api::RestoreFrom)> {
     let from = resource
         .restore_from()
@@ -266,7 +267,7 @@ fn archived<K: Group>(resource: &K) -> Option<(&api::BackupArchive, &api::Restor
     Some((&backup.archive, from))
 }
 
-/// A short hash that tells one text from others, such as the part of a ConfigMap's name.
+/// A short hash of a text, as used in the names of ConfigMaps.
 pub(crate) fn hash(config_text: &str) -> String {
     hex::encode(&Sha256::digest(config_text.as_bytes())[..HASH_BYTES])
 }
@@ -324,7 +325,8 @@ fn agent_config<K: Group>(
     })
 }
 
-/// The same address in two networks is a mistake that members refuse, and a status cannot list it twice.
+/// Rejects a virtual IP that is listed twice with different prefix lengths. Members would refuse it, and the status
+/// cannot list it twice.
 fn check_addresses(agent: &AgentConfig) -> Result<(), Invalid> {
     let mut seen = BTreeSet::new();
     match agent.leader_addresses().find(|address| !seen.insert(*address)) {
@@ -335,7 +337,7 @@ fn check_addresses(agent: &AgentConfig) -> Result<(), Invalid> {
     }
 }
 
-/// `host:port` where clients reach the leader: an address that follows it, or the Service.
+/// `host:port` where clients reach the leader: a virtual IP, or else the Service.
 fn client_address(agent: &AgentConfig, names: &Names, port: u16) -> String {
     match agent.leader_addresses().next() {
         Some(address) => SocketAddr::new(address, port).to_string(),

@@ -1,4 +1,4 @@
-//! Commands that change something: they move leadership, and pause the operator. Does I/O.
+//! Selects the one group that a command acts on, and implements `transfer`, `pause` and `resume`. Does I/O.
 
 use std::time::Duration;
 
@@ -31,27 +31,27 @@ pub(crate) async fn one_resource(client: &Client, selection: &Selection) -> anyh
     found.pop().context("there is no such resource")
 }
 
-/// Looks at the one group that is selected.
+/// Fetches the state of the one selected group.
 pub(crate) async fn one(client: &Client, selection: &Selection) -> anyhow::Result<Group> {
     let (kind, resource) = one_resource(client, selection).await?;
     Ok(gather::group(client, kind, resource).await)
 }
 
-/// Looks at the one group that is selected, once it has a leader that serves.
+/// Fetches the state of the one selected group, waiting until it has a serving leader.
 pub(crate) async fn one_led(client: &Client, selection: &Selection) -> anyhow::Result<Group> {
     let (kind, resource) = one_resource(client, selection).await?;
     led(client, kind, &resource).await
 }
 
-/// Looks at a group once it has a leader that serves. Fails if it gets none.
+/// Polls a group until it has a serving leader. Fails if none is elected in time.
 async fn led(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> anyhow::Result<Group> {
     let group = settled(client, kind, resource).await;
     leader(&group)?;
     Ok(group)
 }
 
-/// Looks at a group until it has a leader that serves: an election takes a moment, and is no reason to refuse a
-/// command. Returns it without one after [`LOOKS`], or when no election can succeed.
+/// Polls a group until it has a serving leader, so that a brief election does not fail a command. Returns the group
+/// without a leader after [`LOOKS`] polls, or as soon as no election can succeed.
 pub(crate) async fn settled(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> Group {
     let mut looks = 1;
     loop {
@@ -77,7 +77,7 @@ pub(crate) fn leader(group: &Group) -> anyhow::Result<Leader<'_>> {
     })
 }
 
-/// Hands leadership over, and waits until the new leader serves and the Service leads to it.
+/// Transfers leadership, and waits until the new leader serves and the Service routes to it.
 pub(crate) async fn transfer(
     client: &Client,
     selection: &Selection,
@@ -118,7 +118,7 @@ pub(crate) async fn transfer(
     bail!("leadership was handed over, but {last}: `kubectl quorate doctor` says more")
 }
 
-/// The node id of a member that may become the leader. Fails if the member leads already, or does not vote.
+/// The node id of the target of a leadership transfer. Fails if that member is already the leader, or is not a voter.
 fn node_id(group: &Group, leader: Leader<'_>, name: &str) -> anyhow::Result<u64> {
     if leader.status.name == name {
         bail!("{name} leads already");
@@ -161,9 +161,9 @@ pub(crate) async fn pause(client: &Client, selection: &Selection, is_paused: boo
     Ok(format!("{}/{} {what}\n", kind.kind, resource.name_any()))
 }
 
-/// Pause between two looks at a group whose leadership moves.
+/// Interval between polls while waiting for a leader.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Looks before it gives up, which is after about 15 s. This is enough for an election, a write of the
-/// leader, and a repair by the operator.
+/// Maximum number of polls, about 15 s in total: enough for an election, the leader's EndpointSlice update, and a
+/// repair by the operator.
 const LOOKS: usize = 50;

@@ -1,4 +1,4 @@
-//! A group's whole state in a file, taken from one of its members. Does I/O.
+//! `kubectl quorate backup`: downloads a group's state from one of its members into a file. Does I/O.
 
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -14,8 +14,8 @@ use crate::reach::{self, Member};
 use crate::view::Group;
 use crate::{act, gather::Selection};
 
-/// Writes a backup that holds everything that was acknowledged before, or, without a leader, all that the most current
-/// survivor has applied. The file appears when it is whole and checked.
+/// Writes a backup that includes every write acknowledged so far or, without a leader, everything that the most
+/// up-to-date survivor has applied. The file appears only when it is complete and verified.
 pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) -> anyhow::Result<String> {
     let (kind, resource) = act::one_resource(client, selection).await?;
     let group = act::settled(client, kind, &resource).await;
@@ -61,8 +61,8 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
     Err(problem)
 }
 
-/// Members in the order in which they are asked for a backup. Followers come first, because writing the state
-/// holds a member up.
+/// The members to request a backup from, in order. Followers come first, because serializing the state briefly stalls a
+/// member.
 fn givers(group: &Group) -> Vec<String> {
     let leader = group.leader().map(|leader| leader.status.name.clone());
     let others = group.answered().map(|status| status.name.clone());
@@ -71,14 +71,14 @@ fn givers(group: &Group) -> Vec<String> {
     names
 }
 
-/// Checks a backup and writes it into a file beside `file`, then renames that file.
+/// Verifies a backup and writes it to `file` atomically. Returns its size.
 fn write(file: &Path, bytes: &Bytes) -> anyhow::Result<usize> {
     check(bytes)?;
     let mut aside = file.as_os_str().to_owned();
     aside.push(".partial");
     let failed = || format!("writing {}", file.display());
     let mut options = std::fs::OpenOptions::new();
-    // Only the owner may read the file, because a backup holds everybody's secrets.
+    // Only the owner may read the file, because a backup can contain secrets.
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut out = options.open(&aside).with_context(failed)?;
     out.write_all(bytes).with_context(failed)?;
@@ -87,20 +87,19 @@ fn write(file: &Path, bytes: &Bytes) -> anyhow::Result<usize> {
     Ok(bytes.len())
 }
 
-/// What a backup says of itself, as far as it is needed here.
+/// The fields of a backup's header that the plugin needs.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct Header {
-    /// The service whose state it is.
+    /// The service that was backed up.
     pub service: String,
-    /// The member that wrote it.
+    /// The member that wrote the backup.
     pub member: String,
-    /// The last log index whose effects it holds.
+    /// Last log index included in the backup.
     pub index: u64,
 }
 
-/// Checks that a backup is as it was written, and reads its header. A backup begins with a mark (8 bytes) and
-/// a CRC-32C (little-endian) over everything after it; a length and a JSON header come next. Members check
-/// all of it.
+/// Verifies a backup's checksum and reads its header. The layout is an 8-byte magic, a little-endian CRC-32C of
+/// everything after it, the header's length, and the JSON header. Members validate the rest.
 pub(crate) fn check(bytes: &[u8]) -> anyhow::Result<Header> {
     let Some((mark, rest)) = bytes.split_first_chunk::<8>() else {
         bail!("it is too short for a backup");
@@ -123,7 +122,8 @@ pub(crate) fn check(bytes: &[u8]) -> anyhow::Result<Header> {
     serde_json::from_slice(header).context("reading its header")
 }
 
-/// What a file says of itself with which a new group can begin: a backup, or a snapshot of etcd. Members check the latter.
+/// Reads the header of a file that a group can be restored from: a backup or an etcd snapshot. Members validate the
+/// latter.
 pub(crate) fn beginning(bytes: &[u8]) -> anyhow::Result<Header> {
     match bytes.get(ETCD_MARK_AT..ETCD_MARK_AT + ETCD_MARK.len()) {
         Some(mark) if mark == ETCD_MARK => Ok(Header {
@@ -135,7 +135,8 @@ pub(crate) fn beginning(bytes: &[u8]) -> anyhow::Result<Header> {
     }
 }
 
-/// A snapshot of etcd is a database of bbolt. Its first page has this number behind its header (`bbolt/internal/common`).
+/// An etcd snapshot is a bbolt database, whose first page has this magic number after the page header
+/// (`bbolt/internal/common`).
 const ETCD_MARK: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const ETCD_MARK_AT: usize = 16;
 

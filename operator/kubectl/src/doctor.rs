@@ -1,4 +1,4 @@
-//! What is wrong, in sentences that a person can act on. Pure.
+//! `kubectl quorate doctor`: turns the observed state into findings with advice. Pure.
 
 mod backups;
 mod group;
@@ -14,11 +14,11 @@ use crate::view::{Group, KINDS};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// As it should be.
+    /// The check passed.
     Good,
-    /// It could not be looked at.
+    /// The check could not be run.
     Unknown,
-    /// Works, with less margin than it should.
+    /// The group works, but with reduced fault tolerance.
     Warning,
     /// Does not work.
     Problem,
@@ -35,7 +35,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// One thing that was found.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Finding {
@@ -46,19 +46,19 @@ pub(crate) struct Finding {
     pub check: &'static str,
     /// What was found, in a sentence.
     pub says: String,
-    /// What to do.
+    /// What the administrator should do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
 
-/// What was seen of the cluster beside the groups. An error says why something could not be looked at.
+/// Observed cluster-wide state. An error says why an item could not be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     /// The API server's version: `1.33`.
     pub version: Result<(u32, u32), String>,
     /// Plural names of Quorate's resources that the API server serves.
     pub served: Result<Vec<String>, String>,
-    /// Whether the admission policy of the leaders' slices is there and bound.
+    /// Whether the admission policy for the leaders' EndpointSlices is installed and bound.
     pub policy: Result<Policy, String>,
     /// The operators that are installed.
     pub operators: Result<Vec<Operator>, String>,
@@ -67,9 +67,9 @@ pub(crate) struct Cluster {
 /// State of the admission policy for the leaders' slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Policy {
-    /// Writes that break it are refused.
+    /// The policy is installed and bound.
     Enforced,
-    /// It exists, but no binding makes it effective.
+    /// The policy is installed, but has no binding and so no effect.
     Unbound,
     Missing,
 }
@@ -79,7 +79,7 @@ pub(crate) enum Policy {
 pub(crate) struct Operator {
     /// `namespace/name` of the Deployment, or else of the Lease.
     pub name: String,
-    /// The Deployment's pods; none when it runs elsewhere.
+    /// The Deployment's pods; `None` if the operator runs outside the cluster.
     pub pods: Option<OperatorPods>,
     /// Who holds the Lease, and whether it was renewed while we watched.
     pub lease: Result<Option<Lease>, String>,
@@ -95,7 +95,7 @@ pub(crate) struct OperatorPods {
 /// A Lease that was watched for a while.
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
-    /// The operator that holds it; `None` after it was given back.
+    /// The operator that holds the Lease; `None` after it was released.
     pub holder: Option<String>,
     /// Whether it was renewed while it was watched. Its times are not used, because the clocks of machines
     /// differ.
@@ -111,7 +111,8 @@ pub(crate) fn examine(cluster: &Cluster, groups: &[Group]) -> Vec<Finding> {
     findings
 }
 
-/// What an upgrade would do to each group, and what would keep it from that. Of the cluster only what is wrong with it is told.
+/// Predicts what an upgrade would do to each group, and what would block it. Cluster-wide checks are reported only if
+/// they fail.
 pub(crate) fn examine_upgrade(cluster: &Cluster, groups: &[Group]) -> Vec<Finding> {
     let mut findings = cluster_findings(cluster);
     findings.retain(|finding| finding.verdict != Verdict::Good);
@@ -119,7 +120,7 @@ pub(crate) fn examine_upgrade(cluster: &Cluster, groups: &[Group]) -> Vec<Findin
     findings
 }
 
-/// The findings as text, the good ones only when asked for. The last line sums up.
+/// Formats the findings as text, with a summary line. Passed checks are included only if `with_good` is set.
 pub(crate) fn render(findings: &[Finding], groups: usize, with_good: bool) -> String {
     let mut text = String::new();
     let mut about = "";
@@ -207,8 +208,8 @@ impl Notes {
     }
 }
 
-/// All operators: the installed ones, and those of which only a Lease is seen. An operator that is gone may have left its
-/// Lease. So where another operator is, such a Lease counts only while somebody renews it.
+/// Merges the installed operators with those known only by their Lease. An uninstalled operator may have left a stale
+/// Lease, so if another operator exists, such a Lease counts only while it is being renewed.
 pub(crate) fn without_remains(installed: Vec<Operator>, outside: Vec<Operator>) -> Vec<Operator> {
     let is_at_work = |operator: &Operator| matches!(&operator.lease, Ok(Some(lease)) if lease.is_renewed);
     let is_alone = installed.is_empty() && !outside.iter().any(is_at_work);
@@ -325,7 +326,7 @@ fn operator_findings(notes: &mut Notes, operator: &Operator) {
     }
 }
 
-/// An operator that no Deployment runs: its Lease is all that is seen of it.
+/// Checks an operator that runs without a Deployment, of which only the Lease is visible.
 fn outside_findings(notes: &mut Notes, operator: &Operator) {
     let name = &operator.name;
     match &operator.lease {
@@ -346,7 +347,7 @@ fn outside_findings(notes: &mut Notes, operator: &Operator) {
     }
 }
 
-/// The oldest server that the project supports.
+/// The oldest supported Kubernetes version.
 const OLDEST: (u32, u32) = (1, 33);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A group of three that is as it should be, for tests to break.
+//! A healthy group of three, for tests to break.
 
 use std::collections::BTreeMap;
 
@@ -100,7 +100,7 @@ pub(crate) fn condition(type_: &str, status: &str, reason: &str, message: &str) 
     })
 }
 
-/// What a member says while all is well.
+/// The status of a healthy member.
 pub(crate) fn answer(name: &str) -> MemberStatus {
     let leads = name == "boot-1";
     let member = |name: &str, id: u64, matched: u64| {
@@ -123,7 +123,7 @@ pub(crate) fn answer(name: &str) -> MemberStatus {
     .unwrap()
 }
 
-/// Changes what a member said.
+/// Modifies a member's status.
 pub(crate) fn said(group: &mut Group, name: &str, change: impl FnOnce(&mut MemberStatus)) {
     let Some(Ok(status)) = group.answers.get_mut(name) else {
         panic!("{name} said nothing");

@@ -1,4 +1,4 @@
-//! Looks at groups: their objects, and what their members say. Does I/O.
+//! Fetches the state of groups: their Kubernetes objects and their members' statuses. Does I/O.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use operator_api::epoch::LEADER_EPOCH_ANNOTATION;
 use crate::reach::Member;
 use crate::view::{Address, Budget, Group, KINDS, Kind, Pod, Route, Volume};
 
-/// Which groups are meant.
+/// The groups that the command line selects.
 #[derive(Debug, Clone)]
 pub(crate) struct Selection {
-    /// The namespace; all without one.
+    /// The namespace; `None` for all namespaces.
     pub namespace: Option<String>,
-    /// `boot`, `tftp/boot`, `TftpCluster/boot`; all groups without any.
+    /// Names such as `boot`, `tftp/boot` or `TftpCluster/boot`; empty for all groups.
     pub names: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn resource(kind: &Kind) -> ApiResource {
 /// A resource with its kind.
 pub(crate) type Found = (&'static Kind, DynamicObject);
 
-/// Finds the selected resources, and sorts them. Fails if a name belongs to none.
+/// Finds the selected resources, sorted. Fails if a name matches no resource.
 pub(crate) async fn find(client: &Client, selection: &Selection) -> anyhow::Result<Vec<Found>> {
     let mut found = Vec::new();
     for kind in &KINDS {
@@ -43,7 +43,7 @@ pub(crate) async fn find(client: &Client, selection: &Selection) -> anyhow::Resu
         };
         let list = match api.list(&ListParams::default()).await {
             Ok(list) => list,
-            // The definition of this kind is not installed.
+            // The CRD of this kind is not installed.
             Err(kube::Error::Api(status)) if status.code == 404 => continue,
             Err(error) => return Err(error).with_context(|| format!("listing {}", kind.plural)),
         };
@@ -62,7 +62,7 @@ pub(crate) async fn find(client: &Client, selection: &Selection) -> anyhow::Resu
     Ok(found)
 }
 
-/// Whether somebody who types a name means this resource.
+/// Whether a name from the command line matches this resource.
 fn is_meant((kind, resource): &Found, typed: &str) -> bool {
     let (of_kind, name) = match typed.split_once('/') {
         Some((of_kind, name)) => (Some(of_kind.to_ascii_lowercase()), name),
@@ -76,7 +76,7 @@ fn is_meant((kind, resource): &Found, typed: &str) -> bool {
     name == resource.name_any() && of_kind.is_none_or(|typed| names.contains(&typed))
 }
 
-/// Looks at many groups at once.
+/// Fetches the state of several groups concurrently.
 pub(crate) async fn groups(client: &Client, found: Vec<Found>) -> Vec<Group> {
     stream::iter(found)
         .map(|(kind, resource)| group(client, kind, resource))
@@ -85,7 +85,7 @@ pub(crate) async fn groups(client: &Client, found: Vec<Found>) -> Vec<Group> {
         .await
 }
 
-/// Looks at one group.
+/// Fetches the state of one group.
 pub(crate) async fn group(client: &Client, kind: &'static Kind, resource: DynamicObject) -> Group {
     let mut seen = Group {
         kind: kind.kind.to_owned(),
@@ -285,7 +285,7 @@ fn address(service: &core::Service) -> Address {
     }
 }
 
-/// Asks every member whose pod runs. For the others the error names the phase of their pod.
+/// Requests the status of every member whose pod is running. For the others, the error gives the pod's phase.
 pub(crate) async fn answers(client: &Client, seen: &Group) -> BTreeMap<String, Result<MemberStatus, String>> {
     stream::iter(&seen.pods)
         .map(|(name, pod)| async move {
@@ -305,8 +305,8 @@ pub(crate) async fn answers(client: &Client, seen: &Group) -> BTreeMap<String, R
         .await
 }
 
-/// Groups that are looked at concurrently. A person waits for them, but the API server has other work, too.
+/// Maximum number of groups fetched concurrently, to limit the load on the API server.
 const GROUPS_AT_ONCE_MAX: usize = 4;
 
-/// Members that are asked concurrently: more than a group has.
+/// Maximum concurrent status requests; more than a group has members.
 const MEMBERS_AT_ONCE_MAX: usize = 8;

@@ -1,4 +1,4 @@
-//! Looks at what a cluster has beside the groups. Does I/O.
+//! Fetches the cluster-wide state that `doctor` checks: version, CRDs, admission policy and operators. Does I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::doctor::{Cluster, Lease, Operator, OperatorPods, Policy, without_remains};
 
-/// Looks at everything concurrently.
+/// Fetches all cluster-wide state concurrently.
 pub(crate) async fn cluster(client: &Client) -> Cluster {
     let (version, served, policy, operators) =
         tokio::join!(version(client), served(client), policy(client), operators(client));
@@ -102,7 +102,8 @@ fn leases_of(deployments: &[Deployment]) -> BTreeSet<(String, String)> {
     deployments.iter().map(place).collect()
 }
 
-/// Operators that no Deployment runs: on somebody's machine, say. Their Lease has the usual name.
+/// Finds operators that run without a Deployment, for example on a developer's machine, by the default name of their
+/// Lease.
 async fn outside(client: &Client, known: BTreeSet<(String, String)>) -> Result<Vec<Operator>, String> {
     let leases: Api<coordination::Lease> = Api::all(client.clone());
     let usual = ListParams::default().fields(&format!("metadata.name={LEASE}"));
@@ -140,7 +141,7 @@ async fn operator(client: &Client, deployment: &Deployment) -> Operator {
     }
 }
 
-/// The Lease has the name that the chart gives it, unless somebody set another.
+/// The name of a Deployment's Lease: the default, unless the Deployment overrides it.
 fn lease_name(deployment: &Deployment) -> String {
     let containers = deployment
         .spec
@@ -156,8 +157,8 @@ fn lease_name(deployment: &Deployment) -> String {
         .unwrap_or_else(|| LEASE.to_owned())
 }
 
-/// Watches a Lease until it is renewed. The times in it are another machine's clock, so that they say nothing
-/// here.
+/// Polls a Lease until it is renewed. Its timestamps come from another machine's clock and cannot be compared with
+/// ours.
 async fn lease(client: &Client, namespace: &str, name: &str) -> Result<Option<Lease>, String> {
     let leases: Api<coordination::Lease> = Api::namespaced(client.clone(), namespace);
     let look = async || leases.get_opt(name).await.map_err(|error| error.to_string());
@@ -182,14 +183,14 @@ fn read(lease: &coordination::Lease, is_renewed: bool) -> Lease {
     }
 }
 
-/// Name of an operator's Lease, unless the operator is told another.
+/// Default name of the operator's Lease.
 const LEASE: &str = "quorate-operator";
 
 /// Name that the chart gives to the admission policy.
 const POLICY: &str = "quorate-leader-slices";
 
-/// Pause between two looks at a Lease. An operator renews it every 2 s.
+/// Interval between polls of a Lease. An operator renews it every 2 s.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// After so many looks, which take 6 s, the Lease counts as not renewed.
+/// Number of polls (6 s in total) after which a Lease counts as not renewed.
 const LOOKS: usize = 12;

@@ -9,18 +9,18 @@ use kube::{Api, Client};
 use crate::act;
 use crate::gather::Selection;
 
-/// What `logs` takes.
+/// Arguments of `kubectl quorate logs`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
-    /// The resource.
+    /// Name of the resource.
     pub name: String,
-    /// Keep printing new lines as they come.
+    /// Stream new lines as they are written.
     #[arg(short, long)]
     follow: bool,
     /// Print the logs of the containers before their last restart.
     #[arg(short, long)]
     previous: bool,
-    /// Print this many of the last lines of each member; -1 prints all.
+    /// Number of recent lines to print per member; -1 prints all.
     #[arg(
         long,
         default_value_t = 50,

@@ -1,5 +1,4 @@
-//! `kubectl-quorate`, which `kubectl` runs as `kubectl quorate`: looks at groups, moves leadership, and says
-//! what is wrong.
+//! `kubectl-quorate`, the `kubectl quorate` plugin: inspects, diagnoses and operates groups in Kubernetes.
 
 mod act;
 mod backup;
@@ -26,7 +25,7 @@ use crate::gather::Selection;
 use crate::reach::Where;
 use crate::view::Group;
 
-/// Looks at Quorate's groups in a cluster, moves leadership, and says what is wrong.
+/// Inspect, diagnose and operate Quorate groups in Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-quorate", bin_name = "kubectl quorate", version)]
 struct Arguments {
@@ -34,23 +33,23 @@ struct Arguments {
     command: Command,
     #[command(flatten)]
     place: Where,
-    /// The namespace; by default that of the context.
+    /// The namespace; by default that of the current context.
     #[arg(short, long, global = true, value_name = "NAME")]
     namespace: Option<String>,
-    /// Look in all namespaces.
+    /// Select resources in all namespaces.
     #[arg(short = 'A', long, global = true, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// The format of the output.
+    /// The output format.
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
-/// The format of the output.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// Text for people.
+    /// Human-readable text.
     Text,
-    /// One JSON value for programs.
+    /// One JSON value.
     Json,
 }
 
@@ -58,69 +57,69 @@ enum Output {
 enum Command {
     /// Show groups as trees: leader, epochs, members with role, node and lag.
     Status {
-        /// The resources: `boot`, `tftp/boot` or `TftpCluster/boot`; by default all of the namespace.
+        /// The resources: `boot`, `tftp/boot` or `TftpCluster/boot`; by default all in the namespace.
         names: Vec<String>,
     },
-    /// Print the name of the pod that leads.
+    /// Print the name of the leader's pod.
     Leader {
-        /// The resource.
+        /// Name of the resource.
         name: String,
     },
-    /// Hand leadership over, without an error for any client.
+    /// Transfer leadership to another member, without errors for clients.
     Transfer {
-        /// The resource.
+        /// Name of the resource.
         name: String,
-        /// The pod that is to lead; by default the leader chooses one.
+        /// The pod that should become leader; by default the leader chooses one.
         #[arg(long, value_name = "POD")]
         to: Option<String>,
     },
-    /// Pause the operator for a resource, so that it changes nothing there.
+    /// Pause reconciliation of a resource, so that the operator changes nothing.
     Pause {
-        /// The resource.
+        /// Name of the resource.
         name: String,
     },
-    /// Resume the operator's work on a paused resource.
+    /// Resume reconciliation of a paused resource.
     Resume {
-        /// The resource.
+        /// Name of the resource.
         name: String,
     },
-    /// Write the state of a key-value store or a hub into a file, while it serves.
+    /// Back up a running key-value store or hub to a local file.
     Backup {
-        /// The resource.
+        /// Name of the resource.
         name: String,
-        /// The file to write. It appears when it is complete and checked.
+        /// The file to write. It appears only when it is complete and verified.
         file: std::path::PathBuf,
     },
-    /// Start a new group from a backup, and wait until it runs.
+    /// Restore a new group from a backup, and wait until it runs.
     Restore(restore::Args),
-    /// Disaster recovery: make a new group from a surviving member of a group that has lost its quorum.
+    /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
     Recover(recover::Args),
     /// Replace a member whose node is gone: remove it from the group, and delete its pod and its volume.
     Replace {
-        /// The resource.
+        /// Name of the resource.
         name: String,
         /// The member's pod.
         pod: String,
     },
-    /// Print the logs of all members, each line after its pod's name.
+    /// Print the logs of all members, each line prefixed with its pod's name.
     Logs(logs::Args),
-    /// Say what is wrong, and what to do about it.
+    /// Check the cluster and its groups for problems, and suggest fixes.
     ///
-    /// The exit code is 1 when there is a problem.
+    /// The exit code is 1 if there is a problem.
     Doctor {
-        /// The resources: `boot`, `tftp/boot` or `TftpCluster/boot`; by default all of the namespace.
+        /// The resources: `boot`, `tftp/boot` or `TftpCluster/boot`; by default all in the namespace.
         names: Vec<String>,
-        /// Also list what is as it should be.
+        /// Also list the checks that pass.
         #[arg(short, long)]
         verbose: bool,
     },
-    /// Say what an upgrade of the chart would do to each group.
+    /// Preview what an upgrade of the chart would do to each group.
     ///
-    /// The exit code is 1 when there is a problem. `helm upgrade` is what upgrades.
+    /// The exit code is 1 if there is a problem. The upgrade itself is done by `helm upgrade`.
     Upgrade {
-        /// The resources: `boot`, `tftp/boot` or `TftpCluster/boot`; by default all of the namespace.
+        /// The resources: `boot`, `tftp/boot` or `TftpCluster/boot`; by default all in the namespace.
         names: Vec<String>,
-        /// Only say what would happen.
+        /// Only report what would happen.
         #[arg(long, required = true)]
         check: bool,
     },
@@ -212,11 +211,11 @@ async fn status(client: &Client, selection: &Selection, output: Output) -> anyho
 #[derive(Clone, Copy)]
 struct Show {
     output: Output,
-    /// Also what is as it should be.
+    /// Whether to list the checks that pass, too.
     verbose: bool,
 }
 
-/// Looks at the cluster and its groups, and prints what `examine` finds.
+/// Fetches the state of the cluster and its groups, and prints the findings of `examine`.
 async fn look(
     client: &Client,
     selection: &Selection,
@@ -248,7 +247,7 @@ fn print_json(value: &serde_json::Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints text. If the reader closes its end early, as `head` does, the program ends quietly.
+/// Prints text. If the reader closes the pipe early, as `head` does, the process exits quietly.
 fn print(text: &str) {
     use std::io::Write;
     let mut out = std::io::stdout().lock();

@@ -1,4 +1,5 @@
-//! `recover` and `replace`: what to do when members' disks or nodes are gone. Does I/O.
+//! `kubectl quorate recover` and `replace`: disaster recovery and member replacement after disks or nodes are lost.
+//! Does I/O.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -19,20 +20,21 @@ use crate::gather::Selection;
 use crate::reach::{self, Member};
 use crate::view::Group;
 
-/// What `kubectl quorate recover` takes.
+/// Arguments of `kubectl quorate recover`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The resource.
+    /// Name of the resource.
     pub name: String,
     /// The survivor that becomes the new group; by default the one with the newest log.
     #[arg(long, value_name = "POD")]
     member: Option<String>,
-    /// Recover although members that do not answer may still have their data: their nodes are gone for good.
+    /// Recover even though unreachable members may still have their data. Use it only if their nodes are gone for good.
     #[arg(long)]
     force: bool,
 }
 
-/// Makes a new group from a survivor, and waits until that leads. The operator then lets the other members join.
+/// Creates a new group from a survivor, and waits until the survivor is its leader. The operator then adds the other
+/// members.
 pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args) -> anyhow::Result<String> {
     let group = act::one(client, selection).await?;
     let outage = group
@@ -128,7 +130,8 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     }
     let deleted = delete(&claims, claim, DeleteParams::default()).await;
     deleted.with_context(|| format!("{name} has left the group; deleting its volume claim"))?;
-    // No kubelet confirms the end of a pod on a lost node. Should the process still run, its node id counts no more.
+    // No kubelet confirms the termination of a pod on a lost node, so force it. If the process still runs, its node id
+    // has been removed and cannot vote.
     let has_answered = matches!(group.answers.get(name), Some(Ok(_)));
     let params = DeleteParams {
         grace_period_seconds: (!has_answered).then_some(0),
@@ -170,7 +173,7 @@ fn check_replacement(group: &Group, leader: &MemberStatus, name: &str) -> anyhow
     Ok(recorded.map(|member| member.node_id))
 }
 
-/// Deletes an object that was read, but no later one of its name.
+/// Deletes the object that was read, by UID, so that a newer object of the same name is left alone.
 async fn delete<K>(api: &Api<K>, object: Option<K>, params: DeleteParams) -> kube::Result<()>
 where
     K: Resource + Clone + DeserializeOwned + std::fmt::Debug,

@@ -1,4 +1,4 @@
-//! A new group that begins with a backup file. Does I/O.
+//! `kubectl quorate restore`: restores a new group from a backup file. Does I/O.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,20 +15,21 @@ use crate::gather::{self, Found, Selection};
 use crate::reach::{self, Member};
 use crate::view::KINDS;
 
-/// What `kubectl quorate restore` takes.
+/// Arguments of `kubectl quorate restore`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
-    /// The new resource. It must wait for a backup (`restoreFrom: {type: Upload}`); --like creates one that
-    /// does.
+    /// Name of the new resource. It must be waiting for a backup (`restoreFrom: {type: Upload}`); --like creates such a
+    /// resource.
     pub name: String,
-    /// A file that `kubectl quorate backup` or `quorate-agent backup` wrote. For a key-value store also a snapshot of etcd.
+    /// A file written by `kubectl quorate backup` or `quorate-agent backup`, or, for a key-value store, an etcd
+    /// snapshot.
     pub file: PathBuf,
-    /// Create the new resource, with the specification of this one.
+    /// Create the new resource with a copy of this resource's spec.
     #[arg(long, value_name = "RESOURCE")]
     pub like: Option<String>,
 }
 
-/// Sends the backup to the member that founds the group, and waits until that one serves.
+/// Uploads the backup to the member that bootstraps the group, and waits for the bootstrap.
 pub(crate) async fn restore(
     client: &Client,
     namespace: Option<String>,
@@ -69,7 +70,7 @@ fn shown(file: &Path) -> String {
     file.display().to_string()
 }
 
-/// Whether a resource can begin with a backup of that service.
+/// Checks that the resource can be restored from a backup with this header.
 fn accepts((kind, resource): &Found, header: &Header) -> anyhow::Result<()> {
     let title = format!("{}/{}", kind.kind, resource.name_any());
     ensure!(
@@ -89,7 +90,7 @@ fn accepts((kind, resource): &Found, header: &Header) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The kinds that can begin with a backup: `a KvCluster and an AdcHub`.
+/// The kinds that can be restored from a file, as text: `a KvCluster and an AdcHub`.
 fn restorable() -> String {
     let kinds = KINDS.iter().filter(|kind| kind.service.state_is_everything());
     let names = kinds.map(|kind| {
@@ -103,7 +104,7 @@ fn restorable() -> String {
     names.collect::<Vec<_>>().join(" and ")
 }
 
-/// Creates a resource with the specification of another, to begin with a backup.
+/// Creates a resource with a copy of another's spec, set to wait for an uploaded backup.
 async fn make_like(client: &Client, (kind, other): Found, name: &str) -> anyhow::Result<()> {
     let namespace = other.namespace().unwrap_or_default();
     let mut new = DynamicObject::new(name, &gather::resource(kind));
@@ -121,7 +122,7 @@ async fn make_like(client: &Client, (kind, other): Found, name: &str) -> anyhow:
     Ok(())
 }
 
-/// Sends the bytes as soon as the founding member runs, and returns its name.
+/// Uploads the backup as soon as the first member is running, and returns that member's name.
 async fn send(client: &Client, (kind, resource): &Found, bytes: &Bytes) -> anyhow::Result<String> {
     let (namespace, name) = (resource.namespace().unwrap_or_default(), resource.name_any());
     let founder = format!("{name}-0");
@@ -157,8 +158,8 @@ async fn send(client: &Client, (kind, resource): &Found, bytes: &Bytes) -> anyho
     )))
 }
 
-/// Changes an annotation of the resource, so that the operator asks the founder again at once. A founder that
-/// has refused is otherwise asked less and less often.
+/// Changes an annotation of the resource to trigger a reconcile. Otherwise the operator retries the bootstrap only
+/// after a growing backoff.
 async fn wake_operator(client: &Client, (kind, resource): &Found, header: &Header) -> anyhow::Result<()> {
     let namespace = resource.namespace().unwrap_or_default();
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
@@ -201,11 +202,10 @@ async fn await_founded(client: &Client, (_, resource): &Found, founder: &str) ->
     )
 }
 
-/// Pause between two looks at the member.
+/// Interval between polls of the member's status.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Looks before it gives up, which is after two minutes: an image may have to be pulled first, and a volume
-/// made.
+/// Maximum number of polls, two minutes in total: the image may have to be pulled and a volume provisioned.
 const LOOKS: usize = 240;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A group as a tree of lines. Pure.
+//! Formats a group's state as a tree for `kubectl quorate status`. Pure.
 
 use std::fmt::Write;
 

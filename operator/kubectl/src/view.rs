@@ -1,4 +1,4 @@
-//! What Kubernetes and the members say about a group: types, and what follows from them alone. Pure.
+//! The observed state of a group, from Kubernetes and from its members, and facts derived from it. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ pub(crate) use operator_api::resources::{KINDS, Kind};
 use operator_api::{LeaderEpoch, MemberStatus, Role};
 use serde::Serialize;
 
-/// A group as it was seen.
+/// The observed state of a group.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Group {
@@ -18,21 +18,21 @@ pub(crate) struct Group {
     pub namespace: String,
     /// The resource's name.
     pub name: String,
-    /// The generation of the specification.
+    /// Generation of the resource's spec.
     pub generation: Option<i64>,
-    /// Whether the operator is told to change nothing.
+    /// Whether reconciliation is paused.
     pub is_paused: bool,
-    /// Whether the clients' Service leads to every member, not only to the leader.
+    /// Whether the client Service routes to every member instead of only to the leader.
     pub serves_everywhere: bool,
-    /// The part of the specification that all kinds share; `None` if it cannot be read.
+    /// The part of the spec that all kinds share; `None` if it cannot be parsed.
     pub spec: Option<GroupSpec>,
     /// The status that the operator wrote.
     pub status: GroupStatus,
-    /// Its pods, by name.
+    /// The members' pods, by name.
     pub pods: BTreeMap<String, Pod>,
-    /// The status of each member, by name, or the reason why it did not answer.
+    /// Each member's status, or why it is unreachable, by name.
     pub answers: BTreeMap<String, Result<MemberStatus, String>>,
-    /// Where the leader's EndpointSlices lead, by the name of the slice.
+    /// Targets of the leader's EndpointSlices, by slice name.
     pub routes: BTreeMap<String, Route>,
     /// The Service for clients; `None` if there is none, or if it belongs to another resource.
     pub address: Option<Address>,
@@ -42,7 +42,7 @@ pub(crate) struct Group {
     pub budget: Option<Budget>,
     /// The volumes of its members, by the name of the claim.
     pub volumes: BTreeMap<String, Volume>,
-    /// What could not be looked at, and why.
+    /// Objects that could not be read, with the errors.
     pub unseen: Vec<String>,
 }
 
@@ -51,17 +51,17 @@ pub(crate) struct Group {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Pod {
     pub node: Option<String>,
-    /// Whether Kubernetes calls it ready.
+    /// Whether the pod's `Ready` condition is true.
     pub is_ready: bool,
     /// `Pending`, `Running` ...
     pub phase: String,
-    /// How often its container was started again.
+    /// Restart count of the container.
     pub restarts: i32,
-    /// Why it does not run.
+    /// Why the pod is not running, if known.
     pub trouble: Option<String>,
 }
 
-/// Where an EndpointSlice of the leader leads.
+/// The target of one of the leader's EndpointSlices.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Route {
@@ -77,11 +77,11 @@ pub(crate) struct Route {
 pub(crate) struct Address {
     /// `ClusterIP`, `NodePort` or `LoadBalancer`.
     pub type_: String,
-    /// Where it is reached: addresses of the load balancer, else of the cluster.
+    /// Addresses of the load balancer, or else the cluster IPs.
     pub hosts: Vec<String>,
     /// `69/UDP`, with the node's port after a colon if there is one.
     pub ports: Vec<String>,
-    /// Whether it has a selector. It must have none, unless it leads to every member.
+    /// Whether the Service has a selector. It must have none, unless it routes to every member.
     pub has_selector: bool,
 }
 
@@ -99,9 +99,9 @@ pub(crate) struct Budget {
 pub(crate) struct Volume {
     /// `Bound`, `Pending` or `Lost`.
     pub phase: String,
-    /// The size that was asked for.
+    /// The requested size.
     pub requested: Option<String>,
-    /// The size that the volume has.
+    /// The actual size.
     pub capacity: Option<String>,
     pub class: Option<String>,
 }
@@ -120,7 +120,7 @@ impl Group {
         format!("{}/{}", self.kind, self.name)
     }
 
-    /// The statuses of all members that answered.
+    /// The statuses of all reachable members.
     pub(crate) fn answered(&self) -> impl Iterator<Item = &MemberStatus> {
         self.answers.values().flatten()
     }
@@ -140,12 +140,12 @@ impl Group {
             .max_by_key(|leader| leader.epoch)
     }
 
-    /// Whether the members that answered have a quorum.
+    /// Whether the reachable members have a quorum.
     pub(crate) fn quorum(&self) -> Quorum<'_> {
         recovery::quorum(self.answered())
     }
 
-    /// What to do if too few members with data answer to elect a leader.
+    /// Advice if too few reachable members have data to elect a leader.
     pub(crate) fn lost_quorum(&self) -> Option<String> {
         match self.quorum() {
             Quorum::Missing(outage) if !outage.has_majority() => {
@@ -160,8 +160,8 @@ impl Group {
         format!("kubectl quorate -n {} {verb} {}", self.namespace, self.name)
     }
 
-    /// What to do about a member whose node may be gone; none if its pod is known to be on a working node, or if the
-    /// group has no leader and may need its volume.
+    /// Advice for a member whose node may be gone. `None` if its pod is on a working node, or if the group has no
+    /// leader and may need the member's volume.
     pub(crate) fn lost_node(&self, name: &str) -> Option<String> {
         let pod = self.pods.get(name)?;
         let is_silent = matches!(self.answers.get(name), Some(Err(_)));
@@ -174,12 +174,12 @@ impl Group {
         })
     }
 
-    /// Whether it is to have no pods, which is as it should be then.
+    /// Whether the group hibernates, so that missing pods are expected.
     pub(crate) fn hibernates(&self) -> bool {
         self.condition("Hibernated").is_some()
     }
 
-    /// How many members there should be now; 0 if the specification cannot be read.
+    /// Desired number of members right now; 0 if the spec cannot be parsed.
     pub(crate) fn wanted(&self) -> usize {
         if self.hibernates() {
             return 0;
@@ -188,8 +188,7 @@ impl Group {
         usize::try_from(replicas).unwrap_or(0)
     }
 
-    /// Names of all members that have a pod, that answered, or that the status lists. They are sorted by the
-    /// number at their end.
+    /// Names of all members that have a pod, responded, or are listed in the status, sorted by ordinal.
     pub(crate) fn names(&self) -> Vec<String> {
         let reported = self.status.members.iter().map(|member| member.name.clone());
         let mut names: Vec<_> = self

@@ -1,4 +1,4 @@
-//! Deletes what caches had that were taken out of their resource. Does I/O.
+//! Deletes the objects of edge caches that were removed from their resource. Does I/O.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
@@ -10,14 +10,16 @@ use super::{Apply, delete_own, is_gone};
 use crate::plan::caches::LeftOver;
 use crate::validate::Validated;
 
-/// Deletes the StatefulSet last, since the rest is found by it. ConfigMaps go as those of former revisions do.
+/// Deletes the StatefulSet last, because it is how the leftovers are found. ConfigMaps are pruned with those of old
+/// revisions.
 pub(crate) async fn remove(client: &Client, group: &Validated, left: &LeftOver) -> Result<(), Apply> {
     let (names, namespace) = (&left.names, &group.names.namespace);
     let name = names.stateful_set();
     delete_own::<Service>(client, group, &name).await?;
     delete_own::<Service>(client, group, &names.pods_service()).await?;
     delete_own::<NetworkPolicy>(client, group, &name).await?;
-    // A volume is there until its pod has ended. `storage.whenDeleted` speaks of the whole resource.
+    // Kubernetes keeps a deleted claim until its pod has terminated. `storage.whenDeleted` applies only when the whole
+    // resource is deleted.
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     // The StatefulSet may have fewer pods than volumes: its group hibernates, or it was scaled by hand.
     for ordinal in 0..CACHES_MAX {
@@ -36,5 +38,5 @@ pub(crate) async fn remove(client: &Client, group: &Validated, left: &LeftOver) 
     })
 }
 
-/// Caches at one place. The schema has the same limit.
+/// Maximum number of edge caches at one site, as in the schema.
 const CACHES_MAX: i32 = 32;

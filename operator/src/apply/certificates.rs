@@ -1,5 +1,5 @@
-//! The Secrets of the certificates between members: read together, written one at a time, never over somebody
-//! else's write.
+//! Reads and writes the Secrets of the peer certificates. They are read together and written one at a time, with
+//! compare-and-swap.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -15,18 +15,18 @@ use crate::names::MANAGER;
 use crate::observe::NotOurs;
 use crate::validate::Validated;
 
-/// What the Secrets hold, as it was read.
+/// The contents of both Secrets, as read.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
-    /// The authority; none without its Secret.
+    /// The CA; `None` if its Secret is missing.
     pub authority: Option<Authority>,
-    /// What members mount; none without its Secret.
+    /// The certificates that members mount; `None` if their Secret is missing.
     pub members: Option<PeerCertificates>,
     authority_version: Option<String>,
     members_version: Option<String>,
 }
 
-/// Reads both Secrets. What is missing in one is an empty text.
+/// Reads both Secrets. A missing entry reads as an empty string.
 pub(crate) async fn read(client: &Client, group: &Validated) -> Result<Kept, Apply> {
     let authority = read_one(client, group, group.names.authority_secret()).await?;
     let members = read_one(client, group, group.names.peer_tls_secret()).await?;
@@ -65,7 +65,7 @@ async fn read_one(client: &Client, group: &Validated, name: String) -> Result<Op
     Ok(found)
 }
 
-/// Carries out one step, at a Unix time in seconds.
+/// Executes one rotation step. `now` is a Unix time in seconds.
 pub(crate) async fn carry_out(
     client: &Client,
     group: &Validated,
@@ -117,7 +117,7 @@ pub(crate) async fn carry_out(
     write(client, group, &secret, version.as_deref()).await
 }
 
-/// Creates a Secret, or replaces the version that was read. Fails if somebody else wrote it since.
+/// Creates a Secret, or replaces the version that was read. Fails with a conflict if it has changed since.
 async fn write(
     client: &Client,
     group: &Validated,

@@ -11,7 +11,7 @@ use crate::names::{GROUP_ANNOTATION, MANAGER};
 use crate::plan::claims::{Change, Wanted};
 use crate::validate::Validated;
 
-/// Brings the claims of one StatefulSet in line with `wanted`. Sends no request if they are known to be.
+/// Reconciles the claims of one StatefulSet against `wanted`. Sends no request if they are known to match.
 pub(crate) async fn reconcile(
     client: &Client,
     set: &Validated,
@@ -25,7 +25,7 @@ pub(crate) async fn reconcile(
     memory.claims.remove(&key);
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &set.names.namespace);
     let found = read(&api, set, set.replicas.max(wanted.pods)).await?;
-    // The highest first: after a failure, `read` finds the rest without a gap.
+    // Highest ordinal first, so that after a failure `read` still finds the rest without a gap.
     for (ordinal, claim) in found.iter().rev() {
         let name = set.names.volume_claim(*ordinal);
         carry_out(&api, &name, claim, wanted.change(set, *ordinal, claim)).await?;
@@ -95,5 +95,5 @@ async fn carry_out(
     }
 }
 
-/// Claims of one StatefulSet that are looked at: twice the most pods that a resource can ask for.
+/// Maximum number of claims read per StatefulSet: twice the largest `replicas` that a resource allows.
 const CLAIMS_MAX: i32 = 64;

@@ -1,6 +1,5 @@
-//! The key with which a hub's passwords are encrypted on its members' disks. Volumes that outlive the
-//! resource are of no use without it, so a copy outlives the resource, too, in a Secret that nobody owns.
-//! Does I/O.
+//! The key that encrypts a hub's passwords on its members' disks. Retained volumes are useless without it, so a copy is
+//! kept in a Secret that has no owner and outlives the resource. Does I/O.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -30,8 +29,8 @@ pub(super) async fn take(client: &Client, group: &Validated) -> Result<String, A
     Ok(key)
 }
 
-/// Makes sure that the copy exists and holds the key that members use. A hub goes on without it, so a failure
-/// is only logged.
+/// Ensures that the copy exists and holds the key that members use. The hub works without the copy, so a failure is
+/// only logged.
 pub(super) async fn keep(client: &Client, group: &Validated) {
     if !group.keeps_passwords || !group.storage.is_kept() {
         return;
@@ -87,7 +86,7 @@ async fn read(client: &Client, group: &Validated, name: &str) -> Result<Option<(
     })?;
     let Some(found) = found else { return Ok(None) };
     let labels = found.labels();
-    // Nobody owns the copy: its labels say whose it is.
+    // The copy has no owner reference, so its labels identify the hub.
     if !group
         .names
         .selector()

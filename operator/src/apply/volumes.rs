@@ -1,7 +1,7 @@
-//! Volumes that grow: the claims first, then a StatefulSet whose template asks for as much. Does I/O.
+//! Expands volumes: first the claims, then the StatefulSet's claim template. Does I/O.
 //!
-//! A StatefulSet's claim template cannot be changed. So the object is deleted and made anew around its
-//! running pods, which it takes over: nothing restarts, and the revisions stay the same.
+//! The claim template is immutable, so the StatefulSet is deleted with orphaned pods and recreated. It adopts the pods:
+//! nothing restarts, and the revisions stay the same.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -14,8 +14,8 @@ use super::{Apply, is_gone};
 use crate::names::MANAGER;
 use crate::validate::Validated;
 
-/// Asks for larger volumes, then deletes the StatefulSet but not its pods. The next round creates one with a
-/// larger template.
+/// Expands the claims, then deletes the StatefulSet but not its pods. The next reconcile recreates it with the larger
+/// template.
 pub(super) async fn grow(
     client: &Client,
     group: &Validated,

@@ -1,4 +1,4 @@
-//! Reconciles one `QuorateBackup`: starts its Job, reports what became of it, and deletes the Job. Does I/O.
+//! Reconciles one `QuorateBackup`: starts its Job, reports the result, and deletes the Job. Does I/O.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::plan::backups::{self as plan, Reason};
 use crate::status::events;
 use crate::validate::validate;
 
-/// Brings a backup of a group of kind `K` one step further.
+/// Advances a backup of a group of kind `K` by one step.
 pub(super) async fn round<K: Group>(watched: &QuorateBackup, context: &Context) -> kube::Result<Action> {
     let round = Round {
         backup: watched,
@@ -39,7 +39,7 @@ pub(super) async fn round<K: Group>(watched: &QuorateBackup, context: &Context) 
         round.remove_job().await?;
         return Ok(Action::await_change());
     }
-    // The watch may not have brought the final status yet. The backup would then be taken a second time.
+    // The watch cache may not have the final status yet, which would cause a duplicate backup.
     let current = round.api::<QuorateBackup>().get_opt(&watched.name_any()).await?;
     match current.filter(|backup| !plan::state(backup).is_final()) {
         Some(backup) => {
@@ -123,7 +123,7 @@ impl Round<'_> {
         }
     }
 
-    /// Reports on a Job that has not ended. Unless it works, a change of the resource replaces it.
+    /// Reports on an unfinished Job. If the Job is not making progress, a change of the resource replaces it.
     async fn follow<K: Group>(&self, job: &Job, activity: Activity) -> kube::Result<Action> {
         let trouble = match activity {
             Activity::Working => return self.run(None).await.map(|_| Action::requeue(WORKING_INTERVAL)),
@@ -157,7 +157,7 @@ impl Round<'_> {
         self.run(trouble).await
     }
 
-    /// The Job as the group's resource asks for it now, or why there can be no backup now.
+    /// Builds the Job from the group's current spec, or returns why no backup is possible now.
     async fn wanted_job<K: Group>(&self) -> kube::Result<Result<Job, String>> {
         let (kind, name) = (K::kind(&()), &self.backup.spec.of.name);
         let Some(resource) = self.api::<K>().get_opt(name).await? else {
@@ -210,9 +210,9 @@ impl Round<'_> {
             .await
     }
 
-    /// Writes the final status. The reconcile that this starts removes the Job.
+    /// Writes the final status. The reconcile that this write triggers deletes the Job.
     async fn finish(&self, mut status: BackupStatus, done: Option<&BackupDone>) -> kube::Result<Action> {
-        // First, because the pod's report is not read again.
+        // Delete outdated backups first, because the pod's report is not read again once the status is final.
         let outdated: Vec<_> = self.with_all(|all| {
             let outdated = plan::outdated(all, done).into_iter();
             outdated.map(ResourceExt::name_any).collect()
@@ -304,11 +304,11 @@ fn gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
     }
 }
 
-/// How often a backup looks whether it is its turn.
+/// How often a queued backup checks whether it may start.
 const TURN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the pod of a backup is read until it works. No watch reports that a pod does not start.
+/// How often a backup's pod is polled until it runs. No watch reports that a pod fails to start.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often it is read while it works. Its end changes the Job, which is watched.
+/// How often a running backup's pod is polled. Its completion changes the Job, which is watched.
 const WORKING_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! The Job that takes a backup: a pod of the members' program, which asks them and writes into the archive.
+//! The backup Job: it runs `quorate-agent backup`, which reads from the members and writes to the archive.
 
 use k8s_openapi::api::batch::v1::{
     Job, JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement,
@@ -24,7 +24,7 @@ use crate::names::{
 use crate::plan::backups::is_scheduled;
 use crate::validate::{Validated, hash, resources};
 
-/// The object with which the schedule asks for a backup. It goes with the resource; the backup itself stays.
+/// The `QuorateBackup` for a scheduled backup. It is deleted with the resource; the backup in the archive is not.
 pub(crate) fn scheduled_backup(group: &Validated, spec: QuorateBackupSpec, now: Timestamp) -> QuorateBackup {
     let name = format!("{}-{}", spec.of.name, now.strftime("%Y%m%d%H%M"));
     let mut backup = QuorateBackup::new(&name, spec);
@@ -44,7 +44,7 @@ pub(crate) fn scheduled_backup(group: &Validated, spec: QuorateBackupSpec, now: 
     backup
 }
 
-/// The Job of a backup. It has the same name. Unless it `prunes`, it removes no older backup.
+/// The Job for a `QuorateBackup`, with the same name. It applies retention only if `prunes` is set.
 pub(crate) fn backup_job(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: bool) -> Job {
     let mut pod_metadata = ObjectMeta {
         labels: Some(group.names.backup_labels()),
@@ -161,7 +161,7 @@ fn configuration(group: &Validated) -> impl Iterator<Item = &Volume> {
     })
 }
 
-/// What the program is told to do.
+/// Command-line arguments for taking the backup.
 fn taking(
     group: &Validated,
     spec: &BackupSpec,
@@ -185,7 +185,7 @@ fn taking(
     arguments
 }
 
-/// The options that name the archive.
+/// Command-line options that select the archive.
 fn at(place: &ArchiveConfig) -> impl Iterator<Item = String> {
     let path = |option: &str, path: &Option<std::path::PathBuf>| {
         let path = path.as_ref();
@@ -236,7 +236,7 @@ fn container(group: &Validated, spec: &BackupSpec, name: &str, arguments: Vec<St
             }),
             ..SecurityContext::default()
         }),
-        // The last lines of a failed program say why.
+        // On failure, the last log lines become the termination message.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         volume_mounts: Some(own.into_iter().chain(archive).chain(given.cloned()).collect()),
         ..Container::default()
@@ -253,7 +253,7 @@ fn volumes(group: &Validated, spec: &BackupSpec) -> Vec<Volume> {
         }),
         ..Volume::default()
     };
-    // The group that tries a backup is there.
+    // Scratch space for the test restore.
     let tmp = Volume {
         name: "tmp".to_owned(),
         empty_dir: Some(EmptyDirVolumeSource::default()),
@@ -270,7 +270,7 @@ fn volumes(group: &Validated, spec: &BackupSpec) -> Vec<Volume> {
 /// How often a pod that failed is replaced. Kubernetes waits for 10 s, then for 20 s.
 const RETRIES_MAX: i32 = 2;
 
-/// How long a backup may take, in seconds. The first one of a large TFTP group brings all files.
+/// Deadline of a backup, in seconds. The first backup of a large TFTP group copies every file.
 const SECONDS_MAX: i64 = 6 * 3600;
 
 /// For how many seconds a Job that failed stays, for its logs. The operator deletes the others when it has read their report.

@@ -1,5 +1,5 @@
-//! The EndpointSlice that leads clients to the leader. The operator creates it. From then on the leader
-//! writes its own address into it, and the operator only repairs what nobody else repairs.
+//! The EndpointSlice that routes clients to the leader. The operator creates it. After that the leader writes its own
+//! address into it, and the operator steps in only if the leader does not.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,16 @@ pub(crate) struct LeaderEndpoint {
     /// The pod's UID.
     pub pod_uid: String,
     pub node: String,
-    /// Its addresses, at most one of each family.
+    /// The pod's IP addresses, at most one per family.
     pub addresses: Vec<String>,
-    /// Whether the pod was made for another version of the resource. Then clients may have another way to it.
+    /// Whether the pod was created from an older revision of the resource, and so may have other addresses or ports.
     pub is_outdated: bool,
     /// Epoch of this pod's leadership.
     pub epoch: LeaderEpoch,
 }
 
 impl LeaderEndpoint {
-    /// The address that a slice of this family names: that of the group, if there is one, or the pod's.
+    /// The address for a slice of this family: the group's virtual IP if it has one, otherwise the pod's IP.
     fn address(&self, group: &Validated, family: IpFamily) -> Option<String> {
         let of_group = group.agent.service_leads_to().map(|address| address.to_string());
         let mut all = of_group.chain(self.addresses.iter().cloned());
@@ -38,8 +38,7 @@ impl LeaderEndpoint {
     }
 }
 
-/// The slice as it should be. Without a known leader it has no endpoint; only the very first slice is made
-/// like that.
+/// Builds the desired slice. Without a known leader it has no endpoint; only the very first slice is created like that.
 pub(crate) fn leader_slice(
     group: &Validated,
     family: IpFamily,
@@ -89,7 +88,7 @@ pub(crate) fn slice_state(
     if published.is_some_and(|published| published > leader.epoch) {
         return SliceState::Ahead(leader.epoch);
     }
-    // A leader that handed over stays for a while as the second endpoint, which is not ready.
+    // After a leadership transfer, the former leader remains for a while as a second endpoint that is not ready.
     let first = match found.endpoints.as_slice() {
         [only] => only,
         [first, leaving] if !is_ready(leaving) => first,
@@ -107,7 +106,7 @@ pub(crate) fn slice_state(
     }
 }
 
-/// Name of the pod to which a slice leads clients.
+/// Name of the pod that a slice routes to.
 pub(crate) fn leads_to(slice: &EndpointSlice) -> Option<String> {
     let ready = slice.endpoints.iter().find(|endpoint| is_ready(endpoint))?;
     ready.target_ref.as_ref()?.name.clone()

@@ -1,7 +1,7 @@
-//! Who may open connections to a member, or to a cache.
+//! The NetworkPolicy of members and edge caches.
 //!
-//! Only incoming traffic is restricted. A new leader sends to clients whose transfers another pod began: for
-//! the network these are new conversations, and a rule about outgoing traffic would end every such transfer.
+//! It restricts ingress only. After a failover the new leader sends to clients whose transfers another pod started. The
+//! network sees these as new flows, so an egress rule would abort every such transfer.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use super::metadata;
 use crate::names::{ADMIN_PORT, PEER_PORT};
 use crate::validate::{Ingress, Validated};
 
-/// `None` if the resource wants none.
+/// Builds the NetworkPolicy; `None` if the resource disables it.
 pub(super) fn network_policy(group: &Validated) -> Option<NetworkPolicy> {
     let ingress = group.ingress.as_ref()?;
-    // Members are called by each other and by all caches, and a cache by those at the same place.
+    // Members accept peer traffic from each other and from all caches; a cache accepts it from caches at the same site.
     let own: Vec<_> = group.sets().map(|set| pods(set.names.selector())).collect();
     let clients = group.ports.iter();
     let clients = clients.flat_map(|client| client.pod_ports().map(|number| port(number, client.protocol)));
@@ -40,7 +40,7 @@ pub(super) fn network_policy(group: &Validated) -> Option<NetworkPolicy> {
             ingress: Some(vec![
                 rule(admin_from, vec![port(ADMIN_PORT, "TCP")]),
                 rule(clients_from, clients.collect()),
-                // By UDP, members tell each other how they are.
+                // Raft uses TCP, and gossip uses UDP.
                 rule(Some(own), vec![port(PEER_PORT, "TCP"), port(PEER_PORT, "UDP")]),
             ]),
             ..NetworkPolicySpec::default()

@@ -33,7 +33,7 @@ pub(super) fn pod_monitor(group: &Validated) -> DynamicObject {
     object
 }
 
-/// Selects the pods of the members and of all caches. A label that they do not share may have the value of each.
+/// Selects the pods of the members and of all caches. Where their labels differ, the selector accepts each value.
 fn selector(group: &Validated) -> serde_json::Value {
     let mut wanted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (label, value) in group.sets().flat_map(|pods| pods.names.selector()) {

@@ -9,7 +9,7 @@ use crate::validate::Validated;
 pub(super) fn service_account(group: &Validated) -> ServiceAccount {
     ServiceAccount {
         metadata: metadata(group, group.names.resource.clone()),
-        // The pod mounts a token of its own, which ends with the pod.
+        // The pod mounts a projected token that is bound to the pod.
         automount_service_account_token: Some(false),
         ..ServiceAccount::default()
     }

@@ -1,5 +1,4 @@
-//! The secrets of a group. The token for requests that change something is made once; the certificates
-//! between peers are renewed.
+//! A group's Secrets. The admin token is generated once; the peer certificates are rotated.
 
 use std::collections::BTreeMap;
 
@@ -20,21 +19,20 @@ pub(crate) fn token_secret(group: &Validated, token: &str, password_key: Option<
     secret
 }
 
-/// The copy of the key for passwords. No resource owns it, so it outlives the hub, and the disks that are
-/// left can still be read.
+/// The copy of the password key. It has no owner, so it outlives the hub and retained volumes stay readable.
 pub(crate) fn password_key_secret(group: &Validated, key: &str) -> Secret {
     let mut secret = secret(group, group.names.password_key_secret(), [(PASSWORD_KEY, key)]);
     secret.metadata.owner_references = None;
     secret
 }
 
-/// The authority of a group's certificates, PEM. Its key is kept in a Secret that no pod mounts: without the
-/// key, each renewal of a certificate would need a new authority.
+/// The CA of a group's peer certificates, in PEM. Its key is kept in a Secret that no pod mounts; without the key,
+/// every renewal would need a new CA.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Authority {
     pub certificate: String,
     pub key: String,
-    /// Certificates of former authorities that are still trusted.
+    /// Certificates of previous CAs that are still trusted.
     pub previous: String,
 }
 
@@ -55,10 +53,10 @@ pub(crate) fn authority_secret(group: &Validated, authority: &Authority) -> Secr
     secret
 }
 
-/// Certificates between peers, PEM.
+/// The peer certificates that members mount, in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerCertificates {
-    /// The certificates of the authorities that members trust.
+    /// The CA bundle that members trust.
     pub authorities: String,
     pub certificate: String,
     pub key: String,

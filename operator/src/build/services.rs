@@ -23,8 +23,8 @@ pub(super) fn pods(group: &Validated) -> Service {
     }
 }
 
-/// The Service for clients. It has no selector, because the leader itself writes the EndpointSlice. Only if
-/// it must lead to every member, it selects them all.
+/// The client Service. It has no selector, because the leader writes the EndpointSlice itself, unless the Service
+/// routes to every member.
 pub(super) fn clients(group: &Validated) -> Service {
     let shape = &group.service;
     let mut ports: Vec<_> = client_ports(group).collect();
@@ -52,8 +52,7 @@ pub(super) fn clients(group: &Validated) -> Service {
     object
 }
 
-/// The Service for clients of the caches at one place. Others may use it too, and get a cache of their own zone if there is
-/// one.
+/// The client Service of the edge caches at one site. It prefers a cache in the client's own zone.
 pub(super) fn caches(caches: &Validated) -> Service {
     Service {
         metadata: metadata(caches, caches.names.stateful_set()),
@@ -68,7 +67,7 @@ pub(super) fn caches(caches: &Validated) -> Service {
     }
 }
 
-/// The Service for the leader alone, if the clients' Service leads to every member. It has no selector.
+/// The leader-only Service, for groups whose client Service routes to every member. It has no selector.
 pub(super) fn leader(group: &Validated) -> Service {
     Service {
         metadata: metadata(group, group.names.leader_service()),
@@ -90,7 +89,7 @@ fn client_ports(group: &Validated) -> impl Iterator<Item = ServicePort> {
     })
 }
 
-/// The Service of all ready members, for clients that may ask any of them, and for people.
+/// The Service of all ready members, for requests that any member can serve.
 pub(super) fn every_member(group: &Validated) -> Service {
     let mut ports = vec![tcp("admin", ADMIN_PORT)];
     let open = group.ports.iter();

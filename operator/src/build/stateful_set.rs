@@ -1,8 +1,8 @@
-//! The StatefulSet of a group's members, or of its caches at one place.
+//! The StatefulSet of a group's members, or of its edge caches at one site.
 //!
-//! Update strategy `OnDelete`: the operator decides which member is replaced when (`plan.rs`), since Kubernetes
-//! knows no leader. It replaces caches by itself, one after the other.
-//! Pod management `Parallel`: members need each other to become ready.
+//! Members use the update strategy `OnDelete`: the operator chooses the order (`plan.rs`), because Kubernetes does not
+//! know the leader. Caches use an ordinary rolling update. Pod management is `Parallel`, because members need each
+//! other to become ready.
 
 use std::collections::BTreeMap;
 
@@ -137,7 +137,7 @@ fn pod(group: &Validated) -> PodSpec {
     let shape = &group.pod;
     PodSpec {
         service_account_name: Some(group.names.resource.clone()),
-        // The token is mounted by `kubernetes_volume`, with a limited life.
+        // `kubernetes_volume` mounts a short-lived token instead.
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         host_network: shape.host_network.then_some(true),
@@ -235,8 +235,8 @@ fn container(group: &Validated) -> Container {
     }
 }
 
-/// Members have no capability, unless they hold addresses. Kubernetes gives those only to a program that begins as root:
-/// the agent then goes on as the same user as all members.
+/// Members drop all capabilities, unless they manage virtual IPs. Kubernetes grants capabilities only to a process that
+/// starts as root, so the agent then starts as root and switches to the usual user.
 fn security_context(holds_addresses: bool) -> SecurityContext {
     let added = ADDRESS_CAPABILITIES.map(str::to_owned).to_vec();
     SecurityContext {
@@ -331,7 +331,7 @@ fn volumes(group: &Validated) -> Vec<Volume> {
         },
         secret("token", group.names.token_secret()),
     ];
-    // Caches ask nothing of the API server.
+    // Edge caches do not use the API server.
     if group.agent.kubernetes.is_some() {
         volumes.push(kubernetes_volume());
     }
@@ -353,8 +353,8 @@ fn volumes(group: &Validated) -> Vec<Volume> {
     volumes
 }
 
-/// Same content as the volume that Kubernetes itself mounts into pods: a token that is renewed and ends with
-/// the pod, the API server's authority, and the namespace.
+/// The same content as the default service account volume: a rotating token bound to the pod, the API server's CA, and
+/// the namespace.
 fn kubernetes_volume() -> Volume {
     Volume {
         name: "kubernetes".to_owned(),
@@ -404,12 +404,12 @@ fn non_empty<T: Clone>(list: &[T]) -> Option<Vec<T>> {
     (!list.is_empty()).then(|| list.to_vec())
 }
 
-/// To change addresses, to announce them, to open the clients' port below 1024, and to go on as another user than root.
+/// Capabilities needed to assign virtual IPs, announce them, bind a client port below 1024, and switch from root to
+/// another user.
 const ADDRESS_CAPABILITIES: [&str; 4] = ["NET_ADMIN", "NET_RAW", "NET_BIND_SERVICE", "SETUID"];
 
-/// Life of the token: an hour, and a little for late renewals. Kubernetes itself gives pods the same.
+/// Validity of the token: an hour plus a little slack, the same as the Kubernetes default.
 const TOKEN_SECONDS: i64 = 3607;
 
-/// Time that a pod gets to stop after its `drainSeconds`: it hands leadership over, then syncs and closes the
-/// log.
+/// Grace period beyond `drainSeconds`, in which a member transfers leadership, then syncs and closes its log.
 const STOP_SECONDS: u32 = 25;

@@ -418,7 +418,7 @@ fn files_over_http_have_a_port_that_leads_to_every_member() {
     let container_ports = pod["containers"][0]["ports"].as_array().unwrap();
     assert_eq!(container_ports.len(), 4, "{container_ports:?}");
 
-    // At an address of the group, no node translates the port.
+    // With a virtual IP, no node translates the port.
     spec["http"] = serde_json::json!({"port": 8080});
     spec["service"] = with_address()["service"].clone();
     let config: serde_json::Value = serde_json::from_str(&service(spec.clone()).config_text).unwrap();
@@ -455,8 +455,8 @@ fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
         let port = ports.iter().find(|found| found["name"] == port).unwrap();
         (port["port"].clone(), port["targetPort"].clone())
     };
-    // The leader's own port is closed while leadership moves, so the Service leads to the port that every
-    // member keeps open.
+    // The leader's own port is closed during a leader change, so the Service targets the port that every member keeps
+    // open.
     assert_eq!(leads_to("settings", "kv"), (2390.into(), 2391.into()));
     assert_eq!(leads_to("settings-read", "kv"), (2390.into(), 2391.into()));
     let pod = child(&children, "StatefulSet", "settings");
@@ -466,7 +466,7 @@ fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
     assert!(policy.contains("2390") && policy.contains("2391"), "{policy}");
 }
 
-/// A TFTP server with caches at two places.
+/// A TFTP server with edge caches at two sites.
 fn with_caches() -> Validated {
     service(serde_json::json!({
         "image": "registry.example/agent:9",
@@ -544,7 +544,7 @@ fn caches_are_never_taken_for_members() {
     for place in &group.caches {
         let objects = caches(place, &around);
         let cache = labels_of_pods(&objects);
-        // People select members by one of these alone.
+        // Users select the members by one of these labels alone.
         for label in ["app.kubernetes.io/component", "app.kubernetes.io/instance"] {
             assert_ne!(member[label], cache[label]);
         }
@@ -557,7 +557,7 @@ fn caches_are_never_taken_for_members() {
                     &mut found,
                 );
             }
-            // Members let caches ask for files, at the port for peers.
+            // Members admit caches at the peer port, so the NetworkPolicy's sources do select them.
             found.retain(|(path, _)| !path.contains(".from.") && !path.starts_with("PodMonitor"));
             assert!(found.len() > 3, "{found:?}");
             for (path, selector) in &found {
@@ -765,7 +765,7 @@ fn pods_that_a_former_operator_annotated_are_not_replaced() {
     let set = child(&children, "StatefulSet", "boot");
     let pods = &set["spec"]["template"]["metadata"]["annotations"];
     assert_eq!(*pods, serde_json::json!({"quorate.dev/certificates": "a"}));
-    // The next round finds it there.
+    // The next reconcile finds the annotation on the StatefulSet.
     assert_eq!(
         set["metadata"]["annotations"]["quorate.dev/pods-certificates"],
         "a"

@@ -1,15 +1,15 @@
-//! When the certificates between the members of a group are replaced, and by which steps. Pure.
+//! Plans the rotation of a group's peer certificates. Pure.
 //!
-//! A members' certificate is replaced after two thirds of its life. The same authority issues the new one, so
-//! members trust each other whether they have read it or not.
+//! The members' certificate is renewed after two thirds of its validity. The same CA issues the new one, so members
+//! trust each other whether or not they have reloaded it.
 //!
-//! An authority is replaced after two thirds of its life, in four steps:
-//! 1. A new authority is made.
-//! 2. Members trust it beside the old one.
-//! 3. Once every member has read that, members get a certificate of the new authority.
-//! 4. Once every member shows this certificate, the old authority is forgotten.
+//! The CA is rotated after two thirds of its validity, in four steps:
+//! 1. Generate a new CA.
+//! 2. Add it to the members' trust bundle, next to the old one.
+//! 3. Once every member has loaded that bundle, issue a certificate from the new CA.
+//! 4. Once every member presents this certificate, remove the old CA from the bundle.
 //!
-//! What is lost or damaged is made again by the same steps.
+//! A lost or damaged certificate is replaced by the same steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,45 +28,45 @@ use sha2::{Digest, Sha256};
 use crate::build::{Authority, PeerCertificates};
 use crate::plan::Observed;
 
-/// The next step.
+/// The next rotation step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Everything is as it should be, and every member has read it.
+    /// The certificates are current, and every member has loaded them.
     Nothing,
-    /// Some members have not read the newest certificates yet. Holds a sentence that names them.
+    /// Some members have not loaded the newest certificates yet. Holds a message that names them.
     Wait(String),
-    /// Make a new authority.
+    /// Generate a new CA.
     Authority {
-        /// Former authorities that stay trusted, PEM. Expired ones are not among them.
+        /// Previous CAs that stay trusted, in PEM, without expired ones.
         previous: String,
         why: Why,
     },
     /// Issue a certificate for the members.
     Members(Why),
-    /// Write the list of trusted authorities again.
+    /// Rewrite the members' trust bundle.
     Trust,
-    /// Remove the former authorities: every member shows a certificate of the current one.
+    /// Drop the previous CAs, because every member presents a certificate from the current one.
     Forget,
 }
 
-/// Why something is replaced.
+/// Why a certificate or CA is replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// Most of its life is over.
+    /// Most of its validity period has elapsed.
     Due,
-    /// Its authority has a successor, which every member trusts.
+    /// A new CA has replaced its issuer, and every member trusts the new CA.
     Succession,
     Missing,
     /// It exists but cannot be used; the reason, in a few words.
     Unusable(String),
 }
 
-/// Members that have not read the newest certificates.
+/// Members that are not known to have loaded the newest certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Readers {
-    /// They use other certificates.
+    /// Members that use other certificates.
     pub behind: Vec<String>,
-    /// They do not say which certificates they use, or do not answer.
+    /// Members that are unreachable, or do not report their certificates.
     pub silent: Vec<String>,
 }
 
@@ -102,7 +102,7 @@ impl Readers {
     }
 }
 
-/// Decides what comes next, at a Unix time in seconds.
+/// Decides the next rotation step. `now` is a Unix time in seconds.
 pub(crate) fn next(
     authority: Option<&Authority>,
     members: Option<&PeerCertificates>,
@@ -138,8 +138,8 @@ pub(crate) fn next(
         return Next::Trust;
     }
     let is_of_this_authority = members_life(members, &authority.certificate, server_name, now).is_ok();
-    // Near the end of the certificate's life nobody is waited for: one silent member may miss the change, but
-    // the certificate that all members use must not expire.
+    // Close to expiry, stop waiting for members: an unreachable one may miss the change, but the certificate that all
+    // members share must not expire.
     let is_time = readers.is_everyone_done() || life.is_past(URGENT_AFTER, now);
     if !is_of_this_authority {
         return if is_time {
@@ -177,7 +177,7 @@ fn succeed(known: &[&str], why: Why, now: i64) -> Next {
     Next::Authority { previous, why }
 }
 
-/// The authorities that members must trust, PEM: the current one, and former ones that are still valid.
+/// The trust bundle for members, in PEM: the current CA, and previous CAs that are still valid.
 pub(crate) fn trusted(authority: &Authority, now: i64) -> String {
     let holds = |pem: &String| parse(pem).is_ok_and(|(_, life)| life.holds(now));
     let previous = blocks(&authority.previous).into_iter().filter(holds);
@@ -186,18 +186,18 @@ pub(crate) fn trusted(authority: &Authority, now: i64) -> String {
     all
 }
 
-/// The name that every authority of a group has.
+/// The subject name shared by all CAs of a group.
 pub(crate) fn authority_name(group: &str) -> String {
     format!("Quorate peers of {group}")
 }
 
-/// The end of a certificate's life, as Unix time in seconds; `None` if the text is no certificate.
+/// A certificate's expiry in Unix seconds; `None` if the text is not a certificate.
 pub(crate) fn end(pem: &str) -> Option<i64> {
     parse(pem).ok().map(|(_, life)| life.until)
 }
 
-/// What a member reports when it uses these two files: SHA-256 over both, each behind its length (64 bits,
-/// little-endian).
+/// The digest that a member reports when it uses these two files: SHA-256 over both, each prefixed with its length (64
+/// bits, little-endian).
 pub(crate) fn digest(authorities: &str, chain: &str) -> String {
     let mut hash = Sha256::new();
     for file in [authorities, chain] {
@@ -214,7 +214,7 @@ fn parse(pem: &str) -> Result<(CertificateDer<'static>, Life), String> {
     Ok((der, life))
 }
 
-/// Checks whether an authority can issue certificates now. Returns its life, or why it cannot.
+/// Checks that a CA can issue certificates now. Returns its validity, or why it cannot.
 fn authority_life(authority: &Authority, group: &str, now: i64) -> Result<Life, String> {
     let (der, life) = parse(&authority.certificate)?;
     if !life.holds(now) {
@@ -228,8 +228,7 @@ fn authority_life(authority: &Authority, group: &str, now: i64) -> Result<Life, 
     Ok(life)
 }
 
-/// Checks whether members who trust these authorities accept a certificate now. Returns its life, or why they
-/// do not.
+/// Checks that members with this trust bundle accept the certificate now. Returns its validity, or why they do not.
 fn members_life(
     members: &PeerCertificates,
     trusted: &str,
@@ -270,7 +269,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(default_provider())
 }
 
-/// The certificates of a text in PEM, each as a text of its own.
+/// Splits a PEM bundle into its certificates.
 fn blocks(pem: &str) -> Vec<String> {
     pem.split_inclusive(END)
         .filter(|part| part.contains(END))
@@ -287,20 +286,20 @@ fn block(pem: &str) -> String {
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
-/// The extension that marks an authority which may not create others (RFC 5280 §4.2.1.9), as rcgen writes it.
+/// DER of the basic constraints extension for a CA with path length 0 (RFC 5280 §4.2.1.9), as rcgen encodes it.
 const IS_AUTHORITY: &[u8] = &[
     0x06, 0x03, 0x55, 0x1d, 0x13, 0x01, 0x01, 0xff, 0x04, 0x08, 0x30, 0x06, 0x01, 0x01, 0xff, 0x02, 0x01,
     0x00,
 ];
 
-/// The part of a life after which a successor is made.
+/// Fraction of the validity period after which a certificate or CA is renewed.
 const RENEW_AFTER: (i64, i64) = (2, 3);
 
-/// The part of its life after which a members' certificate is replaced without waiting for any member.
+/// Fraction of the validity period after which the members' certificate is renewed without waiting for any member.
 const URGENT_AFTER: (i64, i64) = (5, 6);
 
-/// Former authorities that stay trusted. One is usual; there are more if authorities were lost in the middle
-/// of a succession.
+/// Maximum number of previous CAs that stay trusted. Usually there is one; more only if a CA was lost during a
+/// rotation.
 const PREVIOUS_MAX: usize = 4;
 
 #[cfg(test)]

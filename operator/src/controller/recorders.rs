@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, Recorder, Reporter};
 
-/// Publishes events, and counts one that is published again soon instead of making another.
+/// Publishes events, and aggregates duplicates into a series.
 ///
-/// A recorder of kube remembers for that each event of the last minutes. With a thousand groups that would be most of what
-/// the operator remembers at all.
+/// For that, kube's recorder caches every event of the last minutes. With a thousand groups this cache would dominate
+/// the operator's memory, so the recorder is replaced after [`EVENTS_MAX`] events.
 pub(crate) struct Recorders {
     client: Client,
     reporter: Reporter,
@@ -30,7 +30,7 @@ impl Recorders {
     /// Publishes an event about an object.
     ///
     /// # Errors
-    /// When the API server refuses or does not answer.
+    /// If the API server rejects the request or is unreachable.
     pub(crate) async fn publish(&self, event: &Event, about: &ObjectReference) -> Result<(), kube::Error> {
         self.next().publish(event, about).await
     }
@@ -45,5 +45,5 @@ impl Recorders {
     }
 }
 
-/// Events that are remembered at most.
+/// Maximum number of events that one recorder caches.
 const EVENTS_MAX: usize = 500;

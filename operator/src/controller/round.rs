@@ -1,5 +1,5 @@
-//! One round through a resource: validate it, read or make the group's Secret, observe, plan, apply, report
-//! the status.
+//! One reconcile of a resource: validate it, read or create the group's Secret, observe, plan, apply, and write the
+//! status.
 
 use std::time::Duration;
 
@@ -28,8 +28,7 @@ use crate::status::{self, Report, events};
 use crate::validate::{Validated, validate};
 use obstacles::Begin;
 
-/// Reconciles a resource once. Returns after how long to look again if no watch reports a change; `None`
-/// waits for a change.
+/// Reconciles a resource once. Returns the requeue delay; `None` waits for a watch event.
 pub(super) async fn round<K: Group>(
     resource: &K,
     context: &Context,
@@ -77,10 +76,10 @@ pub(super) async fn round<K: Group>(
     memory.secret = Some((secret.token, secret.initialization.clone()));
     let stands = lasting(&mut memory.progress, plan.progress.clone(), Instant::now());
     if pace::is_stalled(&plan.progress, stands) {
-        // Perhaps a Secret was deleted: the next round reads the token and the certificates again.
+        // A Secret may have been deleted, so the next reconcile rereads the token and the certificates.
         (memory.secret, memory.renewal) = (None, None);
     }
-    // A write conflict is not reported as a problem: the round is simply repeated.
+    // A write conflict is not reported as a problem; the reconcile is simply retried.
     let problem = outcome
         .as_ref()
         .err()
@@ -108,7 +107,7 @@ pub(super) async fn round<K: Group>(
     outcome.map(|soonest| Some(soonest.min(pace::next_round(&plan.progress, stands))))
 }
 
-/// The part of a round that changes the cluster.
+/// The part of a reconcile that writes to the cluster.
 struct Work<'a, K> {
     resource: &'a K,
     context: &'a Context,
@@ -118,7 +117,7 @@ struct Work<'a, K> {
 }
 
 impl<K: Group> Work<'_, K> {
-    /// Returns after how long the next round must begin at the latest.
+    /// Applies the plan, and returns the maximum delay until the next reconcile.
     async fn apply(&mut self, memory: &mut Memory, secret: &mut GroupSecret) -> Result<Duration, Apply> {
         let client = &self.context.shared.client;
         if self.group.issues_certificates {
@@ -140,7 +139,7 @@ impl<K: Group> Work<'_, K> {
         if let Some(event) = events::of_action(&self.plan.action, self.observed) {
             self.publish(&event).await;
         }
-        // Last: what is wrong with a claim or a cache must not keep members from anything.
+        // Claims and caches come last, so that their errors cannot block work on the members.
         if let Some(wanted) = Wanted::of_members(self.group, self.observed, self.plan) {
             apply::claims::reconcile(client, self.group, wanted, memory).await?;
         }
@@ -155,7 +154,7 @@ impl<K: Group> Work<'_, K> {
         Ok(slices_again)
     }
 
-    /// Applies the objects of the caches, and deletes what is left of places that the resource does not have any more.
+    /// Applies the objects of the edge caches, and deletes those of sites that were removed from the resource.
     async fn caches(&self, memory: &mut Memory) -> Result<(), Apply> {
         let client = &self.context.shared.client;
         for caches in &self.group.caches {
@@ -183,7 +182,7 @@ impl<K: Group> Work<'_, K> {
         Ok(())
     }
 
-    /// What the objects of these pods depend on beyond the resource.
+    /// Collects the observed state that the objects of these pods depend on.
     fn around(&self, pods: i32, standing: Option<&StatefulSet>) -> Surroundings {
         Surroundings {
             pods,
@@ -196,8 +195,8 @@ impl<K: Group> Work<'_, K> {
         }
     }
 
-    /// Creates missing EndpointSlices, and corrects those that the leader does not. Returns after how long to
-    /// check again.
+    /// Creates missing EndpointSlices, and repairs those that the leader does not. Returns the delay until the next
+    /// check.
     async fn slices(&self, memory: &mut Memory) -> Result<Duration, Apply> {
         let client = &self.context.shared.client;
         let leader = observe::leader_endpoint(self.observed);
@@ -244,7 +243,7 @@ impl<K: Group> Work<'_, K> {
     }
 }
 
-/// Publishes a Kubernetes event. If that fails, the round goes on.
+/// Publishes a Kubernetes event. A failure is logged and does not fail the reconcile.
 pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &Event) {
     let about = resource.object_ref(&());
     if let Err(error) = context.shared.recorders.publish(event, &about).await {
@@ -256,15 +255,14 @@ pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &E
     }
 }
 
-/// The pod that the Service leads to.
+/// The pod that the Service routes to.
 fn route(group: &Validated, context: &Context) -> Option<String> {
     let family = *group.service.slices.first()?;
     let slice = observe::slice(group, &context.stores, family)?;
     build::leads_to(&slice)
 }
 
-/// The status as it was last written. `resource` may still have an older one, until the watch brings the new
-/// one.
+/// The status as it was last written. `resource` may still have an older one until the watch catches up.
 fn former<K: Group>(resource: &K, memory: &Memory) -> Option<GroupStatus> {
     match &memory.status {
         Some((written, _)) => Some(written.clone()),
@@ -272,8 +270,7 @@ fn former<K: Group>(resource: &K, memory: &Memory) -> Option<GroupStatus> {
     }
 }
 
-/// Writes the status if it differs from the one that was written last, or was lost since. Publishes what is
-/// new in it.
+/// Writes the status if it changed or was lost, and publishes events for the changes.
 async fn report<K: Group>(
     resource: &K,
     context: &Context,

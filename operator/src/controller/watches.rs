@@ -24,8 +24,8 @@ use crate::memory::Memories;
 use crate::names::{MANAGED_BY, PEER_TLS_VOLUME};
 use crate::observe::Stores;
 
-/// Watches the custom resources of kind `K`. A change of their status starts no round: the operator itself
-/// wrote it.
+/// Watches the custom resources of kind `K`. Status changes trigger no reconcile, because the operator itself writes
+/// them.
 pub(super) fn resources<K: Group>(
     api: Api<K>,
 ) -> (Store<K>, impl Stream<Item = Result<K, watcher::Error>> + Send) {
@@ -34,7 +34,7 @@ pub(super) fn resources<K: Group>(
         .default_backoff()
         .modify(|resource| {
             resource.managed_fields_mut().clear();
-            // This annotation repeats the whole specification as text.
+            // Drop this annotation to save memory: it holds a copy of the whole spec.
             resource.annotations_mut().remove(LAST_APPLIED);
         })
         .reflect(writer)
@@ -66,7 +66,7 @@ impl Scope {
         }
     }
 
-    /// Starts a round of a resource whenever one of its objects changes.
+    /// Triggers a reconcile of a resource whenever one of its objects changes.
     pub(super) fn attach<K: Group>(&self, controller: Controller<K>) -> (Stores, Controller<K>) {
         let (pods, pod_writer) = store();
         let (stateful_sets, stateful_set_writer) = store();
@@ -107,7 +107,7 @@ impl Scope {
         (stores, controller)
     }
 
-    /// Watches objects of which only the version is remembered.
+    /// Watches the metadata of objects whose versions are all that the operator needs.
     fn versions<C>(&self) -> impl Stream<Item = Result<PartialObjectMeta<C>, watcher::Error>> + Send + use<C>
     where
         C: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -214,10 +214,10 @@ fn trim_stateful_set(stateful_set: &mut StatefulSet) {
     }
 }
 
-/// Annotation in which client-side `kubectl apply` keeps what it applied.
+/// Annotation in which client-side `kubectl apply` stores the applied object.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The labels that are read of pods: to which resource they belong, and which revision they have.
+/// The pod labels that the operator reads: the owning resource and the revision.
 const POD_LABELS: [&str; 4] = [
     "app.kubernetes.io/name",
     "app.kubernetes.io/component",

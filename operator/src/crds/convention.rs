@@ -1,19 +1,19 @@
-//! Makes a derived definition follow the API conventions of Kubernetes.
+//! Adjusts a derived CRD to the Kubernetes API conventions.
 
 use operator_api::Bytes;
 use serde_json::{Map, Value, json};
 
-/// Puts right what derivation gets wrong, in place.
+/// Fixes up a derived CRD in place.
 pub(super) fn apply(definition: &mut Value) {
     if let Some(object) = definition.as_object_mut() {
-        // Only the API server writes the status of a definition.
+        // Only the API server writes a CRD's status.
         object.remove("status");
     }
     let Some(schema) = super::schema(definition) else {
         return;
     };
     if let Some(status) = schema.pointer_mut("/properties/status") {
-        // Nobody but the operator writes the status, and it writes all of it.
+        // Only the operator writes the status, and it sets every field.
         without_defaults(status);
     }
     walk(schema, "");
@@ -72,13 +72,13 @@ fn walk(schema: &mut Value, path: &str) {
     }
 }
 
-/// Whether a schema is that of an amount, which may be written as text: `64Mi`.
+/// Whether a schema describes a byte size, which may be a string such as `64Mi`.
 fn is_amount(schema: &Map<String, Value>) -> bool {
     schema.get("x-kubernetes-int-or-string") == Some(&Value::Bool(true))
 }
 
-/// Turns the bounds of an amount into a rule, since the API server compares no text with a number. Returns them
-/// in words.
+/// Turns the bounds of a byte size into a CEL rule, because `minimum` and `maximum` do not apply to strings. Returns
+/// the range as text.
 fn bound_amount(object: &mut Map<String, Value>, path: &str) -> Option<String> {
     let bytes = |bound: Value| bound.as_u64().map(Bytes);
     let least = object.insert("minimum".to_owned(), json!(0)).and_then(bytes)?;
@@ -97,7 +97,7 @@ fn bound_amount(object: &mut Map<String, Value>, path: &str) -> Option<String> {
     Some(range)
 }
 
-/// Writes a default as people write it: amounts as text, names of values with a capital letter.
+/// Rewrites a default in the CRD's notation: byte sizes with a suffix, enum values capitalized.
 fn spell(schema: &Map<String, Value>, default: &mut Value) {
     if is_amount(schema) {
         if let Some(bytes) = default.as_u64() {
@@ -117,7 +117,7 @@ fn spell(schema: &Map<String, Value>, default: &mut Value) {
     }
 }
 
-/// Writes the name of a value as Kubernetes does: `keep-quorum`, as the agent has it, becomes `KeepQuorum`.
+/// Converts an enum value to the Kubernetes style: the agent's `keep-quorum` becomes `KeepQuorum`.
 fn capitalize(name: &mut Value) {
     if let Value::String(text) = name {
         let words = text.split('-').filter_map(|word| word.split_at_checked(1));
@@ -127,13 +127,13 @@ fn capitalize(name: &mut Value) {
     }
 }
 
-/// Adds the range and the default of a field to its description, unless that speaks of the default itself.
+/// Appends a field's range and default to its description, unless the description already states a default.
 fn describe(object: &mut Map<String, Value>, range: Option<String>, default: &Value) {
     let default = match default {
         Value::String(text) if text.is_empty() => return,
         Value::String(text) if is_amount(object) => text.clone(),
         Value::String(text) => format!("`{text}`"),
-        // Without defaults of their own, the fields cannot say it.
+        // The nested fields have no defaults of their own, so list the values here.
         Value::Object(fields) if object.contains_key("required") => {
             let fields = fields.iter().map(|(name, value)| format!("{name} {value}"));
             fields.collect::<Vec<_>>().join(", ")

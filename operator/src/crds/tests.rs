@@ -1,5 +1,5 @@
-//! The definitions are up to date, small and conventional. Each of their rules accepts and refuses what it
-//! should. `e2e/tests/kubernetes/resources.rs` tests the same table of rules on a real API server.
+//! The CRDs are up to date, small and conventional, and each validation rule accepts and rejects what it should.
+//! `e2e/tests/kubernetes/resources.rs` runs the same table of rules against a real API server.
 
 mod documents;
 
@@ -65,7 +65,7 @@ fn for_each_schema(visit: &mut dyn FnMut(&str, &Value)) {
     }
 }
 
-/// Fills in defaults as the API server does before it asks the rules.
+/// Fills in defaults, as the API server does before it evaluates the rules.
 fn with_defaults(schema: &Value, value: &mut Value) {
     let (Some(properties), Some(object)) = (schema["properties"].as_object(), value.as_object_mut()) else {
         if let (Some(items), Some(list)) = (schema.get("items"), value.as_array_mut()) {
@@ -88,7 +88,7 @@ fn files_in_the_tree_are_fresh() {
     // A chart cannot reach files outside its folder, so it has a copy.
     for folder in ["crds", "charts/quorate/files/crds"] {
         for (name, text) in files().unwrap() {
-            // With UPDATE_EXPECT=1 they are written anew.
+            // UPDATE_EXPECT=1 regenerates the files.
             expect_file![tree(folder).join(&name)].assert_eq(&text);
         }
     }
@@ -258,7 +258,7 @@ fn check_sample(definitions: &mut [Value], mut sample: Value, path: &Path) {
     assert!(reader.read_by.is_some(), "{}: nothing reads it", path.display());
 }
 
-/// Reads a sample as the kind that it is of.
+/// Parses a sample as its own kind.
 struct Reader {
     sample: Value,
     read_by: Option<String>,

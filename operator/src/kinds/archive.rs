@@ -1,4 +1,4 @@
-//! Where the pods of a group find its archive of backups. Pure.
+//! Configuration and mounts through which a group's pods reach its backup archive. Pure.
 
 use std::path::Path;
 
@@ -41,7 +41,7 @@ pub(crate) fn config(archive: &BackupArchive, of: &Names) -> ArchiveConfig {
     }
 }
 
-/// The backup with which the group `own` begins.
+/// The archived backup that the group `own` is restored from.
 pub(crate) fn backup(archive: &BackupArchive, restore: &RestoreFrom, own: &Names) -> ArchivedBackup {
     let from = restore.archive.clone().unwrap_or_default();
     let of = Names {
@@ -57,7 +57,7 @@ pub(crate) fn backup(archive: &BackupArchive, restore: &RestoreFrom, own: &Names
     }
 }
 
-/// What is mounted for [`config`]. Only whoever takes backups writes to the volume.
+/// The mounts that [`config`] refers to. Only the backup pod mounts the volume writable.
 pub(crate) fn mounts(archive: &BackupArchive, is_written: bool) -> Vec<Mount> {
     let secret = |volume: &str, secret: &LocalName, path: &str| Mount {
         volume: Volume {
@@ -65,7 +65,7 @@ pub(crate) fn mounts(archive: &BackupArchive, is_written: bool) -> Vec<Mount> {
             secret: Some(SecretVolumeSource {
                 secret_name: Some(secret.name.clone()),
                 default_mode: Some(SECRET_MODE),
-                // Members need the archive only once. They start also when it is given up later.
+                // Members need the archive only at bootstrap, and must still start if it is deleted later.
                 optional: (!is_written).then_some(true),
                 ..SecretVolumeSource::default()
             }),
@@ -101,5 +101,5 @@ const CREDENTIALS_DIR: &str = "/etc/quorate/archive-credentials";
 /// Where the key of the archive is mounted.
 const KEY_DIR: &str = "/etc/quorate/archive-key";
 
-/// Entry of its Secret.
+/// Key of the encryption key in its Secret.
 const KEY: &str = "key";

@@ -1,6 +1,6 @@
 //! Why a resource is invalid.
 
-/// Why a resource is invalid. It must be changed first.
+/// Why a resource is invalid. Retrying does not help until it is changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Invalid {
     /// There is no image to run.

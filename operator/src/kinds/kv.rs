@@ -70,7 +70,7 @@ impl Group for KvCluster {
         caches.collect()
     }
 
-    /// Clients show their tokens and certificates there, too.
+    /// Clients authenticate to edge caches with the same tokens and certificates.
     fn cache_mounts(&self) -> Vec<Mount> {
         let tokens = self.spec.tokens.as_ref();
         let tokens =
@@ -87,16 +87,16 @@ impl Group for KvCluster {
     }
 }
 
-/// Port at which every member answers. It follows the leader's port.
+/// The port that every member serves: one above the leader's port.
 const MEMBER_PORT: u16 = ServiceKind::Kv.client_port() + 1;
 
 /// Where the tokens are mounted.
 const TOKENS_DIR: &str = "/etc/quorate/tokens";
 
-/// Where the authorities of clients are mounted.
+/// Where the client CA bundle is mounted.
 const CLIENT_CA_DIR: &str = "/etc/quorate/client-ca";
 
-/// Key of the Secret that holds them.
+/// Key of the client CA bundle in its Secret.
 const CLIENT_CA_KEY: &str = "ca.crt";
 
 /// Key of the Secret that holds the tokens.

@@ -1,7 +1,7 @@
-//! The backup that a group begins with: where members find it.
+//! Where members find the backup that a group is restored from.
 //!
-//! A Secret holds only a megabyte, and all members have to mount a volume. So a backup can also be uploaded
-//! to the member that founds the group. That member checks it first; the operator never holds it.
+//! A Secret holds only 1 MiB, and a volume must be mountable by all members. So a backup can also be uploaded to the
+//! member that bootstraps the group. That member verifies it; it never passes through the operator.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use operator_api::resources::RestoreFrom;
 use super::Mount;
 use crate::names::{DATA_DIR, SECRET_MODE};
 
-/// Path of the backup in the pod of the member that founds the group.
+/// Path of the backup in the pod of the member that bootstraps the group.
 pub(crate) fn file(from: &RestoreFrom) -> PathBuf {
     match (&from.secret, &from.persistent_volume_claim) {
         (Some(_), _) => Path::new(RESTORE_DIR).join(FILE),

@@ -73,7 +73,7 @@ impl Group for TftpCluster {
         self.spec.restore_from.as_ref()
     }
 
-    /// Caches answer as members do, by the same rules for names and with the same certificate.
+    /// Edge caches use the same name rules and the same certificate as members.
     fn cache_mounts(&self) -> Vec<Mount> {
         let tls = self.spec.http.as_ref().and_then(|http| http.tls.as_ref());
         let map_file = self.spec.map_file.as_ref().map(map_file_mount);
@@ -139,7 +139,7 @@ fn file_source(source: &TftpSource) -> Result<FileSource, Invalid> {
         prefix: prefix.to_owned(),
     };
     let mounted = |prefix: &str| files(&source_directory(source), prefix);
-    // The schema lets exactly one of them through.
+    // The schema guarantees that exactly one of these is set.
     let given = (
         &source.config_map,
         &source.persistent_volume_claim,

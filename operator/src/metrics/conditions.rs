@@ -1,5 +1,5 @@
-//! The conditions of all resources as a metric. Members' own metrics end with the members, so this is the
-//! only one that tells of a group that is gone as a whole.
+//! Exports the conditions of all resources as metrics. Members' own metrics vanish with the members, so only these
+//! reveal a group that is completely down.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,7 @@ use crate::kinds::Group;
 /// Writes the conditions of one kind's resources into the gauges.
 type Look = Box<dyn Fn(&Gauges) + Send + Sync>;
 
-/// What one scrape sees.
+/// The gauges for one scrape.
 struct Gauges {
     conditions: IntGaugeVec,
     /// Why resources are degraded.
@@ -44,7 +44,7 @@ impl Gauges {
     }
 }
 
-/// The conditions of the resources that are watched. Cheap to clone; clones show the same.
+/// Collects the conditions of all watched resources. Cheap to clone; clones share their state.
 #[derive(Clone, Default)]
 pub(super) struct Conditions(Arc<Mutex<Vec<Look>>>);
 

@@ -1,4 +1,5 @@
-//! When a group's next backup is due, whether it is test-restored, and how the group's backups stand. Pure.
+//! Decides when a group's next backup is due and whether to test-restore it, and assesses the health of its backups.
+//! Pure.
 
 pub(crate) mod job;
 
@@ -16,12 +17,12 @@ pub(crate) struct Summary {
     pub last_trial: Option<BackupTrial>,
 }
 
-/// How the backups of a group stand.
+/// The health of a group's backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// The newest one that was due is in the archive. Holds its name there.
+    /// The latest due backup is in the archive, under this name.
     Kept(String),
-    /// One did not happen, or cannot be restored. Holds a reason in one word, and a sentence.
+    /// A backup was missed or cannot be restored. Holds the condition's reason and message.
     Missed(&'static str, String),
 }
 
@@ -66,7 +67,7 @@ impl Reason {
     }
 }
 
-/// Whether the schedule asks for a backup now. The first one is due at once.
+/// Whether a scheduled backup is due. The first one is due at once.
 pub(crate) fn is_due(group: &Validated, taken: &[&QuorateBackup], now: i64) -> bool {
     let Some(schedule) = &group.backup_schedule else {
         return false;
@@ -93,7 +94,8 @@ pub(crate) fn is_due(group: &Validated, taken: &[&QuorateBackup], now: i64) -> b
     next.into_iter().chain(retry).any(|due| due <= now)
 }
 
-/// The newest test restore. Retention deletes the objects of backups, so the group's status remembers it in `recorded`.
+/// The newest test restore. Retention deletes `QuorateBackup` objects, so the group's status keeps a copy, passed as
+/// `recorded`.
 pub(crate) fn last_trial(taken: &[&QuorateBackup], recorded: Option<&BackupTrial>) -> Option<BackupTrial> {
     let tried = taken
         .iter()
@@ -121,7 +123,7 @@ pub(crate) fn is_trial_failing(spec: &BackupSpec, last: Option<&BackupTrial>) ->
     spec.schedule.is_some() && spec.trial_interval_days > 0 && last.is_some_and(|last| !last.passed)
 }
 
-/// How the backups stand. `None` while the first one is being taken, and without a schedule while nothing is wrong.
+/// The health of the backups. `None` while the first one is running, and without a schedule while nothing is wrong.
 pub(crate) fn standing(
     group: &Validated,
     taken: &[&QuorateBackup],
@@ -195,7 +197,7 @@ pub(crate) fn is_waited_for(backup: &QuorateBackup, taken: &[&QuorateBackup]) ->
     others.any(|other| state(other) == BackupState::Waiting)
 }
 
-/// Objects of scheduled backups that `done` removed from the archive, or that only say that an older backup failed.
+/// Scheduled `QuorateBackup` objects to delete: those whose backups `done` removed from the archive, and old failures.
 pub(crate) fn outdated<'a>(taken: &[&'a QuorateBackup], done: Option<&BackupDone>) -> Vec<&'a QuorateBackup> {
     let is_removed = |backup: &&QuorateBackup| {
         let name = backup.status.as_ref().and_then(|status| status.backup.as_ref());
@@ -212,19 +214,18 @@ pub(crate) fn outdated<'a>(taken: &[&'a QuorateBackup], done: Option<&BackupDone
     gone
 }
 
-/// Whether a backup had ended before the resource was created. It is of a deleted group with the same name, and says
-/// nothing about this one.
+/// Whether a backup finished before the resource was created. It then belongs to a deleted group of the same name.
 pub(crate) fn is_of_predecessor(group: &Validated, backup: &QuorateBackup) -> bool {
     state(backup).is_final() && completed(backup) < seconds(group.created.as_ref())
 }
 
-/// Whether the operator made it by the schedule.
+/// Whether the operator created this backup on schedule.
 pub(crate) fn is_scheduled(backup: &QuorateBackup) -> bool {
     let labels = backup.metadata.labels.as_ref();
     labels.is_some_and(|labels| labels.contains_key(SCHEDULED_LABEL))
 }
 
-/// `Waiting` until it has a status.
+/// The backup's state; `Waiting` until it has a status.
 pub(crate) fn state(backup: &QuorateBackup) -> BackupState {
     let status = backup.status.as_ref();
     status.map(|status| status.state).unwrap_or_default()
@@ -269,7 +270,7 @@ const RETRY_AFTER: i64 = 15 * 60;
 /// For how many seconds a backup may be overdue before `BackedUp` turns false.
 const LATE_AFTER: i64 = 60 * 60;
 
-/// How many objects that say why a backup failed stay.
+/// Number of failed `QuorateBackup` objects to keep for diagnosis.
 const FAILED_KEPT: usize = 3;
 
 /// The longest message that the CRD allows, in characters.

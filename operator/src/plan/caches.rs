@@ -1,10 +1,10 @@
-//! The caches of a group. They need no plan like that of members: no quorum depends on them. Pure.
+//! Plans for a group's edge caches, which is simple because no quorum depends on them. Pure.
 
 use super::{Action, Observed, Progress, volumes as disks};
 use crate::names::Names;
 use crate::validate::Validated;
 
-/// The StatefulSet of caches that the resource does not have any more.
+/// The StatefulSet of edge caches that were removed from the resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeftOver {
     pub names: Names,
@@ -12,7 +12,7 @@ pub(crate) struct LeftOver {
     pub uid: String,
 }
 
-/// Whether all caches have the configuration that the resource asks for.
+/// Whether all edge caches have the resource's current configuration.
 pub(crate) fn are_current(group: &Validated, observed: &Observed) -> bool {
     group.caches.iter().all(|caches| {
         let found = observed.caches.get(&caches.names.stateful_set());
@@ -20,7 +20,7 @@ pub(crate) fn are_current(group: &Validated, observed: &Observed) -> bool {
     })
 }
 
-/// What is left of places that were taken out of the resource.
+/// The StatefulSets of sites that were removed from the resource.
 pub(crate) fn left_over(group: &Validated, observed: &Observed) -> Vec<LeftOver> {
     let prefix = group.names.caches_prefix();
     let is_wanted = |name: &str| {
@@ -42,7 +42,7 @@ pub(crate) fn left_over(group: &Validated, observed: &Observed) -> Vec<LeftOver>
         .collect()
 }
 
-/// What the volumes of caches need, if anything.
+/// The pending resize of the edge caches' volumes, if any.
 pub(super) fn volumes(group: &Validated, observed: &Observed) -> Option<(Action, Progress)> {
     group.caches.iter().find_map(|caches| {
         let name = caches.names.stateful_set();

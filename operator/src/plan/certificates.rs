@@ -1,15 +1,15 @@
-//! The first certificates of a group that runs without. Pure.
+//! Enables mTLS on a running group without downtime. Pure.
 //!
-//! Members with certificates do not speak with those that have none. So the pods are replaced twice, one after the other:
-//! first by members that speak with both, and when no other is left, by members that want certificates.
+//! Members that require TLS cannot talk to members without it, so the pods are rolled twice: first to members that
+//! accept both, then, once no plain member is left, to members that require TLS.
 
 use super::Observed;
 use crate::validate::Validated;
 
-/// Whether members are to speak with those that have no certificates, too.
+/// Whether members must still accept peers without certificates.
 ///
-/// The pods' volumes decide it, as the API server tells them. A member's own answer comes over plain HTTP: whoever forged
-/// one would switch off what certificates are for.
+/// This is decided by the pods' volumes, as the API server reports them. A member's own status arrives over plain HTTP,
+/// so an attacker could forge it to disable authentication.
 pub(crate) fn are_optional(group: &Validated, observed: &Observed) -> bool {
     group.agent.peer_tls.is_some() && observed.pods.values().any(|pod| !pod.has_certificates)
 }

@@ -1,8 +1,8 @@
-//! Who owns the volume claims of a group, and when one is deleted. Pure.
+//! Decides who owns a group's volume claims, and when one is deleted. Pure.
 //!
-//! Kubernetes deletes no claim for what happens to a StatefulSet: its retention policy is always `Retain`. The operator
-//! deletes a claim after its member has left the group. With `storage.whenDeleted: Delete` the custom resource owns the
-//! claims, so the garbage collector deletes them with it, also while no operator runs.
+//! The StatefulSet's retention policy is always `Retain`, so Kubernetes never deletes a claim on its behalf. The
+//! operator deletes a claim after its member has left the group. With `storage.whenDeleted: Delete` the custom resource
+//! owns the claims, so the garbage collector deletes them with it, even while no operator runs.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use operator_api::membership::Initialization;
@@ -19,7 +19,7 @@ pub(crate) struct Wanted {
     is_kept: bool,
     /// Changes when a pod is replaced, which may come with a new claim.
     pod_marks: Vec<String>,
-    /// `None` while no leader of this group reports it.
+    /// The group's membership; `None` while no leader reports it.
     membership: Option<Membership>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum Change {
 }
 
 impl Wanted {
-    /// For the members' claims; `None` if they have none.
+    /// The inputs for the members' claims; `None` with ephemeral storage.
     pub(crate) fn of_members(group: &Validated, observed: &Observed, plan: &Plan) -> Option<Self> {
         let detail = observed.leader().and_then(|leader| leader.detail.as_ref());
         let detail = detail.filter(|detail| detail.group_id.as_ref() == group_id(observed));
@@ -66,8 +66,8 @@ impl Wanted {
         Self::new(group, plan.pods, pod_marks.collect(), membership)
     }
 
-    /// For the claims of the edge caches at one place, which have `pods` pods now; `None` if they have none. An edge cache
-    /// has no vote, so it has left as soon as the resource asks for fewer.
+    /// The inputs for the claims of the edge caches at one site, which have `pods` pods now; `None` with ephemeral
+    /// storage. An edge cache has no vote, so it counts as removed as soon as `replicas` is lowered.
     pub(crate) fn of_caches(caches: &Validated, observed: &Observed, pods: i32) -> Option<Self> {
         let membership = group_id(observed).map(|group_id| Membership {
             group_id: group_id.clone(),
@@ -94,7 +94,7 @@ impl Wanted {
         })
     }
 
-    /// Whether claims that were brought in line with `self` need nothing more for `next`. An election changes nothing.
+    /// Whether claims that were reconciled against `self` also satisfy `next`. An election alone changes nothing.
     pub(crate) fn covers(&self, next: &Self) -> bool {
         (self.pods, self.is_kept, &self.pod_marks) == (next.pods, next.is_kept, &next.pod_marks)
             && (next.membership.is_none() || self.membership == next.membership)
@@ -131,8 +131,8 @@ impl Wanted {
     }
 }
 
-/// The owners that a claim is to have. Earlier versions let the StatefulSet or a pod own it, and Kubernetes takes that back
-/// only for pods that exist.
+/// The desired owner references of a claim. Earlier versions let the StatefulSet or a pod own it, and Kubernetes
+/// removes those references only for pods that exist.
 fn owners(set: &Validated, found: &[OwnerReference], goes_with_resource: bool) -> Vec<OwnerReference> {
     let stays = |owner: &&OwnerReference| match owner.kind.as_str() {
         "StatefulSet" => owner.name != set.names.stateful_set(),

@@ -3,8 +3,8 @@
 use super::{Action, Observed, Plan, Progress};
 use crate::validate::Validated;
 
-/// What to do with a group that is to hibernate. `None` if it is not, or if members have to leave the group first: they
-/// hold votes, and the group may have no majority without them when it wakes up.
+/// The plan for a hibernating group. `None` if it does not hibernate, or if members must leave first: they hold votes,
+/// and without them the group might have no majority when it resumes.
 pub(super) fn next(group: &Validated, observed: &Observed) -> Option<Plan> {
     if !group.hibernates || are_members_leaving(group, observed) {
         return None;

@@ -1,27 +1,27 @@
-//! What keeps the operator from working on a group, and what it does then. Pure.
+//! Classifies the errors that block a reconcile, and decides how to react. Pure.
 
 use std::time::Duration;
 
 use super::pace;
 
-/// Why something was not done, as far as decisions need it.
+/// The class of a failed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// Somebody else wrote the object at the same time.
+    /// Another writer changed the object at the same time.
     Conflict,
-    /// The API server refused or did not answer.
+    /// The API server rejected the request or was unreachable.
     ApiServer,
     /// An object of another owner has a name that this group needs.
     NameTaken,
     Other,
 }
 
-/// What to do when a group's secret could not be read or made.
+/// How to react when a group's Secret could not be read or created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Response {
     /// The reason for the resource's conditions; `None` leaves its status as it is.
     pub reason: Option<&'static str>,
-    /// When to look again; `None` repeats the round like every one that failed, after growing pauses.
+    /// The requeue delay; `None` uses the usual backoff for failed reconciles.
     pub again_after: Option<Duration>,
 }
 
@@ -39,8 +39,8 @@ pub(crate) const fn without_secret(failure: Failure, has_status: bool) -> Respon
     Response { reason, again_after }
 }
 
-/// Whether pods that have been missing for this long were perhaps refused by the API server. A pod that was
-/// deleted has a successor long before.
+/// Whether pods have been missing long enough to suspect that the API server rejects them. A deleted pod is normally
+/// recreated much sooner.
 pub(crate) fn are_perhaps_refused(missing: Duration) -> bool {
     missing >= REPLACED_WITHIN
 }

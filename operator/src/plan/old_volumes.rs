@@ -1,7 +1,7 @@
-//! Volumes that a deleted resource of the same name left behind. Pure.
+//! Volumes left by a deleted resource of the same name. Pure.
 //!
-//! Members of the new resource would get them: to go on with a group that was deleted by mistake, that is
-//! right. It is wrong when they hold another service's data, or when the new group is to begin with a backup.
+//! The new resource's members would adopt them. That is right for resuming a group that was deleted by mistake. It is
+//! wrong if they hold another service's data, or if the new group should be restored from a backup.
 
 use operator_api::resources::KINDS;
 
@@ -12,11 +12,11 @@ use crate::validate::Validated;
 pub(crate) struct OldVolume {
     /// Name of the PersistentVolumeClaim.
     pub claim: String,
-    /// The service whose group it was made for.
+    /// The service that the claim was created for.
     pub service: String,
 }
 
-/// Why the group cannot begin with these volumes, and what to do; none when it can.
+/// Why the group cannot start with these volumes, and what to do; `None` if it can.
 pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
     let claims = |volumes: &[&OldVolume]| {
         let names: Vec<_> = volumes.iter().map(|volume| volume.claim.as_str()).collect();

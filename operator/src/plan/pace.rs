@@ -1,10 +1,10 @@
-//! After how long the operator looks at a group again if no watch reports a change. Pure.
+//! Requeue delays: when to reconcile a group again if no watch reports a change. Pure.
 
 use std::time::Duration;
 
 use super::Progress;
 
-/// Pause before the next round of a group whose progress has been the same for this long.
+/// The requeue delay for a group whose progress has been unchanged for `lasting`.
 pub(crate) fn next_round(progress: &Progress, lasting: Duration) -> Duration {
     match progress {
         Progress::Complete => COMPLETE,
@@ -18,18 +18,17 @@ pub(crate) fn is_stalled(progress: &Progress, lasting: Duration) -> bool {
     *progress != Progress::Complete && lasting >= STALLED_AFTER
 }
 
-/// How often the members of a complete group are asked for their status. A change of the group's Kubernetes
-/// objects starts a round at once.
+/// Interval for polling the members of a complete group. A change of its Kubernetes objects triggers a reconcile at
+/// once.
 pub(crate) const COMPLETE: Duration = Duration::from_secs(10);
 
-/// Pause between two rounds while the group changes: each step waits until the effect of the last one is
-/// seen.
+/// Requeue delay while a group is changing: each step waits until the effect of the previous one is observed.
 pub(crate) const MOVING: Duration = Duration::from_millis(300);
 
-/// Pause between two rounds of a stalled group.
+/// Requeue delay for a stalled group.
 pub(crate) const STALLED: Duration = Duration::from_secs(3);
 
-/// How long after the last change of its progress a group is expected to move on at once.
+/// Time without progress after which a group counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

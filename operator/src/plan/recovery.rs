@@ -6,7 +6,7 @@ use operator_api::membership::recovery::{Quorum, quorum};
 use super::Observed;
 use crate::validate::Validated;
 
-/// What to do if too few members with data answer to elect a leader.
+/// Advice if too few reachable members have data to elect a leader.
 pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<String> {
     match quorum(observed.answers.values().flatten()) {
         Quorum::Missing(outage) if !outage.has_majority() => Some(outage.advice(&command(group, "recover"))),
@@ -14,8 +14,8 @@ pub(crate) fn lost_quorum(group: &Validated, observed: &Observed) -> Option<Stri
     }
 }
 
-/// Continues a sentence about a member that is unreachable, or whose pod has no node. Empty without a leader: then the
-/// member's volume may be needed.
+/// Advice to append to a message about a member that is unreachable or whose pod has no node. Empty without a leader,
+/// because the member's volume may then be needed.
 pub(crate) fn lost_node(group: &Validated, observed: &Observed, member: &str) -> String {
     if observed.leader().is_none() {
         return String::new();

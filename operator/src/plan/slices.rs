@@ -1,18 +1,18 @@
-//! When the operator corrects the EndpointSlices that lead clients to the leader. The leader writes them
-//! itself, so the operator steps in only when it does not. Pure.
+//! Decides when to repair the EndpointSlices that route clients to the leader. The leader writes them itself, so the
+//! operator steps in only if it does not. Pure.
 
 use std::time::Duration;
 
 use operator_api::LeaderEpoch;
 
-/// What a slice says, compared with the leader that serves.
+/// The state of a slice, compared with the serving leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceState {
-    /// It leads to the leader.
+    /// The slice routes to the leader.
     Right,
-    /// It leads elsewhere, or its labels or ports are not those of the Service.
+    /// The slice routes elsewhere, or its labels or ports differ from the Service's.
     Wrong,
-    /// It names a later epoch than that of the leader, which is given here.
+    /// The slice has a later epoch than the leader's, which is given here.
     Ahead(LeaderEpoch),
 }
 
@@ -20,11 +20,11 @@ pub(crate) enum SliceState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repair {
     Nothing,
-    /// Leave it to the leader for this time.
+    /// Give the leader this much more time to update the slice.
     Wait(Duration),
     /// Write what the leader should have written.
     Write,
-    /// Delete it, and make it anew. Only a new slice may have a lower epoch than the old one.
+    /// Delete and recreate the slice, which is the only way to lower its epoch.
     Recreate,
 }
 
@@ -44,8 +44,8 @@ pub(crate) fn repair(state: SliceState, lasting: Duration) -> Repair {
 /// How long a wrong slice is left to the leader, which corrects it at once if it can.
 const WRONG_MAX: Duration = Duration::from_secs(2);
 
-/// How long a leader must go on serving before a slice with a later epoch counts as forged. A real later
-/// leader would have ended its lease long before.
+/// How long a leader must keep serving before a slice with a later epoch counts as bogus. If a later leader existed,
+/// this leader's lease would have expired long before.
 const AHEAD_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -414,11 +414,11 @@ fn broken_version_stops_after_its_first_pod() {
         panic!("{plan:?}")
     };
     assert!(why.contains("boot-2: ImagePullBackOff: no such image"), "{why}");
-    // Without a reason of Kubernetes the deadline tells.
+    // If Kubernetes reports no cause, the progress deadline halts the upgrade.
     world.pod(2).trouble = None;
     world.pod(2).unready_seconds = 601;
     world.check("nothing, 3 pods, halted UpgradeFailed");
-    // Another one that is unwell is no reason to give the broken version a second pod.
+    // Another unhealthy pod is no reason to roll the broken version out further.
     world.pod(2).trouble = Some("ImagePullBackOff".to_owned());
     world.silence(1);
     world.check("nothing, 3 pods, halted UpgradeFailed");

@@ -1,8 +1,7 @@
-//! A new version of the pods, one pod at a time: followers first, leadership moved once, the former leader
-//! last.
+//! Rolling updates, one pod at a time: followers first, then one leadership transfer, then the former leader.
 //!
-//! Each step waits until every member has caught up. A version that does not start stops after its first pod;
-//! taking it back replaces that pod and no other.
+//! Each step waits until every member has caught up. A version that does not start halts the update after its first
+//! pod, and a rollback replaces only that pod.
 
 use operator_api::GroupMember;
 use operator_api::membership::Step;
@@ -10,7 +9,7 @@ use operator_api::membership::Step;
 use super::{Action, Observed, Pod, Progress};
 use crate::validate::{UpgradeType, Validated};
 
-/// What an upgrade does now.
+/// The current step of a rolling update.
 pub(super) struct Upgrade {
     pub action: Action,
     pub progress: Progress,
@@ -83,8 +82,8 @@ impl<'a> Rollout<'a> {
                 pod: None,
             };
         }
-        // Broken pods of an older version are replaced first: nobody is worse off for it, unless the new
-        // version is broken too.
+        // Broken pods of an older version are replaced first. That costs no availability, unless the new version is
+        // broken too.
         let is_sound = self.updated().all(|pod| pod.trouble.is_none());
         let broken = self
             .outdated()
@@ -118,7 +117,7 @@ impl<'a> Rollout<'a> {
         self.replace_ready()
     }
 
-    /// Every pod is ready and every member in the group: the next one may go.
+    /// Replaces the next pod, once every pod is ready and every member is in the group.
     fn replace_ready(&self) -> Upgrade {
         let Some(leader) = self.observed.leader() else {
             return Upgrade {
@@ -158,12 +157,12 @@ impl<'a> Rollout<'a> {
                 ),
                 pod: Some((last.name.clone(), "it led until now".to_owned())),
             },
-            // A group of one has nobody to hand over to.
+            // A group of one has no other member to transfer leadership to.
             None => self.replace(last, "another version is wanted, and it is the only member"),
         }
     }
 
-    /// Waits for an updated pod that is not ready, or stops the upgrade if that pod has trouble or is late.
+    /// Waits for an updated pod that is not ready, or halts the update if that pod is failing or past the deadline.
     /// `None` if it is ready.
     fn held_up_by(&self, pod: &Pod) -> Option<Upgrade> {
         if self.is_ready(pod) {
@@ -192,7 +191,7 @@ impl<'a> Rollout<'a> {
         })
     }
 
-    /// Why a sound pod is replaced, and how far the upgrade is.
+    /// The message for replacing a healthy pod, with the progress of the update.
     fn wanted(&self) -> String {
         format!(
             "another version is wanted, which {} of {} pods have",
@@ -232,12 +231,12 @@ impl<'a> Rollout<'a> {
             .map_or(0, |status| status.applied_index)
     }
 
-    /// Whether the group keeps its quorum without this pod: a majority of the voters must answer and follow
-    /// the leader. An answer alone is not enough, because a new leader may not know the new address of a
-    /// member that has just started.
+    /// Whether the group keeps its quorum without this pod: a majority of the voters must respond and replicate from
+    /// the leader. Responding is not enough, because a new leader may not know the new address of a member that has
+    /// just restarted.
     ///
-    /// Without a leader, only a pod that does not answer anyway may go. The only member may go if the group
-    /// is not to grow.
+    /// Without a leader, only a pod that is unreachable anyway may be replaced. A sole member may be replaced unless
+    /// the group is scaling up.
     fn is_safe(&self, pod: &Pod) -> bool {
         let leading = self.observed.leader();
         let Some((leader, detail)) = leading.and_then(|leader| Some((leader, leader.detail.as_ref()?)))
@@ -275,10 +274,10 @@ fn wait(pod: &str, why: String) -> Upgrade {
     }
 }
 
-/// Entries that a follower may be behind and still count as hearing the leader. Under load it is always some
-/// messages behind.
+/// Maximum lag, in log entries, at which a follower still counts as replicating. Under load it is always a few messages
+/// behind.
 const LAG_ENTRIES_MAX: u64 = 1000;
 
-/// How long a silent pod may be unready before it counts as broken. A process starts within a few seconds;
-/// reading a long log takes some more.
+/// How long an unreachable pod may be unready before it counts as broken. A process starts within seconds; replaying a
+/// long log takes longer.
 const SILENT_SECONDS_MAX: i64 = 60;

@@ -1,10 +1,10 @@
-//! Volumes that are to have another size. They can grow, and never shrink.
+//! Plans the resizing of volumes. They can grow but never shrink.
 
 use super::{Action, Progress, StatefulSet};
 use crate::validate::{Storage, Validated};
 
-/// What the volumes of a StatefulSet need; none when they have the size that the resource asks for. A group that is being
-/// scaled or upgraded is finished first.
+/// The resize that a StatefulSet's volumes need; `None` if they have the requested size. Scaling and upgrades finish
+/// first.
 pub(super) fn next(group: &Validated, found: Option<&StatefulSet>) -> Option<(Action, Progress)> {
     let Storage::Persistent {
         bytes: wanted, size, ..

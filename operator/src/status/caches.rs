@@ -1,4 +1,4 @@
-//! What the status says of caches. Pure.
+//! The status of a group's edge caches. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use operator_api::resources::CacheReport;
 use crate::plan::Observed;
 use crate::validate::Validated;
 
-/// A report of each place.
+/// One report per site.
 pub(super) fn reports(group: &Validated, observed: &Observed) -> Vec<CacheReport> {
     let heard = heard(observed);
     let reports = group.caches.iter().map(|caches| {
@@ -32,8 +32,8 @@ pub(super) fn reports(group: &Validated, observed: &Observed) -> Vec<CacheReport
     reports.collect()
 }
 
-/// What members have heard of caches, by name. A cache asks one member at a time, and the one that it asked last knows
-/// best.
+/// The members' latest information about each edge cache, by name. A cache polls one member at a time, so the most
+/// recently polled member wins.
 fn heard(observed: &Observed) -> BTreeMap<&str, &ListedCache> {
     let mut heard: BTreeMap<&str, &ListedCache> = BTreeMap::new();
     let details = observed.answers.values().flatten();

@@ -1,4 +1,4 @@
-//! Kubernetes events about a group: what the operator did, and what has become of the group. Pure.
+//! Kubernetes events for the operator's actions and for changes of a group's status. Pure.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
@@ -7,12 +7,12 @@ use operator_api::resources::GroupStatus;
 
 use crate::plan::{Action, Observed};
 
-/// An event that is good to know.
+/// An event of type `Normal`.
 pub(crate) fn normal(reason: &str, note: &str) -> Event {
     event(EventType::Normal, reason, note)
 }
 
-/// An event that says that something is wrong.
+/// An event of type `Warning`.
 pub(crate) fn warning(reason: &str, note: &str) -> Event {
     event(EventType::Warning, reason, note)
 }
@@ -22,13 +22,13 @@ fn event(type_: EventType, reason: &str, note: &str) -> Event {
         type_,
         reason: reason.to_owned(),
         note: Some(note.chars().take(NOTE_CHARS_MAX).collect()),
-        // The note is the action, too: events that differ only in their note would be counted as one.
+        // The note doubles as the action, because events that differ only in their note would be aggregated into one.
         action: note.chars().take(ACTION_CHARS_MAX).collect(),
         secondary: None,
     }
 }
 
-/// Tells that an action of a plan was carried out, which was decided from `observed`.
+/// The event for an executed action, which was planned from `observed`.
 pub(crate) fn of_action(action: &Action, observed: &Observed) -> Option<Event> {
     let name = |node_id: &u64| {
         let detail = observed.leader().and_then(|leader| leader.detail.as_ref());
@@ -64,10 +64,10 @@ pub(crate) fn of_action(action: &Action, observed: &Observed) -> Option<Event> {
     Some(normal(reason, &note))
 }
 
-/// Tells when the leader has changed, when the group has become degraded, hibernated or paused, and when all is well again.
+/// Events for status changes: a new leader, and entering or leaving the degraded, hibernated or paused state.
 pub(crate) fn of_status(former: Option<&GroupStatus>, status: &GroupStatus) -> Vec<Event> {
     let mut events = Vec::new();
-    // Before it serves, a new leader does not know yet for how long nobody did.
+    // Wait until the new leader serves: only then does it know the failover time.
     let elected = |status: &GroupStatus| {
         let elected = is(status, "LeaderElected").filter(|elected| elected.reason == SERVES);
         elected.and_then(|elected| Some((status.leader.clone()?, elected.message)))
@@ -104,7 +104,7 @@ pub(crate) fn of_status(former: Option<&GroupStatus>, status: &GroupStatus) -> V
     events
 }
 
-/// Tells when backups get into trouble, and when one is in the archive again.
+/// The event for backups that start failing, or that succeed again.
 fn of_backups(former: Option<&GroupStatus>, status: &GroupStatus) -> Option<Event> {
     let was = former.and_then(|former| condition(former, "BackedUp"));
     let now = condition(status, "BackedUp")?;

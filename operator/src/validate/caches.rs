@@ -1,7 +1,7 @@
-//! The caches of a group. Pure.
+//! Validates a group's edge caches. Pure.
 //!
-//! They run the members' program with the members' image and certificates, but follow the group from outside. So each
-//! entry of `caches` is described like a group of its own.
+//! They run the members' image with the members' certificates, but replicate from outside the group. Each entry of
+//! `caches` is therefore described like a group of its own.
 
 use k8s_openapi::api::core::v1::Toleration;
 use operator_api::config::{AgentConfig, CacheConfig, Durability, Endpoint, ServiceConfig};
@@ -12,7 +12,7 @@ use super::{Settings, Validated, hash, storage, text};
 use crate::kinds::{Caches, ClientPort, Group, Invalid, Mount};
 use crate::names::Names;
 
-/// Describes the caches of a resource whose members are described already.
+/// Derives the desired state of the edge caches from the already validated members.
 pub(super) fn caches<K: Group>(
     resource: &K,
     members: &Validated,
@@ -47,7 +47,7 @@ fn at_one_place(
     let mut pod = pod_shape(&spec, settings)?;
     pod.tolerations.extend(LINE_IS_DOWN.map(stays));
     let ports = members.ports.iter().map(|port| ClientPort {
-        // Members may have another one, for an address that follows their leader.
+        // Members may use another port because of a virtual IP; caches have none.
         pod_port: port.inner_port,
         member_port: None,
         ..*port
@@ -95,7 +95,7 @@ fn agent(
     let mut service = of_members.service.clone();
     match &mut service {
         ServiceConfig::Tftp(tftp) => {
-            // The files of the group are all that a cache has.
+            // A cache gets its files only from the group.
             tftp.sources = Vec::new();
             tftp.uploads = Vec::new();
             tftp.listen.set_port(names.kind.client_port());
@@ -115,7 +115,7 @@ fn agent(
             advertise: names.admin_address("$(POD_NAME)"),
             ..of_members.admin.clone()
         },
-        // A cache has nobody from whom it could learn what it forgot.
+        // A cache has no replicas from which it could recover writes lost in a crash.
         durability: Durability::Strict,
         client_address: ports.first().map(|port| names.client_address(port.service_port)),
         addresses: Vec::new(),
@@ -131,7 +131,8 @@ fn agent(
     })
 }
 
-/// Kubernetes deletes pods of a node that it has not heard of for five minutes. A cache is there for that time.
+/// Tolerates a taint forever. Kubernetes evicts pods from a node that is unreachable for five minutes, which is exactly
+/// when an edge cache is needed.
 fn stays(taint: &str) -> Toleration {
     Toleration {
         key: Some(taint.to_owned()),
@@ -141,5 +142,5 @@ fn stays(taint: &str) -> Toleration {
     }
 }
 
-/// The taints of a node that the API server does not hear.
+/// The taints of a node that has lost its connection to the API server.
 const LINE_IS_DOWN: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];

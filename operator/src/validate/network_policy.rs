@@ -15,7 +15,7 @@ pub(crate) struct Ingress {
     pub operator_namespace: String,
 }
 
-/// `None` if the resource wants no NetworkPolicy.
+/// The admitted sources; `None` if the resource disables the NetworkPolicy.
 pub(super) fn ingress(spec: &GroupSpec, settings: &Settings) -> Result<Option<Ingress>, Invalid> {
     let given = spec.network_policy.as_ref();
     if given.is_some_and(|given| !given.enabled) {

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::kinds::Invalid;
 
-/// Reads the part that stands in a field of the resource. Something that Kubernetes does not know there is an error: it
-/// would be lost without a word.
+/// Parses a pod fragment from a field of the resource. A field that Kubernetes does not know is an error, because it
+/// would otherwise be dropped silently.
 pub(super) fn read<T: DeserializeOwned + Serialize>(field: &str, given: &PodPart) -> Result<T, Invalid> {
     let given = Value::Object(given.0.clone());
     let wrong = |why: String| {

@@ -1,4 +1,4 @@
-//! The members' pods, as the resource asks for them. Pure.
+//! Validates the resource's pod settings. Pure.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ pub(super) fn pod_shape(spec: &GroupSpec, settings: &Settings) -> Result<PodShap
     })
 }
 
-/// What a container requests and may use.
+/// Converts resource requests and limits to their Kubernetes type.
 pub(crate) fn resources(given: &api::Resources) -> ResourceRequirements {
     let amounts = |amounts: &BTreeMap<String, api::Quantity>| {
         let amounts: BTreeMap<_, _> = amounts
@@ -95,8 +95,8 @@ pub(crate) fn resources(given: &api::Resources) -> ResourceRequirements {
     }
 }
 
-/// Adds usual requests where the resource has none: a ResourceQuota may refuse pods without requests. A limit
-/// without a request is left alone, because Kubernetes then requests as much as the limit.
+/// Adds default requests where the resource has none, because a ResourceQuota may reject pods without requests. A limit
+/// without a request is left alone: Kubernetes then requests as much as the limit.
 fn with_usual_requests(given: &api::Resources) -> BTreeMap<String, api::Quantity> {
     let mut requests = given.requests.clone();
     for (name, amount) in USUAL_REQUESTS {
@@ -124,7 +124,8 @@ fn security_context(given: Option<&api::PodSecurityContext>) -> PodSecurityConte
         run_as_non_root: Some(true),
         run_as_user: Some(user),
         run_as_group: Some(given.run_as_group.map_or(user, i64::from)),
-        // Another user has another group, too. So the root of a volume shows that its files have to change hands.
+        // `fsGroup` follows the UID, so that after a change the volume's root mismatches and the kubelet changes the
+        // files' ownership.
         fs_group: Some(user),
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         supplemental_groups: (!groups.is_empty()).then_some(groups),
@@ -136,7 +137,8 @@ fn security_context(given: Option<&api::PodSecurityContext>) -> PodSecurityConte
     }
 }
 
-/// An environment variable. Members read their configuration with those of the operator.
+/// Converts an environment variable. The operator's own names are rejected, because the members' configuration refers
+/// to them.
 fn variable(given: &api::EnvVar) -> Result<EnvVar, Invalid> {
     let field = format!("pod.env[{}]", given.name);
     if VARIABLES.iter().any(|(name, _)| *name == given.name) {
@@ -171,7 +173,8 @@ fn volume_mount(given: &api::VolumeMount) -> VolumeMount {
     }
 }
 
-/// The name in the pod. No volume of the operator has such a name, whatever later versions add.
+/// The pod-level name of a user's volume. Its prefix keeps it from colliding with any volume of the operator, now or
+/// later.
 fn volume_name(given: &str) -> String {
     format!("mnt-{given}")
 }

@@ -1,19 +1,19 @@
-//! When backups are taken by themselves. Pure.
+//! Parses backup schedules. Pure.
 
 use std::str::FromStr as _;
 
 use chrono::{DateTime, Utc};
 use croner::Cron;
 
-/// Times as `cron` writes them, in UTC.
+/// A cron schedule, in UTC.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Schedule(Cron);
 
 impl Schedule {
-    /// Reads the five fields of `cron`.
+    /// Parses the five cron fields.
     ///
     /// # Errors
-    /// When they mean nothing, or no day that there is.
+    /// If they are malformed, or match no date.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let schedule = Cron::from_str(text)
             .map(Self)
@@ -24,7 +24,7 @@ impl Schedule {
         }
     }
 
-    /// The first time after another one, both in seconds since the Unix epoch.
+    /// The first scheduled time after `time`, both in Unix seconds.
     pub(crate) fn after(&self, time: i64) -> Option<i64> {
         let time: DateTime<Utc> = DateTime::from_timestamp(time, 0)?;
         let next = self.0.find_next_occurrence(&time, false).ok()?;

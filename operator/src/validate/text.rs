@@ -1,13 +1,13 @@
-//! The members' configuration as text: only what the agent would not fill in by itself.
+//! Serializes the members' configuration without the values that the agent defaults to.
 //!
-//! So an option that an older agent does not know is written only if somebody has set it, and groups with an
-//! `image` of their own keep running. And a new version of the operator alone replaces no pod.
+//! An option that an older agent does not know is thus written only if the user set it, so groups with their own
+//! `image` keep running. And upgrading only the operator restarts no pod.
 
 use operator_api::AgentConfig;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-/// The shortest configuration that reads as `agent`.
+/// The shortest JSON that parses to `agent`.
 pub(super) fn config_text(agent: &AgentConfig) -> String {
     let mut text = serde_json::to_value(agent).expect("a configuration is JSON");
     shorten(&mut text, agent, |text| Some(text));
@@ -15,7 +15,7 @@ pub(super) fn config_text(agent: &AgentConfig) -> String {
     serde_json::to_string_pretty(&text).expect("a configuration is JSON")
 }
 
-/// Leaves out each field of an object in `text` without which it still reads as `agent`.
+/// Removes each field of an object in `text` that is not needed for `text` to parse to `agent`.
 fn shorten(text: &mut Value, agent: &AgentConfig, object: impl Fn(&mut Value) -> Option<&mut Value>) {
     let fields: Vec<String> = object(text)
         .and_then(|object| object.as_object())

@@ -1,9 +1,9 @@
-//! What is wrong with the backups of one group.
+//! Checks of a group's backups.
 
 use super::Notes;
 use crate::view::Group;
 
-/// Says nothing of a group that names no archive.
+/// Checks the backups. Reports nothing for a group without an archive.
 pub(super) fn check(group: &Group, notes: &mut Notes) {
     let Some(spec) = group.spec.as_ref().and_then(|spec| spec.backup.as_ref()) else {
         return;

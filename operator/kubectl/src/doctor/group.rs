@@ -1,4 +1,4 @@
-//! What is wrong with one group.
+//! Checks of one group: leader, routing, members, quorum and volumes.
 
 use std::collections::BTreeMap;
 
@@ -243,7 +243,7 @@ fn members(group: &Group, notes: &mut Notes) {
     }
 }
 
-/// Where to look for the reason that a member does not answer. A pod has a log only once its container has run.
+/// Advice on where to find out why a member is unreachable. A pod has a log only once its container has run.
 fn silent_advice(group: &Group, name: &str) -> String {
     let log = match group.pods.get(name) {
         Some(pod) if pod.restarts > 0 => {
@@ -260,7 +260,7 @@ fn silent_advice(group: &Group, name: &str) -> String {
     all.join("; ")
 }
 
-/// How many more members the group can lose.
+/// Checks how many more members the group can lose.
 fn quorum(group: &Group, notes: &mut Notes) {
     let Some(leader) = group.leader() else { return };
     let Some(detail) = &leader.status.detail else {
@@ -297,7 +297,7 @@ fn quorum(group: &Group, notes: &mut Notes) {
     }
 }
 
-/// Whether one node's loss would stop the group.
+/// Checks whether the loss of one node would cost the quorum.
 fn spread(group: &Group, notes: &mut Notes) {
     let mut nodes: BTreeMap<&str, usize> = BTreeMap::new();
     for pod in group.pods.values() {
@@ -380,5 +380,5 @@ fn storage(group: &Group, notes: &mut Notes) {
     }
 }
 
-/// A member that restarted so often gets a warning.
+/// Restart count at which a member gets a warning.
 const RESTARTS: i32 = 3;

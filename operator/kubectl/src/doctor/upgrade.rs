@@ -1,4 +1,4 @@
-//! What an upgrade would do to a group, and what would keep it from that.
+//! Predicts what an upgrade would do to a group, and what would block it.
 
 use operator_api::ServiceKind;
 use operator_api::resources::{StorageType, UpgradeType};
@@ -107,7 +107,7 @@ fn pods(group: &Group, type_: UpgradeType, notes: &mut Notes) {
     }
 }
 
-/// A group of one has nobody who goes on meanwhile.
+/// Warns that a group of one is down while its pod is replaced.
 fn only_member(storage: StorageType, notes: &mut Notes) {
     if storage == StorageType::Ephemeral {
         notes.problem(
@@ -124,7 +124,7 @@ fn only_member(storage: StorageType, notes: &mut Notes) {
     }
 }
 
-/// What clients notice of it.
+/// Describes the effect of a rolling update on clients.
 fn clients(group: &Group) -> &'static str {
     let kind = KINDS.iter().find(|kind| kind.kind == group.kind);
     match kind.map(|kind| kind.service) {

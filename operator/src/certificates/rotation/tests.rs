@@ -10,7 +10,7 @@ const DAY: i64 = 24 * 3600;
 
 type Damage = fn(&mut World);
 
-/// Two Secrets, and three members who read them when they are told to.
+/// Two Secrets, and three members that reload them on demand.
 struct World {
     authority: Option<Authority>,
     members: Option<PeerCertificates>,
@@ -53,8 +53,7 @@ impl World {
         next(authority, members, GROUP, &self.readers(), self.now)
     }
 
-    /// Carries out steps until there are none. What members have read never stops them from understanding
-    /// each other.
+    /// Executes rotation steps until none is left, and checks that members can always authenticate each other.
     fn steps(&mut self) -> Vec<String> {
         let mut steps = Vec::new();
         loop {
@@ -105,7 +104,7 @@ impl World {
         }
     }
 
-    /// Checks that members accept each other's certificates, whoever opens the connection.
+    /// Checks that members accept each other's certificates in both directions.
     fn all_understand_each_other(&self) {
         for shown in self.read.iter().flatten() {
             for judge in self.read.iter().flatten() {
@@ -141,7 +140,7 @@ fn nothing_is_due_in_the_first_two_thirds() {
         world.now = START + day * DAY;
         assert_eq!(world.next(), Next::Nothing, "day {day}");
     }
-    // The certificate's life began a day before it was made.
+    // The certificate is backdated by a day.
     world.now = START + 60 * DAY;
     assert_eq!(world.steps(), ["members Due", "wait"]);
     assert_eq!(
@@ -162,7 +161,7 @@ fn ten_years_pass_and_members_always_understand_each_other() {
         world.now = START + look * 5 * DAY;
         let steps = world.steps();
         authorities += steps.iter().filter(|step| step.starts_with("authority")).count();
-        // Kubelets bring a change to one node after the other.
+        // Kubelets deliver a changed Secret to one node after the other.
         world.all_understand_each_other();
         let slow = usize::try_from(look % 3).unwrap();
         world.reads(slow);
@@ -212,8 +211,7 @@ fn one_member_that_never_reads_holds_a_succession_up_until_it_is_urgent() {
     assert!(world.is_shown_by(&old));
     world.now += DAY;
     assert_eq!(world.steps(), ["members Succession", "wait"]);
-    // The old authority stays trusted: the member that has not read the new certificate may still show the
-    // old one.
+    // The old CA stays trusted, because the member that has not reloaded may still present the old certificate.
     assert_eq!(blocks(&world.members.unwrap().authorities).len(), 2);
 }
 
@@ -227,7 +225,7 @@ fn what_is_deleted_is_made_anew_and_stays_understood() {
     assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
     world.everyone_reads();
     assert_eq!(world.steps(), ["members Succession", "wait"]);
-    // The authority is lost again, in the middle of its succession.
+    // The CA is lost again, in the middle of its rotation.
     world.authority = None;
     assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
     world.members = None;
@@ -285,8 +283,7 @@ fn a_damaged_authority_is_succeeded_and_trusted_on_if_it_can_be() {
     let mut world = World::new();
     world.members.as_mut().unwrap().authorities = "oops".to_owned();
     assert_eq!(world.steps(), ["trust", "nothing"][..1]);
-    // Nothing was renewed for so long that every certificate has expired: no member has to understand another
-    // one.
+    // Every certificate has expired, so members cannot authenticate each other anyway.
     let mut world = World::new();
     world.now = START + AUTHORITY_SECONDS + DAY;
     assert_eq!(world.steps(), ["authority Unusable", "members Unusable", "wait"]);

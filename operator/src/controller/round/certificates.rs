@@ -1,5 +1,4 @@
-//! Checks, renews and repairs the certificates between members that the operator issues, as a part of a
-//! group's rounds.
+//! Checks, renews and repairs operator-issued peer certificates during a reconcile.
 
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ use crate::memory::Memory;
 use crate::status::events;
 use crate::validate::Validated;
 
-/// What the renewal of a group's certificates waits for. `None` if it waits for nothing, or if the operator
-/// does not look after them.
+/// What the certificate rotation is waiting for. `None` if it is not waiting, or if the operator does not issue the
+/// certificates.
 pub(super) fn waits_for(group: &Validated, memory: &Memory) -> Option<String> {
     let looks_after = group.issues_certificates && !group.is_paused;
     let (waits_for, _) = memory.renewal.as_ref().filter(|_| looks_after)?;
@@ -24,7 +23,7 @@ pub(super) fn waits_for(group: &Validated, memory: &Memory) -> Option<String> {
 }
 
 impl<K: Group> Work<'_, K> {
-    /// Carries out the renewal steps that are due. Writes nothing if none is.
+    /// Executes the rotation steps that are due, if any.
     pub(super) async fn renew_certificates(&self, memory: &mut Memory) -> Result<(), Apply> {
         if let Some((None, at)) = &memory.renewal
             && at.elapsed() < LOOK_INTERVAL
@@ -56,13 +55,13 @@ impl<K: Group> Work<'_, K> {
             memory.renewal = Some((waits_for, Instant::now()));
             return Ok(());
         }
-        // Somebody else keeps changing the Secrets. The next round continues.
+        // Another writer keeps changing the Secrets. The next reconcile continues.
         memory.renewal = None;
         Ok(())
     }
 }
 
-/// Tells that a renewal step was carried out. The first certificates of a new group need no event.
+/// The event for an executed rotation step. The first certificates of a new group get no event.
 fn event_of(step: &Next, is_new: bool) -> Option<Event> {
     let (what, why) = match step {
         Next::Authority { why, .. } => ("the authority of the certificates between members", why),
@@ -90,6 +89,6 @@ fn event_of(step: &Next, is_new: bool) -> Option<Event> {
 /// How often the certificates are checked while nothing is due: the operator does not watch Secrets.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Steps in one round. At most four are usual: make an authority, write whom members trust, issue their
-/// certificate, and see that nothing is left to do.
+/// Maximum rotation steps per reconcile. The usual maximum is four: generate a CA, write the trust bundle, issue the
+/// members' certificate, and confirm that nothing is left.
 const STEPS_MAX: usize = 5;

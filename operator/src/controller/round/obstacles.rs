@@ -1,5 +1,5 @@
-//! What keeps a round from its work: a name that is taken, volumes that hold something else, pods that the
-//! API server refuses. The resource says so in its conditions.
+//! Detects what blocks a reconcile and reports it in the conditions: a name conflict, volumes with other data, or pods
+//! that the API server rejects.
 
 use std::time::Duration;
 
@@ -17,16 +17,16 @@ use crate::plan::{Observed, obstacles, old_volumes, pace};
 use crate::status;
 use crate::validate::Validated;
 
-/// Whether a round can go on after its first checks.
+/// The result of a reconcile's preflight checks.
 pub(super) enum Begin {
-    /// It can, with the group's secret.
+    /// The reconcile can proceed, with the group's Secret.
     With(GroupSecret),
-    /// Nothing can be done for now. Look again after this time.
+    /// The reconcile is blocked; requeue after this delay.
     Blocked(Duration),
 }
 
-/// Reads or creates the group's secret, before any other object: the resource that owns the secret owns the
-/// name. Then looks for volumes that a deleted resource left.
+/// Reads or creates the group's Secret before any other object, because owning the Secret claims the name. Then checks
+/// for volumes left by a deleted resource.
 pub(super) async fn begin<K: Group>(
     resource: &K,
     context: &Context,
@@ -58,7 +58,7 @@ pub(super) async fn begin<K: Group>(
     Ok(Begin::With(secret))
 }
 
-/// The group's secret. It is read in each round until the group exists, then remembered.
+/// The group's Secret. It is read in every reconcile until the group exists, and cached after that.
 async fn secret<K: Group>(
     resource: &K,
     context: &Context,
@@ -75,7 +75,7 @@ async fn secret<K: Group>(
     apply::secret(&context.shared.client, group, resource.status()).await
 }
 
-/// Says in the resource's status why nothing is done.
+/// Reports in the resource's status why the reconcile is blocked.
 pub(super) async fn block<K: Group>(
     resource: &K,
     context: &Context,

@@ -1,4 +1,4 @@
-//! What the Job of a backup and its pods say about that backup. Pure.
+//! Derives a backup's status from its Job and pods. Pure.
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
@@ -8,7 +8,7 @@ use operator_api::resources::{BackupState, BackupStatus};
 use super::{Reason, seconds, status};
 use crate::names::{BACKUP_CONTAINER, TRIAL_CONTAINER};
 
-/// What a Job that has not ended does.
+/// The state of an unfinished Job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Activity {
     /// A container runs, or has just done its work.
@@ -17,7 +17,7 @@ pub(crate) enum Activity {
     Retrying(Reason, String),
     /// No container has started yet.
     Starting {
-        /// Since when, in seconds since the Unix epoch.
+        /// Since when the pod has been starting, in Unix seconds.
         since: i64,
         /// UID of the pod, or of the Job while it has none. Its events say what the status does not.
         uid: String,
@@ -37,7 +37,7 @@ pub(crate) fn end(job: &Job) -> Option<bool> {
     })
 }
 
-/// What a Job does whose newest pod is `pod`.
+/// The state of an unfinished Job whose newest pod is `pod`.
 pub(crate) fn activity(job: &Job, pod: Option<&Pod>) -> Activity {
     let metadata = pod.map_or(&job.metadata, |pod| &pod.metadata);
     let starting = |cause| Activity::Starting {
@@ -132,7 +132,7 @@ fn failure(pod: &Pod) -> Option<(Reason, String)> {
     })
 }
 
-/// What the Job itself says, for example that it has passed its deadline.
+/// The Job's own failure message, for example that it exceeded its deadline.
 fn job_failure(job: &Job) -> String {
     let status = job.status.as_ref();
     let mut conditions = status
@@ -203,7 +203,7 @@ const OTHER_KEY_ADVICE: &str = "the archive holds backups that this key cannot r
 /// `BackedUp` shows it within a minute.
 const STUCK_AFTER: i64 = 30;
 
-/// The same without a known cause: pulling an image or attaching a volume may take longer than a minute.
+/// Like [`STUCK_AFTER`], if no cause is known: pulling an image or attaching a volume may take longer than a minute.
 const SILENTLY_STUCK_AFTER: i64 = 120;
 
 #[cfg(test)]

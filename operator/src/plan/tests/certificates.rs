@@ -1,4 +1,4 @@
-//! A running group gets its first certificates without an end.
+//! A running group enables mTLS without downtime.
 
 use super::*;
 use crate::plan::certificates::are_optional;

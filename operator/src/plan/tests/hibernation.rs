@@ -1,4 +1,4 @@
-//! A group that hibernates has no pods, and wakes up as what it was.
+//! A hibernating group has no pods, and resumes with the same members.
 
 use super::*;
 
@@ -40,7 +40,7 @@ fn new_group_can_begin_without_pods() {
 fn members_that_are_to_go_leave_before_the_others_hibernate() {
     let mut world = hibernating(5, 3);
     world.check("remove 4 at boot-0, 5 pods, moving RemovingMember");
-    // Its pods are members also while the StatefulSet is made anew.
+    // The pods remain members while the StatefulSet is recreated.
     let set = world.observed.stateful_set.take();
     world.check("remove 4 at boot-0, 5 pods, moving RemovingMember");
     world.observed.stateful_set = set;

@@ -19,7 +19,7 @@ fn volumes_grow_and_do_not_shrink() {
         size: "3Gi".to_owned(),
     };
     assert_eq!(sized("3Gi", |_| {}).action, grows);
-    // The same amount in other words.
+    // The same size in another unit.
     assert_eq!(sized("2048Mi", |_| {}).progress, Progress::Complete);
     let halted = sized("1Gi", |_| {});
     assert_eq!(halted.action, Action::Nothing);
