@@ -12,13 +12,13 @@ check: deny
 # Formats, and applies the lints' own suggestions.
 fix:
     cargo fmt --all
-    cargo clippy --workspace --all-targets --features e2e/long --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 # Rewrites `crds/`, the tables of options in the documents, and the expected texts that tests compare with; read the
 # difference before you commit it.
 generate:
     UPDATE_EXPECT=1 cargo test --workspace --exclude e2e
-    UPDATE_EXPECT=1 cargo test -p e2e --lib results
+    UPDATE_EXPECT=1 cargo test -p bench results
 
 # Members of the key-value store in virtual time, with one seed: repeats a failure that named it.
 sim SEED:
@@ -34,7 +34,7 @@ long *OPTIONS:
 
 # A benchmark beside a real peer: tftp-failover, tftp-throughput or kv.
 bench NAME *OPTIONS:
-    e2e/bench/run {{NAME}} {{OPTIONS}}
+    bench/run {{NAME}} {{OPTIONS}}
 
 # Licences, bans, sources and advisories of the dependencies (`cargo install cargo-deny`).
 deny:

@@ -7,7 +7,6 @@
 
 pub mod air;
 pub mod churn;
-pub mod contest;
 pub mod eiskalt;
 pub mod identity;
 pub mod line;
@@ -25,3 +24,19 @@ pub use meeting::Meeting;
 pub use ncdc::Ncdc;
 pub use swarm::Swarm;
 pub use uhub::Uhub;
+
+/// The options of a hub of ours that limits as little as uhub's configuration here.
+#[must_use]
+pub fn unlimited(threads: u16) -> serde_json::Value {
+    let rate = serde_json::json!({"burst": 1_000_000, "intervalMilliseconds": 0});
+    serde_json::json!({
+        "usersMax": 50_000,
+        "connectionsMax": 50_000,
+        "connectionsPerAddressMax": 0,
+        "sendQueueBytesMax": 128 << 20,
+        "historyLinesOnJoin": 0,
+        "historyLinesMax": 0,
+        "threads": threads,
+        "floodLimits": {"chat": rate, "private": rate, "search": rate, "info": rate, "other": rate},
+    })
+}

@@ -1,14 +1,15 @@
 //! Stores that speak etcd's API, and the programs of others that speak it to them.
 
+mod running;
+
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 
-use crate::kv_bench::generator::Protocol;
-use crate::kv_bench::side::Side;
 use crate::program::source_root;
+pub use running::RunningStore;
 
 /// A store that speaks etcd's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -39,10 +40,10 @@ impl Store {
     }
 
     /// Starts an empty store on loopback, and waits until it has a leader.
-    pub fn start(self, members: u16) -> anyhow::Result<Side> {
+    pub fn start(self, members: u16) -> anyhow::Result<RunningStore> {
         match self {
-            Self::Etcd => Side::etcd(&programs()?.join("etcd"), members),
-            Self::Quorate => Side::quorate(members, Protocol::Http),
+            Self::Etcd => RunningStore::etcd(&programs()?.join("etcd"), members),
+            Self::Quorate => RunningStore::quorate(members),
         }
     }
 }

@@ -5,7 +5,6 @@
 //! link that watches and disturbs), [`kv::campaign`] (a key-value group under faults), [`adc::Meeting`]
 //! (three clients on a hub) and [`eventually`], the only place that waits for a state.
 
-pub mod account;
 pub mod adc;
 pub mod adc_user;
 pub mod admin;
@@ -19,7 +18,6 @@ pub mod gaps;
 pub mod group;
 pub mod kubernetes;
 pub mod kv;
-pub mod kv_bench;
 pub mod latency;
 pub mod line;
 pub mod machines;
@@ -30,13 +28,9 @@ pub mod process;
 pub mod program;
 pub mod proxy;
 pub mod raw;
-pub mod reference;
-pub mod report;
-pub mod results;
 pub mod scenario;
 pub mod serving;
 pub mod stored;
-pub mod tftp_swarm;
 pub mod wire;
 
 pub use adc_user::AdcUser;

@@ -210,8 +210,8 @@ pub fn until_certain<T>(mut attempt: impl FnMut(bool) -> anyhow::Result<T>) -> a
 /// How often the store may lose a member during one step of a test.
 const STORE_LOSSES_MAX: usize = 5;
 
-/// Runs a command to its end; a failure carries what it said.
-pub(super) fn run(mut command: Command, input: Option<&str>) -> anyhow::Result<String> {
+/// Runs a command to completion and returns its standard output. An error includes the command's error output.
+pub fn run(mut command: Command, input: Option<&str>) -> anyhow::Result<String> {
     let told = format!("{command:?}").replace('"', "");
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command.stdin(if input.is_some() {

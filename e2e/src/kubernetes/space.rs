@@ -151,7 +151,7 @@ impl<'a> Space<'a> {
     }
 
     /// Puts the option that names this namespace before the arguments of kubectl.
-    pub(super) fn here<'b>(&'b self, arguments: &[&'b str]) -> Vec<&'b str> {
+    pub fn here<'b>(&'b self, arguments: &[&'b str]) -> Vec<&'b str> {
         let place = ["--namespace", self.name.as_str()];
         place.iter().chain(arguments).copied().collect()
     }

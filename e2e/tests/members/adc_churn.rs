@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use e2e::adc::churn::{Churn, run};
-use e2e::adc::contest::unlimited;
+use e2e::adc::unlimited;
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 

@@ -99,6 +99,7 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 .chain(services),
             ),
         ),
+        ("bench", BTreeSet::from(["e2e", "operator-api"])),
         ("linearizability", BTreeSet::new()),
         ("etcd-clients", BTreeSet::from(["etcd-api", "linearizability"])),
         (

@@ -1,0 +1,13 @@
+//! One module for each benchmark: its command-line options and its `run` function.
+
+pub(crate) mod adc;
+pub(crate) mod boot_storm;
+pub(crate) mod elections;
+pub(crate) mod etcd;
+pub(crate) mod failover;
+pub(crate) mod http_throughput;
+pub(crate) mod kubernetes;
+pub(crate) mod kv;
+pub(crate) mod operator;
+pub(crate) mod tftp_failover;
+pub(crate) mod tftp_throughput;

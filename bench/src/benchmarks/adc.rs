@@ -1,0 +1,119 @@
+//! Benchmark: our hub, with one member and with three, beside Debian's uhub in the same run.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use e2e::adc::swarm::raise_limit_of_files;
+
+use crate::adc_hub::{Hub, Measured, Plan, measure};
+use crate::report::plot_distribution_of;
+use crate::results::Keeper;
+use crate::results::figures::readable;
+
+/// Measures logins, chat, private messages, memory, slow readers and the loss of a hub, with thousands of
+/// users.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of users, one for each round.
+    #[arg(long, value_delimiter = ',', default_value = "1000,5000,10000")]
+    users: Vec<usize>,
+    /// Seconds for which messages are sent in each case.
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// Seconds after which a wave of logins is given up.
+    #[arg(long, default_value_t = 600)]
+    wave_seconds_max: u64,
+    /// The hubs to measure: `uhub`, or a number of members for one of Quorate.
+    #[arg(long, value_delimiter = ',', default_value = "uhub,1,3")]
+    hubs: Vec<String>,
+    /// Processors of the hub, as `taskset -c` takes them; by default all of this machine but the last one.
+    #[arg(long)]
+    hub_cores: Option<String>,
+    /// Processors of the users, likewise; by default the last one of this machine.
+    #[arg(long)]
+    swarm_cores: Option<String>,
+    /// Runs for a minute or two only: 300 users, two seconds for each case.
+    #[arg(long)]
+    quick: bool,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
+    if arguments.quick {
+        arguments.users = vec![300];
+        arguments.seconds = 2;
+    }
+    let plan = plan(&arguments)?;
+    // Before the hubs are started: they inherit it.
+    raise_limit_of_files(arguments.users.iter().copied().max().unwrap_or(0))?;
+    println!(
+        "hubs on processors {}, users on {}",
+        plan.hub_cores, plan.swarm_cores
+    );
+    let mut all = Vec::new();
+    for users in &arguments.users {
+        for name in &arguments.hubs {
+            let mut hub = match name.as_str() {
+                "uhub" => Hub::uhub(&plan)?,
+                members => {
+                    let members = members.parse().with_context(|| format!("{members} is no hub"))?;
+                    Hub::quorate(members, &plan)?
+                }
+            };
+            let measured = measure(&mut hub, *users, &plan);
+            println!("{}", one_line(&measured));
+            all.push(measured);
+        }
+    }
+    println!("\n{}", arguments.keeper.keep(&all)?);
+    let largest = all.iter().map(|one| one.users).max().unwrap_or(0);
+    plot(&arguments.keeper.results.join("adc.svg"), largest, &all)
+}
+
+fn plan(arguments: &Arguments) -> anyhow::Result<Plan> {
+    let processors = std::thread::available_parallelism()
+        .context("counting processors")?
+        .get();
+    let hubs = processors.saturating_sub(1).max(1);
+    let hub_cores = match (&arguments.hub_cores, hubs) {
+        (Some(cores), _) => cores.clone(),
+        (None, 1) => "0".to_owned(),
+        (None, hubs) => format!("0-{}", hubs - 1),
+    };
+    Ok(Plan {
+        seconds: arguments.seconds,
+        wave_seconds_max: arguments.wave_seconds_max,
+        hub_cores,
+        swarm_cores: arguments
+            .swarm_cores
+            .clone()
+            .unwrap_or_else(|| (processors - 1).to_string()),
+        threads: u16::try_from(hubs).unwrap_or(u16::MAX),
+    })
+}
+
+fn one_line(measured: &Measured) -> String {
+    let Measured { hub, users, .. } = measured;
+    let wave = readable(measured.wave_seconds);
+    let failure = measured.failure.as_deref().unwrap_or("done");
+    format!("{users} users on {hub}: all in after {wave} s; {failure}")
+}
+
+/// Draws how late lines to all came with the most users.
+fn plot(path: &Path, users: usize, all: &[Measured]) -> anyhow::Result<()> {
+    let series: Vec<(String, Vec<Duration>)> = all
+        .iter()
+        .filter(|measured| measured.users == users)
+        .filter_map(|measured| {
+            let delays = &measured.broadcast.as_ref()?.delays;
+            let points = (1..=100).map(|percent| delays.percentile_ms(f64::from(percent) / 100.0));
+            let points = points.map(|ms| Duration::from_secs_f64(ms / 1e3));
+            Some((measured.hub.clone(), points.collect()))
+        })
+        .collect();
+    let title = format!("Chat with {users} users, 20 lines on their way at any time");
+    plot_distribution_of("deliveries", path, &title, &series)
+}

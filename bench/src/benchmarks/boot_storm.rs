@@ -1,0 +1,91 @@
+//! Benchmark: many machines load a large file over TFTP at the same time, on a line that loses packets; once undisturbed, and
+//! once while the leader is killed half way.
+
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::clock::eventually;
+use e2e::data::{MIB, random_bytes};
+use e2e::{Group, GroupOptions};
+use serde_json::json;
+
+use crate::results::Keeper;
+use crate::results::boot_storm::Storm;
+use crate::tftp_swarm::Swarm;
+
+/// Lets many clients download one file, twice.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of clients.
+    #[arg(long, default_value_t = 1000)]
+    clients: usize,
+    /// Size of the file in MiB.
+    #[arg(long, default_value_t = 20)]
+    size: usize,
+    /// Of 1,000 packets in each direction, so many are lost.
+    #[arg(long, default_value_t = 10)]
+    lost: u32,
+    /// Seed of the losses.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+/// Half of the files has come by then on any machine.
+const HALF_WITHIN: Duration = Duration::from_secs(1800);
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let group = Group::start_with(GroupOptions {
+        tftp_options: Some(
+            json!({"sessionsMax": 2 * arguments.clients, "sessionsPerClientMax": 2 * arguments.clients}),
+        ),
+        ..GroupOptions::default()
+    })?;
+    let content = random_bytes(arguments.seed, arguments.size * MIB + 123);
+    group.put("image", &content)?;
+    let swarm = Swarm {
+        server: (Ipv4Addr::LOCALHOST, group.tftp_port()).into(),
+        file: "image",
+        content: &content,
+        clients: arguments.clients,
+        block_size: 1428,
+        window: 8,
+        lost_per_mille: arguments.lost,
+        seed: arguments.seed,
+    };
+    let undisturbed = swarm
+        .download(&AtomicU64::new(0))
+        .context("the undisturbed storm")?;
+    println!("undisturbed: {undisturbed:?}");
+    let (arrived, half) = (AtomicU64::new(0), (content.len() * arguments.clients / 2) as u64);
+    let killed = std::thread::scope(|scope| {
+        let storm = scope.spawn(|| swarm.download(&arrived));
+        eventually("half of the files has come", HALF_WITHIN, || {
+            let bytes = arrived.load(Ordering::Relaxed);
+            ensure!(
+                bytes >= half || storm.is_finished(),
+                "{bytes} bytes of {half} have come"
+            );
+            Ok(())
+        })?;
+        group.kill_leader()?;
+        storm
+            .join()
+            .map_err(|_| anyhow::anyhow!("the clients panicked"))?
+    });
+    let killed = killed.context("the storm whose leader was killed")?;
+    println!("leader killed: {killed:?}");
+    let storm = Storm {
+        clients: arguments.clients,
+        size_mib: arguments.size,
+        lost_per_mille: arguments.lost,
+        undisturbed_seconds: undisturbed.as_secs_f64(),
+        killed_seconds: killed.as_secs_f64(),
+    };
+    println!("\n{}", arguments.keeper.keep(&storm)?);
+    Ok(())
+}

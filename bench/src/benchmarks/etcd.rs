@@ -1,0 +1,208 @@
+//! Benchmark: the key-value store behind etcd's API, beside etcd in the same run, by etcd's own load generator.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::etcd::{RunningStore, Store, programs};
+use e2e::process::processor_time;
+use serde::Deserialize;
+
+use crate::cost::{allow_many_files, largest_resident_mib};
+use crate::results::Keeper;
+use crate::results::etcd::{Measured, Pair, Results};
+
+/// How many keys are written.
+const KEYS: &str = "10000";
+/// The key that is read.
+const READ_KEY: &str = "greeting";
+
+/// Puts, reads and watchers, as etcd's project measures them.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of rounds, of which the median counts.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Puts of 1,000 clients in each round, and as many reads; one client does a twentieth.
+    #[arg(long, default_value_t = 100_000)]
+    puts: usize,
+    /// Puts on 10,000 keys before memory is measured.
+    #[arg(long, default_value_t = 250_000)]
+    fill: usize,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+/// Both stores, and what is asked of them.
+struct Bench {
+    quorate: RunningStore,
+    etcd: RunningStore,
+    /// The folder of etcd's programs.
+    programs: PathBuf,
+}
+
+/// Many clients at the leader, who share connections.
+const MANY: [&str; 3] = ["--clients=1000", "--conns=100", "--target-leader"];
+/// One client at the leader.
+const ONE: [&str; 1] = ["--target-leader"];
+/// A client for each stream of watchers.
+const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    allow_many_files()?;
+    let bench = Bench::start()?;
+    let puts = |total: usize| {
+        let keys = ["--sequential-keys", "--key-space-size", KEYS];
+        let total = total.max(1).to_string();
+        words(&["put", "--val-size=256", "--total", &total], &keys)
+    };
+    let total = arguments.puts.to_string();
+    let reads = |consistency| {
+        words(
+            &["range", READ_KEY, "--total", &total],
+            &["--consistency", consistency],
+        )
+    };
+    // Each put is told to a hundred watchers.
+    let watched = words(
+        &[
+            "watch",
+            "--streams=100",
+            "--watch-per-stream=100",
+            "--watched-key-total=100",
+        ],
+        &["--sequential-keys", "--key-space-size=100", "--put-total=5000"],
+    );
+    bench.on_both(|store| {
+        bench
+            .etcdctl(store, &["put", READ_KEY, &"x".repeat(256)])
+            .map(drop)
+    })?;
+    let measure = |clients: &[&str], load: Vec<String>| bench.rounds(arguments.rounds, clients, &load);
+    let results = Results {
+        many_puts: measure(&MANY, puts(arguments.puts))?,
+        lone_puts: measure(&ONE, puts(arguments.puts / 20))?,
+        reads: measure(&MANY, reads("l"))?,
+        serializable_reads: measure(&MANY, reads("s"))?,
+        events: measure(&WATCHERS, watched)?,
+        compacted_mib: {
+            drop(bench);
+            memory(&puts(arguments.fill))?
+        },
+    };
+    println!("\n{}", arguments.keeper.keep(&results)?);
+    Ok(())
+}
+
+fn words(first: &[&str], then: &[&str]) -> Vec<String> {
+    first.iter().chain(then).map(|word| (*word).to_owned()).collect()
+}
+
+/// How long after a compaction memory is measured. Both stores give it back bit by bit.
+const REST: Duration = Duration::from_secs(20);
+
+/// What new stores take after these puts and a compaction, in MiB.
+fn memory(puts: &[String]) -> anyhow::Result<Pair<f64>> {
+    let bench = Bench::start()?;
+    bench.on_both(|store| {
+        bench.load(store, &MANY, puts)?;
+        let read = bench.etcdctl(store, &["get", "none", "--write-out=json"])?;
+        let Read { header } = serde_json::from_str(&read).context("reading what etcdctl printed")?;
+        bench.etcdctl(store, &["compaction", "--physical", &header.revision.to_string()])?;
+        std::thread::sleep(REST);
+        largest_resident_mib(&store.pids)
+    })
+}
+
+/// What `etcdctl get` prints as JSON.
+#[derive(Deserialize)]
+struct Read {
+    header: Header,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    revision: u64,
+}
+
+impl Bench {
+    fn start() -> anyhow::Result<Self> {
+        Ok(Self {
+            quorate: Store::Quorate.start(3)?,
+            etcd: Store::Etcd.start(3)?,
+            programs: programs()?,
+        })
+    }
+
+    fn on_both<T>(&self, act: impl Fn(&RunningStore) -> anyhow::Result<T>) -> anyhow::Result<Pair<T>> {
+        Ok(Pair {
+            quorate: act(&self.quorate)?,
+            etcd: act(&self.etcd)?,
+        })
+    }
+
+    /// Puts a load on the stores in turn; of each the median counts.
+    fn rounds(&self, rounds: usize, clients: &[&str], load: &[String]) -> anyhow::Result<Pair<Measured>> {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for round in 0..rounds {
+            // Neither always finds the machine warm.
+            if round % 2 == 0 {
+                ours.push(self.load(&self.quorate, clients, load)?);
+                theirs.push(self.load(&self.etcd, clients, load)?);
+            } else {
+                theirs.push(self.load(&self.etcd, clients, load)?);
+                ours.push(self.load(&self.quorate, clients, load)?);
+            }
+        }
+        Ok(Pair {
+            quorate: median(ours)?,
+            etcd: median(theirs)?,
+        })
+    }
+
+    /// Puts a load on one store.
+    fn load(&self, store: &RunningStore, clients: &[&str], load: &[String]) -> anyhow::Result<Measured> {
+        let mut benchmark = self.command("benchmark", store);
+        benchmark.arg("--precise").args(clients).args(load);
+        let processor =
+            || -> anyhow::Result<Duration> { store.pids.iter().copied().map(processor_time).sum() };
+        let before = processor()?;
+        let told = stdout_of(benchmark)?;
+        let spent = processor()? - before;
+        let measured = Measured::of_report(&told, spent).with_context(|| format!("no figures in {told}"))?;
+        println!("{} {}: {measured:?}", store.kind.name(), load.join(" "));
+        Ok(measured)
+    }
+
+    fn etcdctl(&self, store: &RunningStore, words: &[&str]) -> anyhow::Result<String> {
+        let mut etcdctl = self.command("etcdctl", store);
+        etcdctl.args(words);
+        stdout_of(etcdctl)
+    }
+
+    /// A program of etcd's that is to speak to this store.
+    fn command(&self, program: &str, store: &RunningStore) -> Command {
+        let endpoints = store.members.iter().map(|port| format!("127.0.0.1:{port}"));
+        let mut command = Command::new(self.programs.join(program));
+        command.args(["--endpoints", &endpoints.collect::<Vec<_>>().join(",")]);
+        command
+    }
+}
+
+/// What a program printed, which is to end well.
+fn stdout_of(mut command: Command) -> anyhow::Result<String> {
+    let output = command.output().with_context(|| format!("running {command:?}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    // The rest of the errors are progress bars.
+    let last = errors.lines().last().unwrap_or_default();
+    ensure!(output.status.success(), "{command:?}: {}: {last}", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn median(mut rounds: Vec<Measured>) -> anyhow::Result<Measured> {
+    rounds.sort_by(|one, other| one.per_second.total_cmp(&other.per_second));
+    let middle = rounds.len() / 2;
+    rounds.into_iter().nth(middle).context("no round was measured")
+}

@@ -1,0 +1,53 @@
+//! Trials as text and as plots.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::report::plot_distribution;
+use crate::results::failover::{Fault, Service, Trial};
+
+/// One trial in a line.
+pub(crate) fn summary(trial: &Trial) -> String {
+    let part = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
+    format!(
+        "{:4} {:16} {:16} without an answer {:6.0} ms (election {}, publication {}, kube-proxy {}), {} of {} failed",
+        trial.service.name(),
+        trial.fault.name(),
+        if trial.operator { "" } else { "no operator" },
+        trial.without_answer,
+        part(trial.election),
+        part(trial.publication),
+        part(trial.kube_proxy),
+        trial.failed,
+        trial.requests,
+    )
+}
+
+fn durations(values: impl Iterator<Item = f64>) -> Vec<Duration> {
+    values
+        .map(|value| Duration::from_secs_f64(value / 1000.0))
+        .collect()
+}
+
+/// Draws all trials of a service into a file of `results`.
+pub(crate) fn plot(results: &Path, service: Service, trials: &[Trial]) -> anyhow::Result<()> {
+    let mut series = Vec::new();
+    for fault in Fault::ALL {
+        for operator in [true, false] {
+            let of_it = trials
+                .iter()
+                .filter(|trial| (trial.service, trial.fault, trial.operator) == (service, fault, operator));
+            let gaps = durations(of_it.map(|trial| trial.without_answer));
+            if !gaps.is_empty() {
+                let name = format!("{}{}", fault.name(), if operator { "" } else { ", no operator" });
+                series.push((name, gaps));
+            }
+        }
+    }
+    if series.is_empty() {
+        return Ok(());
+    }
+    let file = format!("failover-{}.svg", service.name().to_lowercase());
+    let title = format!("{}: the Service without an answer", service.name());
+    plot_distribution(&results.join(file), &title, &series)
+}

@@ -1,0 +1,161 @@
+//! Benchmark: how fast a large file comes over HTTP, beside nginx in the same run.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::clock::{PATIENCE, eventually, now};
+use e2e::data::{MIB, random_bytes};
+use e2e::group::pid;
+use e2e::ports::free_run;
+use e2e::process::{Process, processor_time};
+use e2e::{Group, GroupOptions};
+use rustix::process::Signal;
+
+use crate::account::Account;
+use crate::results::Keeper;
+use crate::results::http_throughput::Case;
+use crate::results::tftp_throughput::Side;
+
+/// Downloads a file with one client and with many at once.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Size of the file in MiB.
+    #[arg(long, default_value_t = 1024)]
+    size: usize,
+    /// Numbers of clients that download at once.
+    #[arg(long, value_delimiter = ',', default_value = "1,50")]
+    clients: Vec<usize>,
+    /// Number of rounds, of which the median counts.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// The program `nginx`.
+    #[arg(long)]
+    reference: PathBuf,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+/// A running nginx, with its defaults and `sendfile`. Dropping it stops it.
+struct Nginx {
+    port: u16,
+    account: Account,
+    process: Process,
+}
+
+impl Nginx {
+    fn start(program: &Path, root: &Path) -> anyhow::Result<Self> {
+        let port = free_run(1)?;
+        let configuration = root.join("nginx.conf");
+        let root = root.display();
+        let text = format!(
+            "daemon off; worker_processes auto; pid {root}/pid; error_log {root}/errors;\n\
+             events {{ worker_connections 1024; }}\n\
+             http {{ sendfile on; tcp_nopush on; access_log off; client_body_temp_path {root}/1; proxy_temp_path {root}/2;\n\
+             fastcgi_temp_path {root}/3; uwsgi_temp_path {root}/4; scgi_temp_path {root}/5;\n\
+             server {{ listen 127.0.0.1:{port}; root {root}; }} }}\n"
+        );
+        fs::write(&configuration, text).context("writing nginx's configuration")?;
+        let account = Account::open()?;
+        let mut command = account.command(program);
+        command.arg("-e").arg(configuration.with_file_name("errors"));
+        command.arg("-c").arg(&configuration);
+        let process = Process::start("nginx", command, configuration.with_extension("output"))?;
+        Ok(Self {
+            port,
+            account,
+            process,
+        })
+    }
+}
+
+impl Drop for Nginx {
+    /// Asks it to end: its workers would outlive a killed one.
+    fn drop(&mut self) {
+        self.process.signal(Signal::TERM).ok();
+        self.process.wait(PATIENCE).ok();
+    }
+}
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let place = tempfile::tempdir().context("making a directory")?;
+    // nginx's workers are another user's.
+    fs::set_permissions(place.path(), fs::Permissions::from_mode(0o755)).context("opening the directory")?;
+    let content = random_bytes(1, arguments.size * MIB);
+    fs::write(place.path().join("image"), &content).context("writing the file")?;
+    // Both have as many processors as they want: one member serves, as one nginx does.
+    let group = Group::start_with(GroupOptions {
+        replicas: 1,
+        ..GroupOptions::default()
+    })?;
+    group.put("image", &content)?;
+    drop(content);
+    let nginx = Nginx::start(&arguments.reference, place.path())?;
+    let member = pid(&group.leader()?)?;
+    let megabytes = arguments.size * MIB;
+    let mut cases = Vec::new();
+    for clients in arguments.clients {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for _ in 0..arguments.rounds {
+            ours.push(measure(group.tftp_port(), clients, megabytes, || {
+                processor_time(member)
+            })?);
+            theirs.push(measure(nginx.port, clients, megabytes, || {
+                nginx.account.processor_time()
+            })?);
+        }
+        let case = Case {
+            clients,
+            quorate: Side::median(&ours),
+            nginx: Side::median(&theirs),
+        };
+        println!("{case:?}");
+        cases.push(case);
+    }
+    println!("\n{}", arguments.keeper.keep(&cases)?);
+    Ok(())
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+fn measure(
+    port: u16,
+    clients: usize,
+    bytes: usize,
+    used: impl Fn() -> anyhow::Result<Duration>,
+) -> anyhow::Result<Side> {
+    let url = format!("http://127.0.0.1:{port}/image");
+    eventually("the server answers", PATIENCE, || {
+        let answered = Command::new("curl")
+            .args(["-sSfI", "-o", "/dev/null", &url])
+            .status()?;
+        ensure!(answered.success(), "curl: {answered}");
+        Ok(())
+    })?;
+    let (before, started) = (used()?, now());
+    let downloads = (0..clients).map(|_| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "-o", "/dev/null", "-w", "%{size_download}", &url]);
+        curl.stdout(std::process::Stdio::piped())
+            .spawn()
+            .context("starting curl")
+    });
+    for download in downloads.collect::<anyhow::Result<Vec<_>>>()? {
+        let output = download.wait_with_output().context("waiting for curl")?;
+        let size = String::from_utf8_lossy(&output.stdout).into_owned();
+        ensure!(
+            size == bytes.to_string(),
+            "curl got {size} bytes: {}",
+            output.status
+        );
+    }
+    let (took, used) = (started.elapsed(), used()?.saturating_sub(before));
+    let megabytes = (bytes * clients) as f64 / 1e6;
+    Ok(Side {
+        megabytes_a_second: megabytes / took.as_secs_f64(),
+        megabytes_a_processor_second: megabytes / used.as_secs_f64().max(0.01),
+    })
+}

@@ -1,0 +1,406 @@
+//! Benchmark: a Kubernetes whose API server keeps its objects in either store, each of three members that sync their disks.
+//!
+//! The pods are on a node that runs nothing, so that the control plane and its store are what is measured.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::clock::{eventually, now};
+use e2e::etcd::{Store, programs};
+use e2e::kubernetes::{Cluster, PATIENCE, Proxy};
+use e2e::kv::load::lock;
+use e2e::program::{agent, source_root};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+
+use crate::results::Keeper;
+use crate::results::etcd::Pair;
+use crate::results::kubernetes::{Loss, Round};
+use crate::stand_ins::StandIns;
+
+/// Starts pods on a Kubernetes with either store, and kills the store's leader while objects are written.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of new clusters for each store.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Pods that are started in each.
+    #[arg(long, default_value_t = 1000)]
+    pods: u64,
+    /// How often each loses its store's leader.
+    #[arg(long, default_value_t = 10)]
+    kills: usize,
+    /// Measures the cluster of KUBECONFIG, and prints its round. The program starts itself so.
+    #[arg(long, hide = true)]
+    beside: bool,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+/// The name of the clusters that are measured: not that of the usual one.
+const CLUSTER: &str = "stores";
+
+/// Pods that are started before any are measured, so that all programs are warm.
+const WARM_PODS: u64 = 50;
+
+/// Objects that are written at a time, each again and again.
+const WRITERS: usize = 8;
+
+/// Between two tries to write: a refusal comes at once.
+const TRY_AGAIN: Duration = Duration::from_millis(5);
+
+/// For how long all members are well and all writers go on before the next leader is killed.
+const STEADY: Duration = Duration::from_secs(2);
+
+/// Where the store's members answer, in the network of the cluster's own machine.
+const MEMBERS: [&str; 3] = [
+    "http://127.0.0.1:2380",
+    "http://127.0.0.1:2381",
+    "http://127.0.0.1:2382",
+];
+
+/// Where all objects of this program are.
+const NAMESPACE: &str = "default";
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    if arguments.beside {
+        println!("{}", serde_json::to_string(&measure(&arguments)?)?);
+        return Ok(());
+    }
+    let mut results = Pair::<Vec<Round>> {
+        quorate: Vec::new(),
+        etcd: Vec::new(),
+    };
+    for round in 0..arguments.rounds {
+        // Neither always finds the machine warm.
+        let mut stores = [Store::Quorate, Store::Etcd];
+        stores.rotate_left(round % 2);
+        for store in stores {
+            let measured = on_new_cluster(store)?;
+            println!("{}: {measured:?}", store.name());
+            match store {
+                Store::Quorate => results.quorate.push(measured),
+                Store::Etcd => results.etcd.push(measured),
+            }
+        }
+    }
+    println!("\n{}", arguments.keeper.keep(&results)?);
+    Ok(())
+}
+
+/// Starts a cluster, runs this program beside it, and ends the cluster.
+fn on_new_cluster(store: Store) -> anyhow::Result<Round> {
+    let cluster = |words: &[&str]| -> anyhow::Result<Command> {
+        let mut command = Command::new(source_root().join("e2e/cluster"));
+        command.args(words).env("QUORATE_CLUSTER", CLUSTER);
+        command.env("QUORATE_AGENT", agent()?);
+        command.env("QUORATE_ETCD", programs()?.join("etcd"));
+        command.stderr(Stdio::inherit());
+        Ok(command)
+    };
+    let owner = std::process::id().to_string();
+    stdout_of(cluster(&[
+        "up",
+        "--store",
+        store.name(),
+        "--durable",
+        "--owner",
+        &owner,
+    ])?)?;
+    let program = std::env::current_exe().context("finding this program")?;
+    let mut beside = cluster(&["shell"])?;
+    beside.arg(program).args(std::env::args_os().skip(1));
+    let told = stdout_of({
+        beside.arg("--beside");
+        beside
+    })?;
+    stdout_of(cluster(&["down"])?)?;
+    let last = told.lines().last().unwrap_or_default();
+    serde_json::from_str(last).with_context(|| format!("no results in {told}"))
+}
+
+/// What a program printed, which is to end well.
+fn stdout_of(mut command: Command) -> anyhow::Result<String> {
+    let output = command.output().with_context(|| format!("running {command:?}"))?;
+    ensure!(output.status.success(), "{command:?}: {}", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn measure(arguments: &Arguments) -> anyhow::Result<Round> {
+    let cluster = Cluster::connect()?;
+    let _node = StandIns::start(&cluster)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .context("starting threads")?;
+    let api = Arc::new(Proxy::start(&cluster)?);
+    eventually("the proxy answers", PATIENCE, || {
+        runtime.block_on(api.get("/readyz")).map(drop)?;
+        Ok(())
+    })?;
+    let pods = Pods {
+        api: &api,
+        runtime: &runtime,
+    };
+    pods.start("warm", WARM_PODS)?;
+    let before = pods.request_times()?;
+    let begun = now();
+    pods.start("measured", arguments.pods)?;
+    let seconds = begun.elapsed().as_secs_f64();
+    let after = pods.request_times()?;
+    Ok(Round {
+        pods_per_second: arguments.pods as f64 / seconds,
+        request_p99_ms: quantile(&before, &after, 0.99).context("the API server had no requests")? * 1e3,
+        losses: lose_leaders(&cluster, &api, &runtime, arguments.kills)?,
+    })
+}
+
+/// Pods that run nothing.
+struct Pods<'a> {
+    api: &'a Proxy,
+    runtime: &'a Runtime,
+}
+
+impl Pods<'_> {
+    /// Starts so many, and waits until all run.
+    fn start(&self, name: &str, count: u64) -> anyhow::Result<()> {
+        let deployments = format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments");
+        let labels = json!({"app": name});
+        let deployment = json!({
+            "metadata": {"name": name},
+            "spec": {"replicas": count, "selector": {"matchLabels": labels}, "template": {
+                "metadata": {"labels": labels},
+                "spec": {"nodeSelector": StandIns::selector(), "containers": [{"name": "none", "image": "none"}]},
+            }},
+        });
+        self.runtime
+            .block_on(self.api.send(Method::POST, &deployments, &deployment))?;
+        eventually("all pods run", PATIENCE, || {
+            let text = self.read(&format!("{deployments}/{name}"))?;
+            let now: Value = serde_json::from_str(&text).context("reading a deployment")?;
+            let ready = &now["status"]["readyReplicas"];
+            ensure!(ready == count, "{ready} of {count}");
+            Ok(())
+        })
+    }
+
+    fn read(&self, path: &str) -> anyhow::Result<String> {
+        Ok(self
+            .runtime
+            .block_on(async { self.api.get(path).await?.text().await })?)
+    }
+
+    fn request_times(&self) -> anyhow::Result<Times> {
+        Ok(times(&self.read("/metrics")?))
+    }
+}
+
+/// How many requests took at most so long, since the API server's start.
+type Times = BTreeMap<Duration, f64>;
+
+/// Reads them from the API server's metrics. Requests that last until somebody ends them do not count.
+fn times(metrics: &str) -> Times {
+    let mut times = Times::new();
+    for line in metrics.lines() {
+        let Some((labels, count)) = line
+            .strip_prefix("apiserver_request_duration_seconds_bucket{")
+            .and_then(|rest| rest.rsplit_once("} "))
+        else {
+            continue;
+        };
+        let label = |name: &str| {
+            let mut all = labels.split(',');
+            all.find_map(|label| label.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"'))
+        };
+        let lasts = ["WATCH", "WATCHLIST", "CONNECT"]
+            .map(Some)
+            .contains(&label("verb"));
+        let most = label("le").and_then(|most| most.parse::<f64>().ok());
+        if let (false, Some(most), Ok(count)) = (lasts, most, count.parse::<f64>()) {
+            // The last bucket has no end.
+            let most = Duration::try_from_secs_f64(most).unwrap_or(Duration::MAX);
+            *times.entry(most).or_default() += count;
+        }
+    }
+    times
+}
+
+/// Within how many seconds a part of the requests between two looks was answered, as Prometheus reckons it: with times that are
+/// spread evenly in each bucket.
+fn quantile(before: &Times, after: &Times, part: f64) -> Option<f64> {
+    let new = |(most, count): (&Duration, &f64)| {
+        let former = before.get(most).copied().unwrap_or_default();
+        (*most, count - former)
+    };
+    let all = after.iter().next_back().map(new)?.1;
+    let wanted = all * part;
+    let (mut least, mut fewer) = (0.0, 0.0);
+    for (most, count) in after.iter().map(new).filter(|_| all > 0.0) {
+        if count >= wanted {
+            let share = (wanted - fewer) / (count - fewer);
+            let is_last = most == Duration::MAX;
+            return Some(if is_last {
+                least
+            } else {
+                least + (most.as_secs_f64() - least) * share
+            });
+        }
+        (least, fewer) = (most.as_secs_f64(), count);
+    }
+    None
+}
+
+/// A write that succeeded in the end.
+#[derive(Clone, Copy)]
+struct Write {
+    writer: usize,
+    begun: Instant,
+    done: Instant,
+}
+
+/// Kills the store's leader again and again, while objects are written.
+fn lose_leaders(
+    cluster: &Cluster,
+    api: &Arc<Proxy>,
+    runtime: &Runtime,
+    kills: usize,
+) -> anyhow::Result<Vec<Loss>> {
+    let (writes, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
+    let mut writers = JoinSet::new();
+    for number in 0..WRITERS {
+        let (api, writes, stop) = (api.clone(), writes.clone(), stop.clone());
+        writers.spawn_on(write_on(api, number, writes, stop), runtime.handle());
+    }
+    let mut losses = Vec::new();
+    let mut since = steady(runtime, &writes)?;
+    for _ in 0..kills {
+        cluster.lab(&["lose-leader"])?;
+        let next = steady(runtime, &writes)?;
+        losses.push(loss(&lock(&writes), since, next).context("nothing was written")?);
+        since = next;
+    }
+    stop.store(true, Ordering::Relaxed);
+    runtime.block_on(writers.join_all());
+    Ok(losses)
+}
+
+/// Changes an object again and again.
+async fn write_on(api: Arc<Proxy>, number: usize, writes: Arc<Mutex<Vec<Write>>>, stop: Arc<AtomicBool>) {
+    let maps = format!("/api/v1/namespaces/{NAMESPACE}/configmaps");
+    let name = format!("written-{number}");
+    let map = json!({"metadata": {"name": name}});
+    while api.send(Method::POST, &maps, &map).await.is_err() {
+        tokio::time::sleep(TRY_AGAIN).await;
+    }
+    let path = format!("{maps}/{name}");
+    let mut value = 0_u64;
+    while !stop.load(Ordering::Relaxed) {
+        value += 1;
+        let change = json!({"data": {"value": value.to_string()}});
+        let begun = now();
+        while api.send(Method::PATCH, &path, &change).await.is_err() {
+            tokio::time::sleep(TRY_AGAIN).await;
+        }
+        lock(&writes).push(Write {
+            writer: number,
+            begun,
+            done: now(),
+        });
+    }
+}
+
+/// Waits until all members of the store and all writers have been well for a while. Returns when that was.
+fn steady(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Result<Instant> {
+    eventually("the store is whole", PATIENCE, || {
+        for member in MEMBERS {
+            let health =
+                runtime.block_on(async { reqwest::get(format!("{member}/health")).await?.text().await })?;
+            ensure!(health.contains(r#""health":"true""#), "{member}: {health}");
+        }
+        Ok(())
+    })?;
+    // The API server may still wait for an answer of the lost leader.
+    let whole = now();
+    eventually("all objects are written again", PATIENCE, || {
+        let writes = lock(writes);
+        let new = writes.iter().filter(|write| write.begun > whole);
+        let writers: BTreeSet<_> = new.map(|write| write.writer).collect();
+        ensure!(writers.len() == WRITERS, "of {WRITERS} only {writers:?}");
+        Ok(())
+    })?;
+    std::thread::sleep(STEADY);
+    Ok(now())
+}
+
+/// What the writers saw between two moments.
+fn loss(writes: &[Write], since: Instant, until: Instant) -> Option<Loss> {
+    let mut seen: Vec<_> = writes
+        .iter()
+        .filter(|write| write.done > since && write.done <= until)
+        .collect();
+    seen.sort_by_key(|write| write.done);
+    let gaps = seen.windows(2).map(|pair| pair[1].done - pair[0].done);
+    let took = seen.iter().map(|write| write.done - write.begun);
+    let ms = |time: Duration| time.as_secs_f64() * 1e3;
+    Some(Loss {
+        pause_ms: ms(gaps.max()?),
+        slowest_ms: ms(took.max()?),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn metrics(slow_writes: u32) -> String {
+        let bucket = "apiserver_request_duration_seconds_bucket";
+        format!(
+            "{bucket}{{component=\"apiserver\",verb=\"PUT\",le=\"0.1\"}} 10\n\
+             {bucket}{{component=\"apiserver\",verb=\"PUT\",le=\"0.2\"}} {slow_writes}\n\
+             {bucket}{{component=\"apiserver\",verb=\"PUT\",le=\"+Inf\"}} {slow_writes}\n\
+             {bucket}{{component=\"apiserver\",verb=\"WATCH\",le=\"+Inf\"}} 9000\n\
+             apiserver_request_total{{verb=\"PUT\"}} 7\n"
+        )
+    }
+
+    #[test]
+    fn quantile_is_that_of_the_requests_between_two_looks() {
+        let (before, after) = (times(&metrics(10)), times(&metrics(30)));
+        let half = quantile(&before, &after, 0.5).unwrap();
+        assert!((half - 0.15).abs() < 1e-9, "{half}");
+        assert_eq!(quantile(&after, &after, 0.5), None);
+    }
+
+    #[test]
+    fn pause_is_the_longest_time_without_any_success() {
+        let start = now();
+        let write = |begun, done| {
+            let at = |ms| start + Duration::from_millis(ms);
+            Write {
+                writer: 0,
+                begun: at(begun),
+                done: at(done),
+            }
+        };
+        let writes = [
+            write(0, 10),
+            write(5, 400),
+            write(10, 20),
+            write(20, 410),
+            write(420, 900),
+        ];
+        let seen = loss(&writes, start, start + Duration::from_millis(500)).unwrap();
+        assert!(
+            (seen.pause_ms - 380.0).abs() < 1e-6 && (seen.slowest_ms - 395.0).abs() < 1e-6,
+            "{seen:?}"
+        );
+    }
+}

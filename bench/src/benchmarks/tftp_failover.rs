@@ -1,0 +1,268 @@
+//! Benchmark: downloads whose server dies. How many end identical, and how long the client was without data.
+//!
+//! Quorate with three members (the leader killed with SIGKILL at a random block; and leadership handed over
+//! as an operator does) beside Debian's tftpd-hpa under a supervisor, in one run on one machine.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::clock::{PATIENCE, eventually, now};
+use e2e::data::{MIB, random_bytes};
+use e2e::{Client, Group, Link, Proxy};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::reference::Reference;
+use crate::report::{milliseconds, plot_distribution};
+use crate::results::Keeper;
+use crate::results::tftp_failover::{Event, Trial, pauses};
+
+/// Measures how many downloads survive the loss of their leader, and how long they are without data.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of downloads during which the leader is killed.
+    #[arg(long, default_value_t = 100)]
+    downloads: u32,
+    /// Number of downloads during which leadership is handed over.
+    #[arg(long, default_value_t = 50)]
+    planned: u32,
+    /// Number of downloads from the reference server, which is killed meanwhile; 0 leaves it out.
+    #[arg(long, default_value_t = 20)]
+    reference_downloads: u32,
+    /// The size of the file in MiB.
+    #[arg(long, default_value_t = 4)]
+    size: usize,
+    /// Seed of all random choices.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The reference server, tftpd-hpa's program `in.tftpd`; without it only Quorate is measured.
+    #[arg(long)]
+    reference: Option<PathBuf>,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+/// How long a client may take in all: curl waits 72 s before it repeats itself.
+const DOWNLOAD_WITHIN: Duration = Duration::from_secs(150);
+
+/// How long a client of the dead reference server is left to
+/// recover: twice the five seconds of the demonstration.
+const REFERENCE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// systemd's pause before it restarts a service (`RestartSec`, 100 ms unless configured).
+const SUPERVISOR_PAUSE: Duration = Duration::from_millis(100);
+
+/// The name of the file on the servers.
+const NAME: &str = "image.bin";
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let content = random_bytes(arguments.seed, arguments.size * MIB);
+    let mut rng = StdRng::seed_from_u64(arguments.seed);
+    println!(
+        "seed {}, {} MiB, {} kills",
+        arguments.seed, arguments.size, arguments.downloads
+    );
+    let mut trials = Vec::new();
+    if arguments.downloads + arguments.planned > 0 {
+        trials.extend(quorate_trials(&arguments, &content, &mut rng)?);
+    }
+    if let (Some(program), true) = (&arguments.reference, arguments.reference_downloads > 0) {
+        trials.extend(reference_trials(
+            program,
+            arguments.reference_downloads,
+            &content,
+            &mut rng,
+        )?);
+    }
+    println!("\n{}", arguments.keeper.keep(&trials)?);
+    plot(&arguments.keeper.results.join("tftp-failover.svg"), &trials)
+}
+
+fn quorate_trials(arguments: &Arguments, content: &[u8], rng: &mut StdRng) -> anyhow::Result<Vec<Trial>> {
+    let group = Group::start()?;
+    group.put(NAME, content)?;
+    let mut trials = Vec::new();
+    let events = (0..arguments.downloads)
+        .map(|number| (Event::Killed, number))
+        .chain((0..arguments.planned).map(|number| (Event::Transferred, number)));
+    for (event, number) in events {
+        let client = usual(number);
+        let trial = quorate_trial(&group, event, client, content, rng)?;
+        println!("{event:?} {:3} {}", number + 1, summary(&trial));
+        trials.push(trial);
+    }
+    Ok(trials)
+}
+
+fn quorate_trial(
+    group: &Group,
+    event: Event,
+    client: Client,
+    content: &[u8],
+    rng: &mut StdRng,
+) -> anyhow::Result<Trial> {
+    group.all_ready()?;
+    let leader = group.leader()?;
+    let blocks = block_count(client, content);
+    let at_block = rng.random_range(0..blocks * 9 / 10);
+    let proxy = Proxy::start(group.tftp_port(), Link::default())?;
+    let passed = proxy.at_block(at_block);
+    let local = group.scratch().join("download");
+    std::fs::remove_file(&local).ok();
+    let mut download = client.start(proxy.port(), NAME, &local)?;
+    passed
+        .recv_timeout(PATIENCE)
+        .with_context(|| format!("block {at_block} never passed"))?;
+    let since = now();
+    match event {
+        Event::Transferred => group.transfer()?,
+        _ => e2e::process::signal(e2e::group::pid(&leader)?, rustix::process::Signal::KILL)?,
+    }
+    let outcome = download.ends_identical(content, DOWNLOAD_WITHIN);
+    let seen = proxy.conversation()?;
+    Ok(Trial {
+        event,
+        client: client.name(),
+        at_block,
+        blocks,
+        identical: outcome.is_ok(),
+        without_data: outcome.is_ok().then(|| seen.longest_silence_since(since)),
+        client_time_outs: seen.client_time_outs,
+        server_repeats: seen.server_repeats,
+        problem: outcome.err().map(|error| format!("{error:#}")),
+    })
+}
+
+fn reference_trials(
+    program: &Path,
+    count: u32,
+    content: &[u8],
+    rng: &mut StdRng,
+) -> anyhow::Result<Vec<Trial>> {
+    let mut server = Reference::start(program)?;
+    server.put(NAME, content)?;
+    let scratch = tempfile::tempdir().context("making a directory")?;
+    let local = scratch.path().join("download");
+    let mut trials = Vec::new();
+    for number in 0..count {
+        let client = usual(number);
+        let trial = reference_trial(&mut server, client, content, &local, rng)?;
+        println!("{:?} {:3} {}", trial.event, number + 1, summary(&trial));
+        trials.push(trial);
+    }
+    Ok(trials)
+}
+
+fn reference_trial(
+    server: &mut Reference,
+    client: Client,
+    content: &[u8],
+    local: &Path,
+    rng: &mut StdRng,
+) -> anyhow::Result<Trial> {
+    let blocks = block_count(client, content);
+    let at_block = rng.random_range(0..blocks * 9 / 10);
+    std::fs::remove_file(local).ok();
+    let mut download = client.start(server.address().port(), NAME, local)?;
+    let bytes = at_block * client.block_size() as u64;
+    eventually("the download comes to its random block", PATIENCE, || {
+        ensure!(
+            download.arrived() >= bytes,
+            "{} bytes have arrived",
+            download.arrived()
+        );
+        Ok(())
+    })?;
+    let since = now();
+    server.kill()?;
+    // Not a wait for a state: the supervisor's own pause is part of what is measured.
+    std::thread::sleep(SUPERVISOR_PAUSE);
+    server.launch()?;
+    let outcome = download.ends_identical(content, REFERENCE_PATIENCE);
+    drop(download);
+    let finished = match &outcome {
+        Ok(()) => None,
+        Err(_) => Some(again(server, client, content, local, since)?),
+    };
+    Ok(Trial {
+        event: Event::ReferenceKilled,
+        client: client.name(),
+        at_block,
+        blocks,
+        identical: outcome.is_ok(),
+        without_data: finished,
+        client_time_outs: 0,
+        server_repeats: 0,
+        problem: outcome.err().map(|error| format!("{error:#}")),
+    })
+}
+
+/// Starts the client again, as its user has to, and returns the time from the event to the complete file.
+fn again(
+    server: &Reference,
+    client: Client,
+    content: &[u8],
+    local: &Path,
+    since: Instant,
+) -> anyhow::Result<Duration> {
+    std::fs::remove_file(local).ok();
+    client.fetch(server.address().port(), NAME, local, content, DOWNLOAD_WITHIN)?;
+    Ok(since.elapsed())
+}
+
+fn usual(number: u32) -> Client {
+    Client::USUAL[number as usize % Client::USUAL.len()]
+}
+
+fn block_count(client: Client, content: &[u8]) -> u64 {
+    (content.len() / client.block_size() + 1) as u64
+}
+
+fn summary(trial: &Trial) -> String {
+    let end = if trial.identical { "identical" } else { "FAILED" };
+    let gap = milliseconds(trial.without_data);
+    let problem = trial
+        .problem
+        .as_deref()
+        .unwrap_or_default()
+        .lines()
+        .next()
+        .unwrap_or_default();
+    let Trial {
+        client,
+        at_block,
+        blocks,
+        client_time_outs,
+        ..
+    } = trial;
+    format!(
+        "{client}, block {at_block} of {blocks}: {end}, {gap} without data, {client_time_outs} time-outs {problem}"
+    )
+}
+
+fn plot(path: &Path, trials: &[Trial]) -> anyhow::Result<()> {
+    let killed = |client: Client| {
+        let trials = trials.iter().filter(|trial| trial.client == client.name());
+        let trials: Vec<_> = trials.cloned().collect();
+        (
+            format!("{}, killed", client.name()),
+            pauses(&trials, Event::Killed),
+        )
+    };
+    let mut series = Client::USUAL.map(killed).to_vec();
+    series.extend([
+        ("all, transferred".to_owned(), pauses(trials, Event::Transferred)),
+        (
+            "tftpd-hpa, client restarted".to_owned(),
+            pauses(trials, Event::ReferenceKilled),
+        ),
+    ]);
+    series.retain(|(_, gaps)| !gaps.is_empty());
+    plot_distribution(
+        path,
+        "Time without data when the server of a TFTP download dies",
+        &series,
+    )
+}

@@ -1,0 +1,257 @@
+//! Benchmark: how fast files are served, beside other TFTP servers in the same run, and what it costs.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use e2e::clock::now;
+use e2e::data::{MIB, ensure_identical, random_bytes};
+use e2e::group::pid;
+use e2e::process::{processor_time, resident_bytes};
+use e2e::{Client, Group, GroupOptions};
+
+use crate::reference::Reference;
+use crate::results::Keeper;
+use crate::results::tftp_throughput::{Case, Idle, Results, Side};
+use crate::tftp_swarm::Swarm;
+
+/// Measures the throughput of one download and of many at once, and what idle members cost.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Size in MiB of the file that a single client downloads.
+    #[arg(long, default_value_t = 50)]
+    size: usize,
+    /// Numbers of clients that download at once, 1 MiB each.
+    #[arg(long, value_delimiter = ',', default_value = "50,500")]
+    clients: Vec<usize>,
+    /// Number of rounds, of which the median counts.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Seconds for which the idle members are watched, before the downloads and after them.
+    #[arg(long, default_value_t = 10)]
+    idle: u64,
+    /// The programs of other servers: `in.tftpd`, `atftpd`, `dnsmasq`. Without any, only Quorate is measured.
+    #[arg(long)]
+    reference: Vec<PathBuf>,
+    #[command(flatten)]
+    keeper: Keeper,
+}
+
+/// Who downloads.
+#[derive(Clone, Copy)]
+enum Downloader {
+    /// One program that people use.
+    Stock(Client),
+    /// So many clients of [`Swarm`], with these sizes of blocks and windows.
+    Swarm(usize, u16, u16),
+}
+
+impl Downloader {
+    const fn clients(self) -> usize {
+        match self {
+            Self::Stock(_) => 1,
+            Self::Swarm(clients, _, _) => clients,
+        }
+    }
+
+    fn name(self) -> String {
+        match self {
+            Self::Stock(client) => client.name(),
+            Self::Swarm(_, block_size, 1) => format!("blksize {block_size}"),
+            Self::Swarm(_, block_size, window) => format!("blksize {block_size} windowsize {window}"),
+        }
+    }
+}
+
+/// One client: in lockstep, and with windows.
+const ALONE: [Downloader; 7] = [
+    Downloader::Stock(Client::Curl { block_size: 512 }),
+    Downloader::Stock(Client::Curl { block_size: 1468 }),
+    Downloader::Stock(Client::Curl { block_size: 8192 }),
+    Downloader::Stock(Client::Curl { block_size: 65_464 }),
+    Downloader::Swarm(1, 1428, 8),
+    Downloader::Swarm(1, 1428, 32),
+    Downloader::Swarm(1, 1428, 64),
+];
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let references = arguments
+        .reference
+        .iter()
+        .map(|program| Reference::start(program));
+    let references = references.collect::<anyhow::Result<Vec<_>>>()?;
+    // In memory: a client that writes to a disk is measured with it.
+    let scratch = tempfile::tempdir_in("/dev/shm").context("making a directory in /dev/shm")?;
+    let watch = Duration::from_secs(arguments.idle);
+    let (mut cases, mut idle) = (Vec::new(), Vec::new());
+    for members in [3, 1] {
+        let group = Group::start_with(GroupOptions {
+            replicas: members,
+            ..GroupOptions::default()
+        })?;
+        if members == 3 {
+            idle.extend(watch_idle(&group, "before the downloads", watch)?);
+        }
+        let storms = arguments.clients.iter().flat_map(|clients| {
+            let options = [(1468, 1), (1428, 8)].into_iter();
+            options.map(|(block_size, window)| Downloader::Swarm(*clients, block_size, window))
+        });
+        let storms: Vec<_> = storms.collect();
+        for (downloaders, size) in [(&ALONE[..], arguments.size), (&storms[..], 1)] {
+            let bench = Bench {
+                group: &group,
+                members,
+                references: &references,
+                content: random_bytes(1, size * MIB),
+                rounds: arguments.rounds,
+                scratch: scratch.path(),
+            };
+            bench.put()?;
+            for downloader in downloaders {
+                let case = bench.case(*downloader)?;
+                println!("{case:?}");
+                cases.push(case);
+            }
+        }
+        if members == 3 {
+            idle.extend(watch_idle(&group, "after them", watch)?);
+        }
+    }
+    let results = Results { cases, idle };
+    println!("\n{}", arguments.keeper.keep(&results)?);
+    Ok(())
+}
+
+/// The file that is downloaded.
+const FILE: &str = "throughput.bin";
+
+/// One file that clients download from a group and from other servers.
+struct Bench<'a> {
+    group: &'a Group,
+    members: u16,
+    references: &'a [Reference],
+    content: Vec<u8>,
+    rounds: usize,
+    scratch: &'a Path,
+}
+
+impl Bench<'_> {
+    fn put(&self) -> anyhow::Result<()> {
+        self.group.put(FILE, &self.content)?;
+        for reference in self.references {
+            reference.put(FILE, &self.content)?;
+        }
+        Ok(())
+    }
+
+    fn case(&self, downloader: Downloader) -> anyhow::Result<Case> {
+        // The others are measured beside three members, and need not be measured again beside one.
+        let others = if self.members == 3 { self.references } else { &[] };
+        let ours = SocketAddr::from((Ipv4Addr::LOCALHOST, self.group.tftp_port()));
+        let mut sides = vec![Vec::new(); others.len() + 1];
+        for round in 0..self.rounds {
+            // Each begins once, so that none always finds the machine warm.
+            for place in 0..sides.len() {
+                let place = (place + round) % sides.len();
+                let side = match place.checked_sub(1).and_then(|place| others.get(place)) {
+                    None => self.measure(downloader, ours, || group_processor_time(self.group))?,
+                    Some(other) => self.measure(downloader, other.address(), || other.processor_time())?,
+                };
+                sides[place].push(side);
+            }
+        }
+        let mut sides = sides.into_iter().map(|rounds| Side::median(&rounds));
+        Ok(Case {
+            client: downloader.name(),
+            clients: downloader.clients(),
+            members: self.members,
+            quorate: sides.next().context("no round")?,
+            others: others.iter().map(Reference::name).zip(sides).collect(),
+        })
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+    fn measure(
+        &self,
+        downloader: Downloader,
+        server: SocketAddr,
+        used: impl Fn() -> anyhow::Result<Duration>,
+    ) -> anyhow::Result<Side> {
+        let before = used()?;
+        let took = self.download(downloader, server)?;
+        let used = used()?.saturating_sub(before);
+        let megabytes = (self.content.len() * downloader.clients()) as f64 / 1e6;
+        Ok(Side {
+            megabytes_a_second: megabytes / took.as_secs_f64(),
+            // The kernel counts in hundredths of a second.
+            megabytes_a_processor_second: megabytes / used.as_secs_f64().max(0.01),
+        })
+    }
+
+    fn download(&self, downloader: Downloader, server: SocketAddr) -> anyhow::Result<Duration> {
+        match downloader {
+            Downloader::Stock(client) => {
+                let local = self.scratch.join("downloaded");
+                let started = now();
+                let mut download = client.start_at(&server.ip().to_string(), server.port(), FILE, &local)?;
+                download.process().finish()?;
+                let took = started.elapsed();
+                ensure_identical(&local, &self.content)?;
+                std::fs::remove_file(&local).context("removing what was downloaded")?;
+                Ok(took)
+            }
+            Downloader::Swarm(clients, block_size, window) => Swarm {
+                server,
+                file: FILE,
+                content: &self.content,
+                clients,
+                block_size,
+                window,
+                lost_per_mille: 0,
+                seed: 1,
+            }
+            .download(&AtomicU64::new(0)),
+        }
+    }
+}
+
+/// The processor time that all members together have used.
+fn group_processor_time(group: &Group) -> anyhow::Result<Duration> {
+    let members = group.statuses();
+    members
+        .iter()
+        .flatten()
+        .map(|member| processor_time(pid(member)?))
+        .sum()
+}
+
+/// What each member uses while nothing happens.
+#[expect(clippy::cast_precision_loss, reason = "MiB for people")]
+fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<Idle>> {
+    let members: Vec<_> = group.statuses().into_iter().flatten().collect();
+    let times = || -> anyhow::Result<Vec<Duration>> {
+        members
+            .iter()
+            .map(|member| processor_time(pid(member)?))
+            .collect()
+    };
+    let before = times()?;
+    std::thread::sleep(watch);
+    let after = times()?;
+    let used = before.iter().zip(after).map(|(before, after)| after - *before);
+    members
+        .iter()
+        .zip(used)
+        .map(|(member, used)| {
+            Ok(Idle {
+                when: when.to_owned(),
+                role: member.role,
+                processor_percent: used.as_secs_f64() / watch.as_secs_f64() * 100.0,
+                resident_mib: resident_bytes(pid(member)?)? as f64 / MIB as f64,
+            })
+        })
+        .collect()
+}

@@ -1,0 +1,51 @@
+//! A thousand users come, talk, search and go on a hub of three members, for ten minutes: see
+//! `e2e::adc::churn`.
+
+use std::time::Duration;
+
+use clap::Args;
+use e2e::adc::churn::{self, Churn};
+use e2e::adc::swarm::raise_limit_of_files;
+use e2e::adc::unlimited;
+use e2e::{Group, GroupOptions};
+use operator_api::config::ServiceKind;
+
+/// Lets users come and go on a hub, and checks that the members agree on who is left and keep nothing of the
+/// others.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Number of users.
+    #[arg(long, default_value_t = 1_000)]
+    users: usize,
+    /// Seconds for which they come and go.
+    #[arg(long, default_value_t = 600)]
+    seconds: u64,
+    /// How often the leader is killed meanwhile.
+    #[arg(long, default_value_t = 0)]
+    kills: u32,
+    /// Seed of all random choices.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    // The members inherit the limit, so it is raised before they start.
+    raise_limit_of_files(arguments.users)?;
+    let group = Group::start_with(GroupOptions {
+        service: ServiceKind::Adc,
+        // The crowd is random: a user may talk more than a person would, so there are no limits.
+        adc_options: Some(unlimited(0)),
+        ..GroupOptions::default()
+    })?;
+    let churn = Churn {
+        users: arguments.users,
+        lasts: Duration::from_secs(arguments.seconds),
+        acts_min: 0,
+        kills: arguments.kills,
+        seed: arguments.seed,
+    };
+    println!("{churn:?}");
+    let done = churn::run(&group, &churn)?;
+    println!("{done:?}: all members agree, and nothing is left");
+    Ok(())
+}

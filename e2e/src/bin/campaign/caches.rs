@@ -1,0 +1,156 @@
+//! A cache behind a bad line, for long: it serves all along, catches up after each outage, and what that costs is counted.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::clock::{PATIENCE, now};
+use e2e::data::{MIB, random_bytes};
+use e2e::eventually;
+use e2e::line::{BadLine, Passed, Quality};
+use e2e::machines::Machines;
+use e2e::namespace::apart;
+
+/// Cuts the line of a cache again and again while files change.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// How often the line is cut, each time in the middle of a new file.
+    #[arg(long, default_value_t = 3)]
+    outages: u64,
+    /// For how long.
+    #[arg(long, default_value_t = 120)]
+    outage_seconds: u64,
+    /// Size of each new file in MiB.
+    #[arg(long, default_value_t = 8)]
+    mib: usize,
+    /// The part of packets that is lost, in each direction.
+    #[arg(long, default_value_t = 0.05)]
+    loss: f64,
+    /// How long a packet and its answer travel together.
+    #[arg(long, default_value_t = 200)]
+    delay_ms: u64,
+}
+
+/// The machine behind the line. The others are the members.
+const CACHE: usize = 4;
+
+/// No line is slower than this, in bytes a second.
+const RATE_MIN: u64 = 10_000;
+
+/// How long the idle line is watched.
+const IDLE: Duration = Duration::from_secs(60);
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let words: Vec<_> = std::env::args_os().skip(1).collect();
+    apart(&words, || {
+        let place = tempfile::tempdir().context("making a directory")?;
+        let mut machines = Machines::connect(CACHE, place.path())?;
+        let line = machines.worsen(
+            CACHE,
+            Quality {
+                loss: arguments.loss,
+                delay: Duration::from_millis(arguments.delay_ms / 2),
+                seed: 1,
+            },
+        )?;
+        let secret = machines.secret_file()?.display().to_string();
+        let seeds = "10.0.0.1,10.0.0.2,10.0.0.3";
+        let member = ["run", "tftp", "--seeds", seeds, "--secret-file", &secret];
+        for number in 1..CACHE {
+            machines.start(number, &member)?;
+        }
+        let leader = machines.leader(&[1, 2, 3], 3)?;
+        let mut present = random_bytes(0, MIB / 8);
+        machines.put(leader, "image", &present)?;
+        machines.start(CACHE, &[&member[..], &["--role", "cache"]].concat())?;
+        eventually("the first file", PATIENCE, || {
+            machines.serves(CACHE, "image", &present)
+        })?;
+
+        let before = line.passed();
+        std::thread::sleep(IDLE);
+        let idle = since(line.passed(), before);
+        println!(
+            "idle: {} bytes a second in both directions",
+            (idle.arrived + idle.from_machine) / IDLE.as_secs()
+        );
+
+        let (before, mut files, mut downloads) = (line.passed(), 0, 0_u32);
+        for outage in 1..=arguments.outages {
+            let next = random_bytes(outage, arguments.mib * MIB);
+            let began = now();
+            machines.put(leader, "image", &next)?;
+            let length = Duration::from_secs(arguments.outage_seconds);
+            downloads += cut_in_the_middle(&machines, &line, (&present, &next), length)?;
+            files += next.len() as u64;
+            println!(
+                "outage {outage}: {} MiB are there after {:.0} s",
+                arguments.mib,
+                began.elapsed().as_secs_f64()
+            );
+            present = next;
+        }
+        report(since(line.passed(), before), files);
+        let told = machines
+            .agent(CACHE)?
+            .output()
+            .matches("no news of the group")
+            .count();
+        println!(
+            "{downloads} downloads from the cache were whole; its log told {told} times of a line that was down"
+        );
+        Ok(())
+    })
+}
+
+/// Cuts the line for some time when a third of the file `next` has come, which takes the place of `present`. Gives the number
+/// of downloads meanwhile, none of which may fail.
+fn cut_in_the_middle(
+    machines: &Machines,
+    line: &BadLine,
+    (present, next): (&[u8], &[u8]),
+    length: Duration,
+) -> anyhow::Result<u32> {
+    let (at, mut downloads) = (line.passed().arrived, 0);
+    let most = Duration::from_secs(next.len() as u64 / RATE_MIN) + PATIENCE;
+    eventually("a third of the new file", most, || {
+        ensure!(line.passed().arrived - at > next.len() as u64 / 3, "less came");
+        Ok(())
+    })?;
+    line.cut(true);
+    let cut = now();
+    while cut.elapsed() < length {
+        machines
+            .serves(CACHE, "image", present)
+            .context("during the outage")?;
+        downloads += 1;
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    line.cut(false);
+    eventually("the new file", most, || {
+        downloads += 1;
+        machines.serves(CACHE, "image", next)
+    })?;
+    Ok(downloads)
+}
+
+fn since(now: Passed, before: Passed) -> Passed {
+    Passed {
+        to_machine: now.to_machine - before.to_machine,
+        arrived: now.arrived - before.arrived,
+        from_machine: now.from_machine - before.from_machine,
+    }
+}
+
+fn report(passed: Passed, files: u64) {
+    for (what, bytes) in [
+        ("arrived at the cache", passed.arrived),
+        ("were sent to it, lost ones included", passed.to_machine),
+        ("were sent by it", passed.from_machine),
+    ] {
+        println!(
+            "{bytes} bytes {what}: {:.1} % of the files' {files}",
+            bytes as f64 * 100.0 / files as f64
+        );
+    }
+}

@@ -1,0 +1,145 @@
+//! Groups on machines of their own, again and again: each founding makes one group, whoever is killed in the middle, and
+//! each download through the address that follows the leader ends with the identical file, however the leader is lost.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use e2e::Client;
+use e2e::data::{MIB, random_bytes};
+use e2e::firmware::Firmware;
+use e2e::latency::Latencies;
+use e2e::machines::{Loss, Machines};
+use e2e::namespace::apart;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+/// Founds groups, and loses leaders.
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// How many groups are founded.
+    #[arg(long, default_value_t = 100)]
+    foundings: u32,
+    /// How often the leader is lost in each way.
+    #[arg(long, default_value_t = 50)]
+    losses: u32,
+    /// How often a machine boots while the leader is lost in each way, by UEFI and by GRUB in turn.
+    #[arg(long, default_value_t = 50)]
+    boots: u32,
+    /// Seed of all random choices; by default a random one, which is printed.
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+/// All machines, by their numbers.
+const ALL: [usize; 3] = [1, 2, 3];
+
+/// The address that follows the leader.
+const ADDRESS: &str = "10.0.0.100";
+
+/// A founding takes less than this, so that a machine is killed before, during or after it.
+const KILLED_WITHIN_MS: u64 = 1500;
+
+pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let words: Vec<_> = std::env::args_os().skip(1).collect();
+    apart(&words, || {
+        let place = tempfile::tempdir().context("making a directory")?;
+        let mut machines = Machines::connect(ALL.len(), place.path())?;
+        let secret = machines.secret_file()?.display().to_string();
+        let address = format!("{ADDRESS}/24");
+        let seeds = "10.0.0.1,10.0.0.2,10.0.0.3";
+        let line = [
+            "run",
+            "tftp",
+            "--seeds",
+            seeds,
+            "--address",
+            &address,
+            "--virtual-mac",
+            "--secret-file",
+            &secret,
+        ];
+        let seed = arguments.seed.unwrap_or_else(rand::random);
+        println!("seed {seed}");
+        let mut random = StdRng::seed_from_u64(seed);
+        for founding in 1..=arguments.foundings {
+            found(&mut machines, &line, &mut random).with_context(|| format!("founding {founding}"))?;
+        }
+        println!("{} foundings made one group each", arguments.foundings);
+        machines.begin_anew()?;
+        ALL.iter().try_for_each(|number| machines.start(*number, &line))?;
+        lose(&mut machines, &line, arguments.losses)?;
+        boot(&mut machines, &line, arguments.boots)
+    })
+}
+
+/// Starts three machines at random moments, and kills one in the middle.
+fn found(machines: &mut Machines, line: &[&str], random: &mut StdRng) -> anyhow::Result<()> {
+    machines.begin_anew()?;
+    for number in ALL {
+        machines.start(number, line)?;
+        std::thread::sleep(Duration::from_millis(
+            random.random_range(0..KILLED_WITHIN_MS / 3),
+        ));
+    }
+    let killed = random.random_range(1..=ALL.len());
+    std::thread::sleep(Duration::from_millis(random.random_range(0..KILLED_WITHIN_MS)));
+    machines.kill(killed);
+    machines.start(killed, line)?;
+    machines.leader(&ALL, ALL.len())?;
+    Ok(())
+}
+
+/// Loses the leader again and again, in each way, while a file is downloaded.
+fn lose(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()> {
+    let leader = machines.leader(&ALL, ALL.len())?;
+    let content = random_bytes(1, 11 * MIB);
+    machines.put(leader, "image", &content)?;
+    for how in Loss::ALL {
+        let mut pauses = Latencies::default();
+        for time in 0..times {
+            let client = match time % 2 {
+                0 => Client::TftpHpa,
+                _ => Client::Curl { block_size: 1428 },
+            };
+            pauses.add(machines.lose_leader(how, line, client, (ADDRESS, "image", &content))?);
+        }
+        tell(&format!("{how:?}, {times} downloads"), &pauses);
+    }
+    Ok(())
+}
+
+/// Boots machines by UEFI's own client and by GRUB in turn, and loses the leader in the middle, in each way.
+fn boot(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()> {
+    let mut failed = 0;
+    for how in Loss::ALL {
+        let mut pauses = Latencies::default();
+        for time in 0..times {
+            let firmware = match time % 2 {
+                0 => Firmware::Uefi,
+                _ => Firmware::Grub,
+            };
+            match machines.boot(how, line, firmware, ADDRESS) {
+                Ok(pause) => {
+                    println!("{firmware:?}, {how:?}: without progress for {pause:?} at most");
+                    pauses.add(pause);
+                }
+                Err(error) => {
+                    failed += 1;
+                    println!("{error:#}");
+                }
+            }
+        }
+        tell(&format!("{how:?}, {times} boots"), &pauses);
+    }
+    ensure!(failed == 0, "{failed} boots failed");
+    Ok(())
+}
+
+fn tell(what: &str, pauses: &Latencies) {
+    let spread = pauses.spread();
+    println!(
+        "{what}: without progress for {:.0} ms (median), {:.0} ms (p99), {:.0} ms at most",
+        spread.p50, spread.p99, spread.max
+    );
+}
