@@ -1,4 +1,4 @@
-# Sourced by e2e/run and bench/run: where builds go, and how missing programs are installed.
+# Sourced by e2e/run, bench/run and packaging/deb: where builds go, and how missing programs are installed.
 
 # Builds are kept outside the checkout, and builds.sh lets a fresh clone use them.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/quorate/target}

@@ -15,7 +15,7 @@ main() {
     make_debian
     place=$(mktemp -d)
     trap end EXIT
-    package=$(CARGO_TARGET_DIR=$place e2e/package "$agent" 2>"$place/log") || { cat "$place/log" >&2; exit 1; }
+    package=$(CARGO_TARGET_DIR=$place packaging/deb "$agent" 2>"$place/log") || { cat "$place/log" >&2; exit 1; }
     boot
     installing_starts_nothing
     completions_and_manual_follow_the_program

@@ -141,9 +141,7 @@ fn sources() -> anyhow::Result<BTreeMap<PathBuf, String>> {
         Ok(())
     }
     let mut found = BTreeMap::new();
-    for folder in ["api", "operator", "node-agent", "e2e"] {
-        walk(&source_root().join(folder), &mut found)?;
-    }
+    walk(source_root(), &mut found)?;
     ensure!(
         found.len() > 10,
         "only {} sources were found under {}",
