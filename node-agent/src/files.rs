@@ -12,6 +12,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, ensure};
 use futures::StreamExt;
 use operator_api::admin::{FileInfo, NameExplained};
@@ -19,8 +21,6 @@ use operator_api::config::ServiceKind;
 use replication::printable;
 use tokio_util::io::ReaderStream;
 
-use crate::client::leader::Leader;
-use crate::client::{AdminClient, ClientError};
 use crate::table;
 use crate::target::Target;
 

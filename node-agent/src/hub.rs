@@ -5,11 +5,11 @@ use std::io::{BufRead as _, Write as _};
 
 use adc::date::utc;
 use adc::session::bot::parse_duration;
+use admin_client::leader::Leader;
 use anyhow::{Context, anyhow};
 use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubOrder, HubUser};
 use operator_api::config::ServiceKind;
 
-use crate::client::leader::Leader;
 use crate::table;
 use crate::target::Target;
 

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use admin_client::AdminClient;
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use kv_client::{Answer, Client, Options, Terms};
@@ -18,7 +19,6 @@ use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
 use replication::printable;
 
-use crate::client::AdminClient;
 use crate::group;
 use crate::table::last_column;
 use command::{Command, Hold, Holding, Lease};

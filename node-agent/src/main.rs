@@ -3,7 +3,6 @@
 
 mod admin;
 mod backup;
-mod client;
 mod config;
 mod files;
 mod group;
@@ -15,7 +14,6 @@ mod machine;
 mod members;
 mod memory;
 mod neighbours;
-mod outbound;
 mod recover;
 mod run;
 mod services;

@@ -3,14 +3,14 @@
 use std::fmt::Write as _;
 use std::io::Write;
 
+use admin_client::ClientError;
+use admin_client::leader::Leader;
 use anyhow::{Context, anyhow, bail, ensure};
 use operator_api::MemberStatus;
 use operator_api::admin::GroupMember;
 use operator_api::config::ServiceKind;
 use operator_api::membership::recovery::check_removal;
 
-use crate::client::ClientError;
-use crate::client::leader::Leader;
 use crate::table;
 use crate::target::Target;
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, anyhow, bail};
 use futures::future::{join_all, try_join_all};
 use operator_api::admin::Recover;
@@ -11,8 +13,6 @@ use operator_api::membership::recovery;
 use operator_api::{MemberStatus, ServiceKind};
 use tokio::time::{Instant, sleep};
 
-use crate::client::leader::Leader;
-use crate::client::{AdminClient, ClientError};
 use crate::members;
 use crate::target::Target;
 

@@ -7,12 +7,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use admin_client::AdminClient;
 use futures::future::join_all;
 use operator_api::MemberStatus;
 use operator_api::admin::{ListedCache, Phi, Role};
 use serde::Serialize;
 
-use crate::client::AdminClient;
 use crate::group::{self, GroupDescription, MemberAddress};
 use crate::table;
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_client::leader::Leader;
 use operator_api::ServiceKind;
 
-use crate::client::leader::Leader;
 use crate::group;
 
 /// The arguments that name a group.

@@ -48,8 +48,10 @@ const IMPURE: [&str; 10] = [
 ];
 
 /// Crates that run in members, besides the services. They speak to the API server without the `kube` crate.
-const IN_MEMBERS: [&str; 10] = [
+const IN_MEMBERS: &[&str] = &[
     "node-agent",
+    "admin-client",
+    "outbound",
     "address",
     "front",
     "gossip",
@@ -68,6 +70,8 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("operator", BTreeSet::from(["operator-api"])),
         ("operator-api", BTreeSet::new()),
         ("quorate-kubectl", BTreeSet::from(["operator-api"])),
+        ("admin-client", BTreeSet::from(["operator-api"])),
+        ("outbound", BTreeSet::from(["replication"])),
         ("wal", BTreeSet::new()),
         ("replication", BTreeSet::from(["wal"])),
         // Stands in for a crate that openraft uses.
@@ -88,11 +92,13 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
             BTreeSet::from_iter(
                 [
                     "address",
+                    "admin-client",
                     "etcd-snapshot",
                     "gossip",
                     "heap",
                     "kv-client",
                     "operator-api",
+                    "outbound",
                     "replication",
                 ]
                 .into_iter()
@@ -314,7 +320,7 @@ fn crates_use_only_the_crates_they_may() {
     );
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let arrows = arrows();
-    let in_members = [&IN_MEMBERS[..], &ServiceKind::ALL.map(ServiceKind::name)].concat();
+    let in_members = [IN_MEMBERS, &ServiceKind::ALL.map(ServiceKind::name)].concat();
     let packages = metadata["packages"].as_array().unwrap();
     for package in packages {
         let name = package["name"].as_str().unwrap();

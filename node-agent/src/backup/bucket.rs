@@ -17,12 +17,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hyper::{HeaderMap, header};
 use md5::{Digest, Md5};
 use operator_api::config::ArchiveConfig;
+use outbound::{Environment, Timing};
 use percent_encoding::percent_decode_str;
 use rusty_s3::Method;
 use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
 
 use super::pieces::{Pieces, cut};
-use crate::outbound::{self, Environment, Timing};
 use requests::{Call, Refusal, Server};
 
 /// The objects whose keys begin with `prefix`. Every method retries transient failures.

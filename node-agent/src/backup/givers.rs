@@ -1,5 +1,7 @@
 //! The members of a group, asked for what they hold.
 
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError, Response};
 use anyhow::Context;
 use futures::StreamExt;
 use operator_api::MemberStatus;
@@ -10,8 +12,6 @@ use uuid::Uuid;
 
 use super::note;
 use super::pieces::{Pieces, Seen, checked};
-use crate::client::leader::Leader;
-use crate::client::{AdminClient, ClientError, Response};
 
 /// The members that may be asked for a backup, in this order.
 pub(super) struct Givers {

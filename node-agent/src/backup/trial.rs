@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use admin_client::AdminClient;
 use anyhow::{Context, ensure};
 use operator_api::admin::Initialize;
 use operator_api::config::{AgentConfig, Durability, Endpoint, LogFormat, ServiceKind, Timing};
@@ -12,7 +13,6 @@ use serde_json::Map;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use crate::client::AdminClient;
 use crate::group::read_token;
 use crate::local::directory::Directory;
 use crate::services::{self, LocalMember};

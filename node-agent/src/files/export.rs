@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Component, Path};
 
+use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
 use operator_api::admin::FileInfo;
 
 use super::{FILTERED, get_into_file};
-use crate::client::leader::Leader;
 
 /// What was written.
 #[derive(Debug, Default)]

@@ -8,6 +8,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use admin_client::ClientError;
+use admin_client::leader::Leader;
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
@@ -15,9 +17,6 @@ use operator_api::admin::FileInfo;
 use operator_api::config::LOCAL_ROOT;
 use sha2::{Digest, Sha256};
 use tftp::files::{Import, ImportedFile};
-
-use crate::client::ClientError;
-use crate::client::leader::Leader;
 
 /// What an import did.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -203,7 +203,7 @@ impl ApiServer {
 }
 
 fn connect(service_account: &std::path::Path) -> anyhow::Result<HttpsClient> {
-    https::client(crate::outbound::read_roots(&service_account.join(CA_FILE))?)
+    https::client(outbound::read_roots(&service_account.join(CA_FILE))?)
 }
 
 #[expect(

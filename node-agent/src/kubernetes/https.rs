@@ -1,7 +1,7 @@
 //! The HTTPS client for the API server (rustls with ring).
 //!
 //! The API server is near, and a new leader must not wait for a dead connection. So this client gives up within
-//! seconds and takes no proxy, unlike [`crate::outbound`].
+//! seconds and takes no proxy, unlike [`outbound`].
 
 use std::time::Duration;
 

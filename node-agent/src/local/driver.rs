@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
 use anyhow::Context;
 use futures::future::join_all;
 use operator_api::MemberStatus;
@@ -22,8 +24,6 @@ use super::listener::check_free;
 use super::membership::{Answers, Places, ask, observe};
 use super::screen::Screen;
 use super::supervisor::{Event, Order, Supervised, ordered};
-use crate::client::leader::Leader;
-use crate::client::{AdminClient, ClientError};
 use crate::{group, status};
 
 /// A running local group.

@@ -5,9 +5,9 @@
 
 use std::path::PathBuf;
 
+use admin_client::leader::Leader;
 use operator_api::config::LOCAL_ROOT;
 
-use crate::client::leader::Leader;
 use crate::files::import;
 pub(crate) use crate::files::import::Imported;
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_client::{AdminClient, ClientError};
 use futures::future::join_all;
 use operator_api::admin::{AddLearner, Initialize, MemberStatus};
 use operator_api::membership::{Offer, Step};
 
 use super::layout::MemberPlace;
-use crate::client::{AdminClient, ClientError};
 
 /// The members' places, by name.
 pub(crate) type Places = BTreeMap<String, MemberPlace>;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_client::AdminClient;
 use futures::future::join_all;
 use operator_api::MemberStatus;
 use operator_api::admin::GroupMember;
@@ -13,7 +14,6 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::admin::Admin;
-use crate::client::AdminClient;
 
 /// Log entries that are shown.
 pub(super) const ENTRIES_SHOWN: u64 = 20;

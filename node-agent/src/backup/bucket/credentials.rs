@@ -11,6 +11,7 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use hyper::{Request, header};
 use jiff::Timestamp;
+use outbound::{Client, Environment, Failure, Proxies, Timing, Trust, userinfo};
 use rusty_s3::Credentials;
 use rusty_s3::credentials::Ec2SecurityCredentialsMetadataResponse;
 use tokio::sync::Mutex;
@@ -20,7 +21,6 @@ use url::{Url, form_urlencoded};
 use super::requests::Refusal;
 use super::{endpoint, xml};
 use crate::group::read_token;
-use crate::outbound::{Client, Environment, Failure, Proxies, Timing, Trust, userinfo};
 
 /// Where credentials come from.
 #[derive(Debug)]

@@ -2,9 +2,8 @@
 
 use anyhow::{Context, anyhow, ensure};
 use operator_api::config::ArchiveConfig;
+use outbound::{Environment, userinfo};
 use rusty_s3::{Bucket, Credentials, UrlStyle};
-
-use crate::outbound::{Environment, userinfo};
 
 /// The bucket, and the keys that its endpoint held as `https://KEY:SECRET@host`. No error shows the endpoint.
 pub(super) fn locate(

@@ -11,12 +11,12 @@ use hyper::{HeaderMap, Request, Response, StatusCode, header};
 use jiff::Timestamp;
 use md5::{Digest, Md5};
 use operator_api::config::ArchiveConfig;
+use outbound::{Body, Client, Environment, Failure, Proxies, Timing, Trust, WorkTime, userinfo};
 use rusty_s3::{Credentials, Method};
 use url::{Position, Url};
 
 use super::credentials::Provider;
 use super::{endpoint, xml};
-use crate::outbound::{self, Body, Client, Environment, Failure, Proxies, Timing, Trust, WorkTime, userinfo};
 
 /// The server of one bucket.
 #[derive(Debug)]

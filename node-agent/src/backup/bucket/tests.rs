@@ -1,6 +1,7 @@
+use outbound::scripted::{QUICK, Scripted, cut_short, environment, header, response};
+
 use super::*;
 use crate::backup::pieces;
-use crate::outbound::scripted::{QUICK, Scripted, cut_short, environment, header, response};
 
 const KEYS: [(&str, &str); 2] = [
     ("AWS_ACCESS_KEY_ID", "fixed"),

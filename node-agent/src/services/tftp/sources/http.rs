@@ -7,13 +7,13 @@ use bytes::Bytes;
 use futures::StreamExt;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, Response, StatusCode};
+use outbound::{Body, Client, Failure, Proxies, Timing, Trust, userinfo};
 use tftp::path::FilePath;
 use tftp::state::ContentHash;
 use url::Url;
 
 use super::keeper::Opened;
 use super::plan::Wanted;
-use crate::outbound::{self, Body, Client, Failure, Proxies, Timing, Trust, userinfo};
 
 /// A file to download.
 pub(super) struct Download {
@@ -156,7 +156,7 @@ mod tests {
     use futures::TryStreamExt;
 
     use super::*;
-    use crate::outbound::scripted::{Scripted, cut_short, header, response};
+    use outbound::scripted::{Scripted, cut_short, header, response};
 
     const HASH: &str = "BA7816BF8F01CFEA414140DE5DAE2223B00361A396177A9CB410FF61F20015AD";
 

@@ -18,12 +18,12 @@ mod connect;
 mod download;
 mod proxy;
 mod retry;
-#[cfg(test)]
-pub(crate) mod scripted;
+#[cfg(any(test, feature = "testing"))]
+pub mod scripted;
 #[cfg(test)]
 mod tests;
 mod trust;
-pub(crate) mod userinfo;
+pub mod userinfo;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,20 +39,29 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-pub(crate) use body::Body;
+pub use body::Body;
 use body::Upload;
 use connect::Connector;
-pub(crate) use download::resuming;
-pub(crate) use proxy::Proxies;
-pub(crate) use retry::{Backoff, Failure, is_transient};
-pub(crate) use trust::{Trust, read_roots};
+pub use download::resuming;
+pub use proxy::Proxies;
+pub use retry::{Backoff, Failure, is_transient};
+pub use trust::{Trust, read_roots};
 
 /// Looks up an environment variable. Tests pass their own.
-pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The [`Environment`] of this process.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "proxies and cloud credentials are configured through the environment"
+)]
+pub fn process_environment(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
 
 /// An HTTP/1.1 and HTTP/2 client. Clones share their connections.
 #[derive(Debug, Clone)]
-pub(crate) struct Client {
+pub struct Client {
     http: legacy::Client<HttpsConnector<Connector>, Upload>,
     proxies: Arc<Proxies>,
     ca_setting: &'static str,
@@ -63,11 +72,11 @@ pub(crate) struct Client {
 
 /// How long a client waits.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Timing {
+pub struct Timing {
     /// The longest time in which a request sends and receives nothing.
-    pub(crate) stall: Duration,
+    pub stall: Duration,
     /// The pause before the first retry. It doubles with each further one.
-    pub(crate) first_pause: Duration,
+    pub first_pause: Duration,
 }
 
 impl Default for Timing {
@@ -81,11 +90,11 @@ impl Default for Timing {
 
 /// An extension of a request: the server may work for this much longer before it begins its response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WorkTime(pub(crate) Duration);
+pub struct WorkTime(pub Duration);
 
 impl Client {
-    /// Contacts no server.
-    pub(crate) fn new(trust: &Trust, proxies: Proxies, timing: Timing) -> anyhow::Result<Self> {
+    /// Creates a client. It connects on the first request.
+    pub fn new(trust: &Trust, proxies: Proxies, timing: Timing) -> anyhow::Result<Self> {
         let (tls, proxies) = (trust.tls()?, Arc::new(proxies));
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls.clone())
@@ -114,7 +123,7 @@ impl Client {
     /// # Errors
     /// Permanent for an untrusted certificate and an unusable proxy setting. Transient when the connection fails, or
     /// makes no progress for [`Timing::stall`].
-    pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Failure> {
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Failure> {
         let (mut head, content) = request.into_parts();
         head.headers.insert(header::USER_AGENT, USER_AGENT);
         // An https request travels in a tunnel, where the server would get this header.
@@ -151,7 +160,7 @@ impl Client {
     }
 
     /// The retries of one request.
-    pub(crate) fn backoff(&self) -> Backoff {
+    pub fn backoff(&self) -> Backoff {
         Backoff::new(
             self.timing.first_pause,
             self.has_succeeded.load(Ordering::Relaxed),

@@ -16,18 +16,18 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 
 /// The certificates that a client trusts.
 #[derive(Debug, Clone)]
-pub(crate) struct Trust {
+pub struct Trust {
     roots: Arc<RootCertStore>,
     /// The certificates of the CA file. A server may present one of them as its own.
     listed: Arc<[CertificateDer<'static>]>,
     /// Where the administrator names a CA file, for error messages.
-    pub(super) setting: &'static str,
+    pub(crate) setting: &'static str,
 }
 
 impl Trust {
     /// Trusts the certificates of a PEM file, or without one the system's CAs. `setting` completes the sentence
     /// "put its CA into ...".
-    pub(crate) fn new(ca_file: Option<&Path>, setting: &'static str) -> anyhow::Result<Self> {
+    pub fn new(ca_file: Option<&Path>, setting: &'static str) -> anyhow::Result<Self> {
         let (roots, listed) = match ca_file {
             Some(file) => read(file).map(|(roots, listed)| (Arc::new(roots), listed))?,
             None => (SYSTEM_ROOTS.clone(), Vec::new()),
@@ -39,7 +39,7 @@ impl Trust {
         })
     }
 
-    pub(super) fn tls(&self) -> anyhow::Result<ClientConfig> {
+    pub(crate) fn tls(&self) -> anyhow::Result<ClientConfig> {
         let provider = rustls::crypto::ring::default_provider();
         let verifier = Verifier {
             trust: self.clone(),
@@ -55,7 +55,7 @@ impl Trust {
 }
 
 /// Reads CA certificates from a PEM file, which must hold at least one.
-pub(crate) fn read_roots(file: &Path) -> anyhow::Result<RootCertStore> {
+pub fn read_roots(file: &Path) -> anyhow::Result<RootCertStore> {
     Ok(read(file)?.0)
 }
 
@@ -85,7 +85,7 @@ static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 });
 
 /// If a connection failed because the certificate was refused: why, and what helps.
-pub(super) fn refusal(error: &(dyn Error + 'static), setting: &str) -> Option<anyhow::Error> {
+pub(crate) fn refusal(error: &(dyn Error + 'static), setting: &str) -> Option<anyhow::Error> {
     let mut cause = error;
     let reason = loop {
         if let Some(rustls::Error::InvalidCertificate(reason)) = cause.downcast_ref() {

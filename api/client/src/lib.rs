@@ -1,7 +1,7 @@
 //! The client of the admin API. `status`, `files`, `members`, `local` and others ask members through it.
 
 mod http;
-pub(crate) mod leader;
+pub mod leader;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use http::{Body, Http};
-pub(crate) use http::{Broken, Response};
+pub use http::{Broken, Response};
 
 /// One member's admin API. Cheap to clone; clones share their connections.
 #[derive(Debug, Clone)]
-pub(crate) struct AdminClient {
+pub struct AdminClient {
     http: Http,
     address: String,
     token: Option<String>,
@@ -33,12 +33,13 @@ pub(crate) struct AdminClient {
 
 /// Why a member did not do what it was asked.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ClientError {
+pub enum ClientError {
     /// It could not be reached, or the connection broke: whether it acted is unknown.
     #[error("no answer from the member at {address}")]
     Unreachable {
         /// The member's admin address.
         address: String,
+        /// The transport error.
         #[source]
         source: Broken,
     },
@@ -65,7 +66,7 @@ pub(crate) enum ClientError {
 
 impl ClientError {
     /// Whether the same request may succeed a little later, perhaps at another member.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub fn is_passing(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::NotLeader { .. } => true,
             Self::Refused { status, .. } => {
@@ -79,7 +80,7 @@ impl ClientError {
     }
 
     /// Whether the member answered that the named thing does not exist.
-    pub(crate) fn is_not_found(&self) -> bool {
+    pub fn is_not_found(&self) -> bool {
         matches!(
             self,
             Self::Refused {
@@ -92,7 +93,7 @@ impl ClientError {
 
 impl AdminClient {
     /// A client of the member whose admin port is at `address` (`host:port`).
-    pub(crate) fn new(address: impl Into<String>, token: Option<String>) -> Self {
+    pub fn new(address: impl Into<String>, token: Option<String>) -> Self {
         Self {
             http: Http::new(),
             address: address.into(),
@@ -102,7 +103,7 @@ impl AdminClient {
 
     /// The same client for another member of the group.
     #[must_use]
-    pub(crate) fn at(&self, address: &str) -> Self {
+    pub fn at(&self, address: &str) -> Self {
         Self {
             address: address.to_owned(),
             ..self.clone()
@@ -110,34 +111,34 @@ impl AdminClient {
     }
 
     /// The member's admin address.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.address
     }
 
     /// `GET /v1/status`.
-    pub(crate) async fn status(&self) -> Result<MemberStatus, ClientError> {
+    pub async fn status(&self) -> Result<MemberStatus, ClientError> {
         let request = self.request(Method::GET, &["v1", "status"])?;
         let answer = async { self.json(self.send(request, Body::new("")).await?).await };
         self.within(STATUS_TIMEOUT, answer).await
     }
 
     /// `POST /v1/membership/initialize`.
-    pub(crate) async fn initialize(&self, body: &Initialize) -> Result<Identity, ClientError> {
+    pub async fn initialize(&self, body: &Initialize) -> Result<Identity, ClientError> {
         self.json(self.membership("initialize", body).await?).await
     }
 
     /// `POST /v1/membership/add-learner`, to the leader.
-    pub(crate) async fn add_learner(&self, body: &AddLearner) -> Result<Identity, ClientError> {
+    pub async fn add_learner(&self, body: &AddLearner) -> Result<Identity, ClientError> {
         self.json(self.membership("add-learner", body).await?).await
     }
 
     /// `POST /v1/membership/join`, to the new member.
-    pub(crate) async fn join(&self, body: &Identity) -> Result<(), ClientError> {
+    pub async fn join(&self, body: &Identity) -> Result<(), ClientError> {
         self.membership("join", body).await.map(drop)
     }
 
     /// `POST /v1/membership/promote`, to the leader.
-    pub(crate) async fn promote(&self, node_id: u64) -> Result<(), ClientError> {
+    pub async fn promote(&self, node_id: u64) -> Result<(), ClientError> {
         self.membership(
             "promote",
             &MemberRef {
@@ -149,7 +150,7 @@ impl AdminClient {
     }
 
     /// `POST /v1/membership/remove`, to the leader.
-    pub(crate) async fn remove(&self, node_id: u64) -> Result<(), ClientError> {
+    pub async fn remove(&self, node_id: u64) -> Result<(), ClientError> {
         self.membership(
             "remove",
             &MemberRef {
@@ -161,26 +162,26 @@ impl AdminClient {
     }
 
     /// `POST /v1/membership/transfer`, to the leader. Without a node id the leader chooses.
-    pub(crate) async fn transfer(&self, node_id: Option<u64>) -> Result<(), ClientError> {
+    pub async fn transfer(&self, node_id: Option<u64>) -> Result<(), ClientError> {
         self.membership("transfer", &MemberRef { node_id })
             .await
             .map(drop)
     }
 
     /// `GET /v1/recovery`.
-    pub(crate) async fn holdings(&self) -> Result<Holdings, ClientError> {
+    pub async fn holdings(&self) -> Result<Holdings, ClientError> {
         self.within(MEMBERSHIP_TIMEOUT, self.get(&["v1", "recovery"]))
             .await
     }
 
     /// `POST /v1/recovery`, to the survivor.
-    pub(crate) async fn recover(&self, body: &Recover) -> Result<(), ClientError> {
+    pub async fn recover(&self, body: &Recover) -> Result<(), ClientError> {
         let answer = self.post(&["v1", "recovery"], body);
         self.within(MEMBERSHIP_TIMEOUT, answer).await.map(drop)
     }
 
     /// `GET /v1/files`: the files, and whether some may be left out because the request had no valid token.
-    pub(crate) async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {
+    pub async fn files(&self) -> Result<(Vec<FileInfo>, bool), ClientError> {
         let request = self.request(Method::GET, &["v1", "files"])?;
         let response = self.send(request, Body::new("")).await?;
         let is_filtered = response
@@ -190,7 +191,7 @@ impl AdminClient {
     }
 
     /// `GET /v1/names`: which file `client` gets for a name.
-    pub(crate) async fn explain(&self, name: &str, client: IpAddr) -> Result<NameExplained, ClientError> {
+    pub async fn explain(&self, name: &str, client: IpAddr) -> Result<NameExplained, ClientError> {
         let query = format!("?name={}&from={client}", encoded(name));
         let request = self.request_with(Method::GET, &["v1", "names"], &query)?;
         self.json(self.send(request, Body::new("")).await?).await
@@ -198,7 +199,7 @@ impl AdminClient {
 
     /// `PUT /v1/files/{name}` with a body of `length` bytes, by hand or for a source of files. Safe to
     /// repeat: the last body wins.
-    pub(crate) async fn put_file(
+    pub async fn put_file(
         &self,
         name: &str,
         source: Option<&str>,
@@ -212,19 +213,19 @@ impl AdminClient {
     }
 
     /// `GET /v1/files/{name}`: the answer's body is the file, its `ETag` the file's version.
-    pub(crate) async fn get_file(&self, name: &str) -> Result<Response, ClientError> {
+    pub async fn get_file(&self, name: &str) -> Result<Response, ClientError> {
         let request = self.request(Method::GET, &file_path(name)?)?;
         self.send(request, Body::new("")).await
     }
 
     /// `DELETE /v1/files/{name}`, by hand or for a source of files.
-    pub(crate) async fn remove_file(&self, name: &str, source: Option<&str>) -> Result<(), ClientError> {
+    pub async fn remove_file(&self, name: &str, source: Option<&str>) -> Result<(), ClientError> {
         let request = self.file_request(Method::DELETE, name, source)?;
         self.send(request, Body::new("")).await.map(drop)
     }
 
     /// `GET /v1/backup`, to any member: the answer's body is the file.
-    pub(crate) async fn backup(&self, at_least: u64) -> Result<Response, ClientError> {
+    pub async fn backup(&self, at_least: u64) -> Result<Response, ClientError> {
         let request = self.request_with(
             Method::GET,
             &["v1", "backup"],
@@ -234,18 +235,18 @@ impl AdminClient {
     }
 
     /// `GET /v1/content/{sha256}`, to any member: the answer's body is the content of a file.
-    pub(crate) async fn content(&self, sha256: &str) -> Result<Response, ClientError> {
+    pub async fn content(&self, sha256: &str) -> Result<Response, ClientError> {
         let request = self.request(Method::GET, &["v1", "content", sha256])?;
         self.send(request, Body::new("")).await
     }
 
     /// `GET /v1/adc/{what}`: users, bans, accounts or audit.
-    pub(crate) async fn hub_list<T: DeserializeOwned>(&self, what: &str) -> Result<Vec<T>, ClientError> {
+    pub async fn hub_list<T: DeserializeOwned>(&self, what: &str) -> Result<Vec<T>, ClientError> {
         self.get(&["v1", "adc", what]).await
     }
 
     /// `POST /v1/adc/orders`, to the leader. Safe to repeat: at worst an order finds its work done.
-    pub(crate) async fn hub_order(&self, order: &HubOrder) -> Result<HubDone, ClientError> {
+    pub async fn hub_order(&self, order: &HubOrder) -> Result<HubDone, ClientError> {
         self.json(self.post(&["v1", "adc", "orders"], order).await?).await
     }
 

@@ -13,7 +13,7 @@ use super::{AdminClient, ClientError};
 
 /// The leader of one group, whoever it is at the moment.
 #[derive(Debug, Clone)]
-pub(crate) struct Leader {
+pub struct Leader {
     client: AdminClient,
     members: Vec<String>,
     wait: Duration,
@@ -22,7 +22,7 @@ pub(crate) struct Leader {
 impl Leader {
     /// A group whose members have these admin addresses; one that answers is enough. A request is repeated
     /// for at most `wait` while no member leads.
-    pub(crate) fn new(members: Vec<String>, token: Option<String>, wait: Duration) -> anyhow::Result<Self> {
+    pub fn new(members: Vec<String>, token: Option<String>, wait: Duration) -> anyhow::Result<Self> {
         let first = members.first().context("the group has no members")?.clone();
         Ok(Self {
             client: AdminClient::new(first, token),
@@ -32,7 +32,7 @@ impl Leader {
     }
 
     /// A client of each member whose address is known from the start.
-    pub(crate) fn clients(&self) -> Vec<AdminClient> {
+    pub fn clients(&self) -> Vec<AdminClient> {
         self.members
             .iter()
             .map(|address| self.client.at(address))
@@ -40,13 +40,13 @@ impl Leader {
     }
 
     /// A client of one member of the group.
-    pub(crate) fn client_at(&self, address: &str) -> AdminClient {
+    pub fn client_at(&self, address: &str) -> AdminClient {
         self.client.at(address)
     }
 
     /// Sends a request to the leader. It is sent again when a member turns out not to lead, or stops
     /// answering: it must be safe to repeat. `attempt` counts from 0.
-    pub(crate) async fn ask<T, F>(&self, mut request: impl FnMut(AdminClient, u32) -> F) -> anyhow::Result<T>
+    pub async fn ask<T, F>(&self, mut request: impl FnMut(AdminClient, u32) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<T, ClientError>>,
     {

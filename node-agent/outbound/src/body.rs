@@ -16,14 +16,14 @@ use super::Failure;
 
 /// The body of a response.
 #[derive(Debug)]
-pub(crate) struct Body {
+pub struct Body {
     incoming: Incoming,
     connection: CaptureConnection,
     stall: Duration,
 }
 
 impl Body {
-    pub(super) const fn new(incoming: Incoming, connection: CaptureConnection, stall: Duration) -> Self {
+    pub(crate) const fn new(incoming: Incoming, connection: CaptureConnection, stall: Duration) -> Self {
         Self {
             incoming,
             connection,
@@ -32,7 +32,7 @@ impl Body {
     }
 
     /// The next bytes, or `None` at the end. Every error is transient.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let frame = tokio::time::timeout(self.stall, self.incoming.frame()).await;
             let frame = frame.map_err(|_| stalled(&self.connection, self.stall))?;
@@ -48,7 +48,7 @@ impl Body {
     }
 
     /// The whole body as text. More than `bytes_max` bytes are a permanent failure.
-    pub(crate) async fn text(mut self, bytes_max: usize) -> Result<String, Failure> {
+    pub async fn text(mut self, bytes_max: usize) -> Result<String, Failure> {
         let mut all = BytesMut::new();
         while let Some(chunk) = self.chunk().await? {
             if all.len() + chunk.len() > bytes_max {
@@ -62,7 +62,7 @@ impl Body {
 
 /// The failure of a request without progress. Its connection is taken out of the pool: with HTTP/2, the retry would
 /// use it again.
-pub(super) fn stalled(connection: &CaptureConnection, waited: Duration) -> Failure {
+pub(crate) fn stalled(connection: &CaptureConnection, waited: Duration) -> Failure {
     if let Some(connection) = &*connection.connection_metadata() {
         connection.poison();
     }
@@ -70,14 +70,14 @@ pub(super) fn stalled(connection: &CaptureConnection, waited: Duration) -> Failu
 }
 
 /// The body of a request. It hands out small chunks, so that the connection's demand for more shows progress.
-pub(super) struct Upload {
+pub(crate) struct Upload {
     rest: Bytes,
     unsent: watch::Sender<usize>,
 }
 
 impl Upload {
     /// Also returns the number of bytes that the connection has not taken yet.
-    pub(super) fn new(content: Bytes) -> (Self, watch::Receiver<usize>) {
+    pub(crate) fn new(content: Bytes) -> (Self, watch::Receiver<usize>) {
         let (unsent, receiver) = watch::channel(content.len());
         (
             Self {

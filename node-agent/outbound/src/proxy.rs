@@ -11,18 +11,18 @@ use super::{Environment, userinfo};
 
 /// Decides which proxy a request takes. The default takes none.
 #[derive(Debug, Default)]
-pub(crate) struct Proxies {
+pub struct Proxies {
     http: Option<Setting>,
     https: Option<Setting>,
 }
 
 /// An HTTP proxy.
 #[derive(Debug)]
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     /// Without credentials.
-    pub(super) uri: Uri,
+    pub(crate) uri: Uri,
     /// The value of `Proxy-Authorization`.
-    pub(super) authorization: Option<HeaderValue>,
+    pub(crate) authorization: Option<HeaderValue>,
 }
 
 /// What one variable says.
@@ -35,7 +35,8 @@ struct Setting {
 }
 
 impl Proxies {
-    pub(crate) fn from_environment(environment: Environment<'_>) -> Self {
+    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, in upper or lower case.
+    pub fn from_environment(environment: Environment<'_>) -> Self {
         let read = |name: &str| {
             let values = [name.to_owned(), name.to_lowercase()].map(|name| environment(&name));
             let mut values = values.into_iter().flatten().map(|value| value.trim().to_owned());
@@ -61,7 +62,7 @@ impl Proxies {
     }
 
     /// The proxy for a server. Loopback addresses take none: they would mean the proxy's own machine.
-    pub(super) fn for_uri(&self, server: &Uri) -> anyhow::Result<Option<&Proxy>> {
+    pub(crate) fn for_uri(&self, server: &Uri) -> anyhow::Result<Option<&Proxy>> {
         let setting = match server.scheme_str() {
             Some("https") => &self.https,
             _ => &self.http,

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
 /// Parses an `http` or `https` URL. An error does not repeat the text, which may hold a password.
-pub(crate) fn parse(text: &str) -> anyhow::Result<Url> {
+pub fn parse(text: &str) -> anyhow::Result<Url> {
     let url = Url::parse(text).context(match text.contains('@') {
         true => "it is no valid URL (percent-encode `/`, `?` and `#` in a password)",
         false => "it is no valid URL",
@@ -21,13 +21,13 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Url> {
 }
 
 /// The URL for messages and logs: without user name, password and query, which holds the token of a signed URL.
-pub(crate) fn shown(url: &Url) -> String {
+pub fn shown(url: &Url) -> String {
     let rest = &url[Position::BeforeHost..Position::AfterPath];
     format!("{}://{rest}", url.scheme())
 }
 
 /// Removes the user name and the password from a URL, and returns them decoded.
-pub(crate) fn take(url: &mut Url) -> Option<(Vec<u8>, Vec<u8>)> {
+pub fn take(url: &mut Url) -> Option<(Vec<u8>, Vec<u8>)> {
     let decoded = |text| percent_decode_str(text).collect::<Vec<_>>();
     let (user, password) = (
         decoded(url.username()),
@@ -40,7 +40,7 @@ pub(crate) fn take(url: &mut Url) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 /// As [`take`], but returns the value of a header for Basic authentication (RFC 7617).
-pub(crate) fn take_basic(url: &mut Url) -> Option<HeaderValue> {
+pub fn take_basic(url: &mut Url) -> Option<HeaderValue> {
     let (user, password) = take(url)?;
     let encoded = BASE64_STANDARD.encode([user, password].join(&b':'));
     let mut value = HeaderValue::try_from(format!("Basic {encoded}")).expect("base64 is visible ASCII");

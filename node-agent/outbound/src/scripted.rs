@@ -1,5 +1,7 @@
 //! For tests: a server on loopback that sends prepared responses, also broken ones, and records the requests.
 
+#![allow(clippy::unwrap_used, reason = "test support: a panic fails the test")]
+
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,20 +13,22 @@ use tokio::task::JoinSet;
 use super::Timing;
 
 /// Retries without noticeable pauses.
-pub(crate) const QUICK: Timing = Timing {
+pub const QUICK: Timing = Timing {
     stall: Duration::from_secs(60),
     first_pause: Duration::from_micros(100),
 };
 
 /// Takes one request on each connection, sends the next response, and closes. Afterwards it refuses connections.
-pub(crate) struct Scripted {
-    pub(crate) address: SocketAddr,
+pub struct Scripted {
+    /// The address that the server listens on.
+    pub address: SocketAddr,
     requests: Arc<Mutex<Vec<String>>>,
     _task: JoinSet<()>,
 }
 
 impl Scripted {
-    pub(crate) async fn start(responses: impl IntoIterator<Item = String>) -> Self {
+    /// Starts a server that sends `responses` in order.
+    pub async fn start(responses: impl IntoIterator<Item = String>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let responses: Vec<_> = responses.into_iter().collect();
@@ -49,23 +53,24 @@ impl Scripted {
         }
     }
 
-    pub(crate) fn url(&self) -> String {
+    /// The base URL of the server.
+    pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
     /// The requests so far, each with its head and its body.
-    pub(crate) fn requests(&self) -> Vec<String> {
+    pub fn requests(&self) -> Vec<String> {
         self.requests.lock().unwrap().clone()
     }
 }
 
 /// A whole response. `head` is the status code, and after it lines of headers.
-pub(crate) fn response(head: &str, body: &str) -> String {
+pub fn response(head: &str, body: &str) -> String {
     cut_short(head, body, body.len())
 }
 
 /// A response whose connection breaks after `sent` bytes of the body.
-pub(crate) fn cut_short(head: &str, body: &str, sent: usize) -> String {
+pub fn cut_short(head: &str, body: &str, sent: usize) -> String {
     let (status, headers) = head.split_at(3);
     let (headers, length) = (headers.replace('\n', "\r\n"), body.len());
     format!(
@@ -74,7 +79,8 @@ pub(crate) fn cut_short(head: &str, body: &str, sent: usize) -> String {
     )
 }
 
-pub(crate) async fn read_head(connection: &mut BufReader<TcpStream>) -> String {
+/// Reads the request line and the headers.
+pub async fn read_head(connection: &mut BufReader<TcpStream>) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(connection.read_line(&mut head).await.unwrap(), 0, "{head}");
@@ -83,7 +89,7 @@ pub(crate) async fn read_head(connection: &mut BufReader<TcpStream>) -> String {
 }
 
 /// The value of a header in a recorded request.
-pub(crate) fn header<'a>(request: &'a str, name: &str) -> Option<&'a str> {
+pub fn header<'a>(request: &'a str, name: &str) -> Option<&'a str> {
     let head = request.lines().take_while(|line| !line.is_empty());
     let mut fields = head.filter_map(|line| line.split_once(": "));
     fields
@@ -92,7 +98,7 @@ pub(crate) fn header<'a>(request: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// An environment with only these variables.
-pub(crate) fn environment<'a>(variables: &'a [(&str, &str)]) -> impl Fn(&str) -> Option<String> + 'a {
+pub fn environment<'a>(variables: &'a [(&str, &str)]) -> impl Fn(&str) -> Option<String> + 'a {
     |name| {
         let found = variables.iter().find(|(key, _)| *key == name);
         found.map(|(_, value)| (*value).to_owned())

@@ -17,16 +17,16 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
 
 /// Why no answer came, or none that can be read.
-pub(crate) type Broken = Box<dyn std::error::Error + Send + Sync>;
+pub type Broken = Box<dyn std::error::Error + Send + Sync>;
 
 /// An HTTP client. Clones share their connections.
 #[derive(Debug, Clone)]
-pub(super) struct Http {
+pub(crate) struct Http {
     client: Client<HttpConnector, UnsyncBoxBody<Bytes, Broken>>,
 }
 
 /// The body of a request, and how much of it the connection has taken.
-pub(super) struct Body {
+pub(crate) struct Body {
     bytes: UnsyncBoxBody<Bytes, Broken>,
     /// Counts pieces. An upload that goes on is no silence.
     taken: Arc<AtomicU64>,
@@ -34,10 +34,10 @@ pub(super) struct Body {
 
 /// An answer whose head has come.
 #[derive(Debug)]
-pub(crate) struct Response(hyper::Response<Incoming>);
+pub struct Response(hyper::Response<Incoming>);
 
 impl Http {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -50,7 +50,7 @@ impl Http {
 
     /// Sends a request and waits for the head of the answer: at most [`SILENCE_MAX`] after the last piece of the
     /// request was sent.
-    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response, Broken> {
+    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response, Broken> {
         let (head, Body { bytes, taken }) = request.into_parts();
         let answer = self.client.request(Request::from_parts(head, bytes));
         tokio::pin!(answer);
@@ -69,7 +69,7 @@ impl Http {
 }
 
 impl Body {
-    pub(super) fn new(bytes: impl Into<Bytes>) -> Self {
+    pub(crate) fn new(bytes: impl Into<Bytes>) -> Self {
         let bytes = Full::new(bytes.into()).map_err(|never| match never {});
         Self {
             bytes: bytes.boxed_unsync(),
@@ -77,7 +77,7 @@ impl Body {
         }
     }
 
-    pub(super) fn stream(pieces: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static) -> Self {
+    pub(crate) fn stream(pieces: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static) -> Self {
         let taken = Arc::<AtomicU64>::default();
         let counter = Arc::clone(&taken);
         let pieces = pieces
@@ -94,16 +94,18 @@ impl Body {
 }
 
 impl Response {
-    pub(crate) fn status(&self) -> StatusCode {
+    /// The HTTP status.
+    pub fn status(&self) -> StatusCode {
         self.0.status()
     }
 
-    pub(crate) fn headers(&self) -> &HeaderMap {
+    /// The response headers.
+    pub fn headers(&self) -> &HeaderMap {
         self.0.headers()
     }
 
     /// Reads the whole answer, of at most [`JSON_BYTES_MAX`].
-    pub(super) async fn json<T: DeserializeOwned>(self) -> Result<T, Broken> {
+    pub(crate) async fn json<T: DeserializeOwned>(self) -> Result<T, Broken> {
         let body = Limited::new(self.0.into_body(), JSON_BYTES_MAX);
         let whole = tokio::time::timeout(SILENCE_MAX, body.collect())
             .await
@@ -112,7 +114,7 @@ impl Response {
     }
 
     /// The answer's body, piece by piece. A silence of [`SILENCE_MAX`] ends it with an error.
-    pub(crate) fn pieces(self) -> impl Stream<Item = Result<Bytes, Broken>> + Send + Unpin {
+    pub fn pieces(self) -> impl Stream<Item = Result<Bytes, Broken>> + Send + Unpin {
         let pieces = stream::try_unfold(self.0.into_body(), |mut body| async {
             loop {
                 let frame = tokio::time::timeout(SILENCE_MAX, body.frame())

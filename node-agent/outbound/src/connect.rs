@@ -25,14 +25,14 @@ use tower::{Service, ServiceExt, service_fn};
 use super::Proxies;
 
 #[derive(Clone)]
-pub(super) struct Connector {
+pub(crate) struct Connector {
     proxies: Arc<Proxies>,
     /// For a proxy with an `https` URL. It offers no HTTP/2.
     tls: Arc<ClientConfig>,
 }
 
 impl Connector {
-    pub(super) fn new(proxies: Arc<Proxies>, tls: ClientConfig) -> Self {
+    pub(crate) fn new(proxies: Arc<Proxies>, tls: ClientConfig) -> Self {
         Self {
             proxies,
             tls: Arc::new(tls),
@@ -105,7 +105,7 @@ fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 
 /// Tries the addresses in order, each for the whole [`CONNECT_TIMEOUT`]. The next attempt begins after
 /// [`ATTEMPT_DELAY`] while earlier ones continue (RFC 8305 §5). hyper's connector would divide the timeout among them.
-pub(super) async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+pub(crate) async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let attempt = |address: SocketAddr| async move {
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -127,7 +127,7 @@ pub(super) async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<Tc
 }
 
 /// A byte stream to the server, or to a proxy that forwards plain requests.
-pub(super) struct Link {
+pub(crate) struct Link {
     io: Box<dyn Io>,
     /// Whether requests name their whole URL, as a proxy needs it (RFC 9112 §3.2.2).
     is_to_proxy: bool,

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 
 /// Why one attempt failed. `?` makes a permanent failure of any other error.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// The same request may succeed later.
     Transient(anyhow::Error),
     /// A retry would fail in the same way.
@@ -14,14 +14,16 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn new(is_transient: bool, error: anyhow::Error) -> Self {
+    /// Classifies `error` as transient or permanent.
+    pub fn new(is_transient: bool, error: anyhow::Error) -> Self {
         match is_transient {
             true => Self::Transient(error),
             false => Self::Permanent(error),
         }
     }
 
-    pub(crate) fn into_error(self) -> anyhow::Error {
+    /// The underlying error.
+    pub fn into_error(self) -> anyhow::Error {
         let (Self::Transient(error) | Self::Permanent(error)) = self;
         error
     }
@@ -34,7 +36,7 @@ impl From<anyhow::Error> for Failure {
 }
 
 /// Whether a status says that the server is busy or broken for now (RFC 9110 §15.5.9, §15.6; RFC 6585 §4).
-pub(crate) fn is_transient(status: StatusCode) -> bool {
+pub fn is_transient(status: StatusCode) -> bool {
     match status {
         StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => true,
         StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED => false,
@@ -44,14 +46,14 @@ pub(crate) fn is_transient(status: StatusCode) -> bool {
 
 /// Exponential backoff with jitter, for one request.
 #[derive(Debug, Clone)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     pause: Duration,
     attempts: u32,
     attempts_max: u32,
 }
 
 impl Backoff {
-    pub(super) const fn new(first_pause: Duration, has_succeeded: bool) -> Self {
+    pub(crate) const fn new(first_pause: Duration, has_succeeded: bool) -> Self {
         Self {
             pause: first_pause,
             attempts: 0,
@@ -67,7 +69,7 @@ impl Backoff {
     ///
     /// # Errors
     /// The failure's own, if it is permanent or no attempt is left.
-    pub(crate) async fn after(&mut self, failure: Failure) -> anyhow::Result<()> {
+    pub async fn after(&mut self, failure: Failure) -> anyhow::Result<()> {
         self.attempts += 1;
         let error = match failure {
             Failure::Permanent(error) => return Err(error),

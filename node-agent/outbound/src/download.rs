@@ -13,7 +13,7 @@ use super::{Backoff, Body, Client, Failure};
 ///
 /// The stream ends with an error if the file has changed meanwhile, or if the server named no validator with which to
 /// tell.
-pub(crate) fn resuming<G, F>(
+pub fn resuming<G, F>(
     client: &Client,
     first: Response<Body>,
     get_again: G,
