@@ -59,6 +59,7 @@ const IN_MEMBERS: &[&str] = &[
     "replication",
     "wal",
     "kv-api",
+    "kv-store",
     "etcd-api",
     "etcd-snapshot",
 ];
@@ -83,6 +84,7 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         // Stands in for a crate that chitchat uses.
         ("zstd", BTreeSet::new()),
         ("kv-api", BTreeSet::new()),
+        ("kv-store", BTreeSet::from(["kv-api", "replication"])),
         ("etcd-api", BTreeSet::new()),
         ("etcd-snapshot", BTreeSet::new()),
         // The client's tests start real members.
@@ -118,7 +120,14 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ),
     ]);
     arrows.extend(services.map(|service| (service, BTreeSet::from(["front", "replication"]))));
-    let below = ["front", "kv-api", "etcd-api", "etcd-snapshot", "replication"];
+    let below = [
+        "front",
+        "kv-api",
+        "kv-store",
+        "etcd-api",
+        "etcd-snapshot",
+        "replication",
+    ];
     arrows.insert("kv", BTreeSet::from(below));
     arrows
 }
@@ -199,7 +208,7 @@ fn stem(path: &Path, depth: usize) -> Option<&str> {
 /// `<service>/src/<role>/....rs`, and the operator's.
 fn is_pure(path: &Path) -> bool {
     let kv = Path::new("node-agent/services/kv");
-    if ["api/src", "etcd/src", "etcd-snapshot/src"]
+    if ["api/src", "etcd/src", "etcd-snapshot/src", "store/src"]
         .iter()
         .any(|pure| path.starts_with(kv.join(pure)))
     {

@@ -12,7 +12,7 @@ pub mod outbox;
 pub mod peer;
 pub mod proto;
 pub mod server;
-pub mod state;
 
 pub use kv_api as api;
+pub use kv_store as state;
 pub use server::{AccessFiles, Cache, CacheTerms, Kv, Metrics, Options};

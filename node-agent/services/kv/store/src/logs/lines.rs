@@ -11,7 +11,7 @@ pub(crate) const LINES_MAX: usize = 131_072;
 
 /// The part of a copy that counts: all of it, or what ends with a line end if `whole` lines are wanted.
 #[must_use]
-pub(crate) fn considered(copy: &[u8], whole: bool) -> &[u8] {
+pub fn considered(copy: &[u8], whole: bool) -> &[u8] {
     let end = match copy.iter().rposition(|byte| *byte == b'\n') {
         _ if !whole => copy.len(),
         Some(last) => last + 1,
@@ -25,7 +25,7 @@ pub(crate) fn considered(copy: &[u8], whole: bool) -> &[u8] {
 ///
 /// # Errors
 /// When there are too many lines.
-pub(crate) fn digests(copy: &[u8]) -> Result<Value, Refusal> {
+pub fn digests(copy: &[u8]) -> Result<Value, Refusal> {
     let mut digests = Vec::new();
     for line in copy.split_inclusive(|byte| *byte == b'\n') {
         if digests.len() == 8 * LINES_MAX {
@@ -45,7 +45,7 @@ pub(crate) fn digests(copy: &[u8]) -> Result<Value, Refusal> {
 
 /// A copy without its first `lines` lines.
 #[must_use]
-pub(crate) fn suffix(copy: &[u8], lines: u64) -> &[u8] {
+pub fn suffix(copy: &[u8], lines: u64) -> &[u8] {
     let lines = usize::try_from(lines).unwrap_or(usize::MAX);
     let bytes: usize = copy
         .split_inclusive(|byte| *byte == b'\n')

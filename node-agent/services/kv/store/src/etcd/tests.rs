@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use replication::{LogTime, State as _};
 
 use super::*;
-use crate::state::{Change, Command, KvState, Lifetime, Outcome, Request};
+use crate::{Change, Command, KvState, Lifetime, Outcome, Request};
 
 fn apply(state: &mut KvState, change: Change) -> Outcome {
     apply_at(state, 0, change)

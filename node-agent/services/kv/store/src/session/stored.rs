@@ -7,11 +7,11 @@ use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Session, Sessions};
-use crate::state::{Outcome, Owner};
+use crate::{Outcome, Owner};
 
 /// The sessions, with the answers to callers without a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(in crate::state) struct Stored {
+pub(crate) struct Stored {
     last: u64,
     open: BTreeMap<u64, StoredSession>,
 }
@@ -26,7 +26,7 @@ struct StoredSession {
 
 /// The owners of sessions, and the answers to callers with a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(in crate::state) struct Owned {
+pub(crate) struct Owned {
     /// Session id and owner, for clients' sessions.
     sessions: BTreeMap<u64, Owner>,
     /// Session id, request number, owner and answer.
@@ -34,14 +34,14 @@ pub(in crate::state) struct Owned {
 }
 
 impl Owned {
-    pub(in crate::state) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.sessions.is_empty() && self.answers.is_empty()
     }
 }
 
 impl Sessions {
     /// The sessions in their stored form.
-    pub(in crate::state) fn stored(&self) -> (Stored, Owned) {
+    pub(crate) fn stored(&self) -> (Stored, Owned) {
         let (mut open, mut owned) = (BTreeMap::new(), Owned::default());
         for (id, session) in &self.open {
             if session.owner != Owner::NOBODY {
@@ -71,7 +71,7 @@ impl Sessions {
     }
 
     /// The inverse of [`Sessions::stored`].
-    pub(in crate::state) fn of(stored: Stored, owned: Owned) -> Self {
+    pub(crate) fn of(stored: Stored, owned: Owned) -> Self {
         let of_nobody = |(id, session): (u64, StoredSession)| {
             let answers = session.answers.into_iter();
             let session = Session {

@@ -252,7 +252,7 @@ pub struct Remembered {
 
 impl Remembered {
     /// Turns the write into one that every version drops and counts when it is merged: no key has its base revision.
-    pub(crate) fn void(&mut self) {
+    pub fn void(&mut self) {
         (self.policy, self.base, self.after, self.value) = (Policy::Base, u64::MAX, 0, None);
     }
 }

@@ -14,7 +14,8 @@ pub(super) fn describe(command: &Command) -> Words {
 
 impl Change {
     /// Which limit the change has reached if its outcome is `Full`, and what the client can do.
-    pub(crate) fn limit_reached(&self) -> String {
+    #[must_use]
+    pub fn limit_reached(&self) -> String {
         let (count, things, advice) = match self {
             Self::Append { .. } => (
                 JOURNALS_MAX,

@@ -4,8 +4,8 @@ use kv_api::KEY_BYTES_MAX;
 use replication::RestoreError;
 
 use super::Pair;
-use crate::state::history::History;
-use crate::state::{Item, KvState, Lifetime, Lineage, Owner, size};
+use crate::history::History;
+use crate::{Item, KvState, Lifetime, Lineage, Owner, size};
 
 /// Bytes that old revisions may take until the first leader says what its quota allows.
 const PAST_BYTES_MAX: u64 = 64 << 20;
@@ -73,8 +73,8 @@ mod tests {
     use replication::{LogTime, State as _};
 
     use super::*;
-    use crate::state::etcd::{Declined, Range, Record, Span};
-    use crate::state::{Change, Command, Request};
+    use crate::etcd::{Declined, Range, Record, Span};
+    use crate::{Change, Command, Request};
 
     fn pair(key: &str, created: u64, modified: u64, version: u64, lease: u64) -> Pair {
         let record = Record {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use replication::LogTime;
 
 use super::{Allowance, Declined, Delete, Found, Pair, Put, Range, Span, Step, StepDone, Txn, TxnDone};
-use crate::state::{Key, KvState, Lifetime, Origin, Outcome};
+use crate::{Key, KvState, Lifetime, Origin, Outcome};
 
 /// What is found out before a transaction changes anything, in the order of its steps.
 struct Decided {
@@ -19,7 +19,7 @@ struct Decided {
 
 impl KvState {
     /// Carries a transaction out. Its changes make one revision, and do not depend on how much of its reads is gathered.
-    pub(in crate::state) fn carry_out(&mut self, at: LogTime, txn: Txn) -> Outcome {
+    pub(crate) fn carry_out(&mut self, at: LogTime, txn: Txn) -> Outcome {
         let mut decided = Decided {
             branches: VecDeque::new(),
             past: VecDeque::new(),

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use super::read::Seen;
 use super::{Found, Pair, Range, Span, Step, StepDone, Txn, TxnDone};
-use crate::state::KvState;
+use crate::KvState;
 
 /// Keys that a transaction may read beyond one list of the whole store. Their [`Pair`]s take 16 MB.
 const FURTHER_PAIRS_MAX: usize = 250_000;
@@ -13,7 +13,7 @@ const STEPS_MAX: usize = 1024;
 
 /// What a transaction may still gather.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::state) struct Allowance {
+pub(crate) struct Allowance {
     bytes: usize,
     pairs: usize,
     is_exceeded: bool,
@@ -21,7 +21,7 @@ pub(in crate::state) struct Allowance {
 
 impl Allowance {
     /// Allows `bytes` of keys and values in at most `pairs_max` pairs.
-    pub(in crate::state) fn new(bytes: usize, pairs_max: usize) -> Self {
+    pub(crate) fn new(bytes: usize, pairs_max: usize) -> Self {
         Self {
             bytes,
             // More pairs than this have more than `bytes`.

@@ -5,7 +5,7 @@
 //! beginning by the last lines before the mark. An older copy, also one of a log that was rotated away since,
 //! holds nothing new.
 
-pub(crate) mod lines;
+pub mod lines;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

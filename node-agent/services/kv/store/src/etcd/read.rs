@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::{Compare, Declined, Field, Found, Order, Pair, Range, Record, Relation, Span, Target};
-use crate::state::history::Trace;
-use crate::state::{Event, Item, Key, KvState, Value};
+use crate::history::Trace;
+use crate::{Event, Item, Key, KvState, Value};
 
 /// A sorted range with a limit drops what lies beyond the limit whenever it has gathered so many further keys.
 const SORTED_SURPLUS_MIN: usize = 1024;

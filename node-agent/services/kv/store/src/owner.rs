@@ -21,12 +21,14 @@ impl Owner {
     pub const NOBODY: Self = Self(0);
 
     /// Marks the offline writes that an edge cache accepted without a token. No token has the empty name.
-    pub(crate) fn anonymous() -> Self {
+    #[must_use]
+    pub fn anonymous() -> Self {
         Self::of("")
     }
 
     /// [`Owner::NOBODY`] for [`Owner::anonymous`], which never enters the log.
-    pub(crate) fn unmarked(self) -> Self {
+    #[must_use]
+    pub fn unmarked(self) -> Self {
         if self == Self::anonymous() {
             Self::NOBODY
         } else {
@@ -80,14 +82,16 @@ impl Change {
 
 impl KvState {
     /// Whether a lease was granted to a token other than the caller's.
-    pub(crate) fn is_foreign_lease(&self, lease: u64, caller: Owner) -> bool {
+    #[must_use]
+    pub fn is_foreign_lease(&self, lease: u64, caller: Owner) -> bool {
         let owner = self.leases.owner(lease);
         owner.is_some_and(|owner| owner != Owner::NOBODY && owner != caller)
     }
 
     /// Whether a caller may use the leases that a change renews, attaches keys to or revokes. None may be another token's,
     /// and each key of a revoked lease must have one of the prefixes in `writable`.
-    pub(crate) fn may_use_leases(&self, caller: Owner, writable: &[Arc<str>], change: &Change) -> bool {
+    #[must_use]
+    pub fn may_use_leases(&self, caller: Owner, writable: &[Arc<str>], change: &Change) -> bool {
         let Change::Revoke { lease } = change else {
             let mut leases = change.leases().into_iter();
             return !leases.any(|lease| self.is_foreign_lease(lease, caller));

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::etcd::Record;
-use crate::state::history::{History, Past};
-use crate::state::{Event, Item, Key, KvState, Lineage, Trace};
+use crate::etcd::Record;
+use crate::history::{History, Past};
+use crate::{Event, Item, Key, KvState, Lineage, Trace};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredPast {

@@ -40,7 +40,7 @@ pub use key::Key;
 pub use kv_api::{Comparison, Condition, Lifetime, Step, Transaction, Value};
 use leases::Leases;
 use logs::Logs;
-pub(crate) use logs::lines;
+pub use logs::lines;
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};
 pub use owner::{Caller, Owner};
 pub use reading::cost;

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use replication::State as _;
 
 use super::*;
-use crate::state::etcd::{Delete, Field, Order, Put, Range, Span, StepDone};
-use crate::state::{Command, Value};
+use crate::etcd::{Delete, Field, Order, Put, Range, Span, StepDone};
+use crate::{Command, Value};
 
 /// Waits for every request.
 #[derive(Debug, Default)]
