@@ -20,7 +20,7 @@ generate:
     UPDATE_EXPECT=1 cargo test --workspace --exclude e2e
     UPDATE_EXPECT=1 cargo test -p bench results
 
-# Members of the key-value store in virtual time, with one seed: repeats a failure that named it.
+# Members of the key-value store in virtual time, with one seed: reproduces a failure that printed this seed.
 sim SEED:
     e2e/run simulation --one {{SEED}}
 
@@ -32,7 +32,7 @@ e2e *FILTER:
 long *OPTIONS:
     e2e/run long {{OPTIONS}}
 
-# A benchmark beside a real peer: tftp-failover, tftp-throughput or kv.
+# Runs a benchmark such as tftp-failover, tftp-throughput or kv; `bench/run` lists them.
 bench NAME *OPTIONS:
     bench/run {{NAME}} {{OPTIONS}}
 

@@ -1,4 +1,4 @@
-//! One hub in the benchmark, ours or uhub, and what is measured of it with a number of users.
+//! Starts an ADC hub (Quorate or uhub) and measures it with a given number of users.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,93 +14,90 @@ use e2e::{AdcUser, Group, GroupOptions};
 use operator_api::config::ServiceKind;
 use serde::{Deserialize, Serialize};
 
-/// Users on their way in at any time of a wave of logins.
+/// Concurrent logins during the initial login wave.
 const WAVE_AT_ONCE: usize = 100;
 
-/// Users on their way in at any time of a storm, when all come back at the same moment.
+/// Concurrent logins during a reconnect storm, when all users reconnect at once.
 const STORM_AT_ONCE: usize = 500;
 
-/// Lines to all that are on their way at any time.
+/// Maximum number of broadcast messages in flight.
 const BROADCAST_WINDOW: usize = 20;
 
-/// Lines to one that are on their way at any time.
+/// Maximum number of private messages in flight.
 const RELAY_WINDOW: usize = 500;
 
-/// Number of connections that say nothing, in the case of probes.
+/// Number of connections that send nothing, as port scanners do.
 const PROBES: usize = 10_000;
 
-/// In the case of slow readers, one user of so many does not read.
+/// In the slow-reader case, one in this many users stops reading.
 const ONE_SLOW_OF: usize = 100;
 
-/// A hub that took longer than this for its first wave is not asked
-/// for a storm and a loss of as many users again.
-const PATIENCE_WITH_WAVES: Duration = Duration::from_secs(150);
+/// If the first login wave took longer than this, the reconnect storm and the failover are skipped.
+const SLOW_WAVE: Duration = Duration::from_secs(150);
 
 /// A hub in the benchmark.
 pub(crate) enum Hub {
-    /// Ours, with one member or several.
+    /// A Quorate group and its number of members.
     Quorate(Box<Group>, u16),
     /// Debian's uhub.
     Uhub(Uhub),
 }
 
-/// How long each case lasts, and on which processors.
+/// The duration of each case, and the CPUs that it runs on.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct HubPlan {
     /// The seconds for which messages are sent in each case.
     pub(crate) seconds: u64,
-    /// The seconds after which a wave of logins is given up.
+    /// Timeout of a login wave, in seconds.
     pub(crate) wave_seconds_max: u64,
-    /// Processors of the hub, as `taskset -c` takes them.
+    /// CPUs of the hub, in the syntax of `taskset -c`.
     pub(crate) hub_cores: String,
-    /// Processors of the users.
+    /// CPUs of the simulated users.
     pub(crate) swarm_cores: String,
-    /// Threads of each of our members.
+    /// Number of threads of each Quorate member.
     pub(crate) threads: u16,
 }
 
-/// What was measured of one hub with one number of users. A field is
-/// `None` when the measurement did not get so far.
+/// Measurements of one hub with one number of users. A field is `None` if the run failed before reaching it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Measured {
-    /// Name of the hub, as tables have it.
+pub(crate) struct HubMeasurement {
+    /// Name of the hub in tables.
     pub(crate) hub: String,
     /// Number of users.
     pub(crate) users: usize,
-    /// From the first connection to the last own INF, in seconds.
+    /// Seconds from the first connection until the last user has received its own INF.
     pub(crate) wave_seconds: Option<f64>,
-    /// Processor time of the hub during the wave of logins, in seconds.
-    pub(crate) wave_processor_seconds: Option<f64>,
-    /// Resident memory that each idle user costs, of all members together, in KiB.
+    /// CPU time of the hub during the login wave, in seconds.
+    #[serde(rename = "waveProcessorSeconds")]
+    pub(crate) wave_cpu_seconds: Option<f64>,
+    /// Resident memory per idle user, summed over all members, in KiB.
     pub(crate) idle_kib_per_user: Option<f64>,
-    /// Resident memory by which the member that grew most has
-    /// grown, divided by the users of one member, in KiB.
+    /// Memory growth of the member that grew most, divided by the users per member, in KiB.
     pub(crate) idle_kib_per_user_of_a_member: Option<f64>,
-    /// Delivery of lines to all users.
+    /// Delivery of broadcast messages.
     pub(crate) broadcast: Option<Rate>,
-    /// Delivery of lines to one user.
+    /// Delivery of private messages.
     pub(crate) relay: Option<Rate>,
-    /// Lines to all while one user in a hundred does not read.
+    /// Delivery of broadcast messages while 1 % of the users do not read.
     pub(crate) broadcast_with_slow_readers: Option<Rate>,
-    /// Lines to all while ten thousand connections come that say nothing.
+    /// Delivery of broadcast messages while 10,000 connections are opened that send nothing.
     pub(crate) broadcast_with_probes: Option<Rate>,
-    /// SIDs that the hub gave to those connections.
+    /// Number of SIDs that the hub assigned to the connections that sent nothing.
     pub(crate) sids_spent_on_probes: Option<u32>,
-    /// Time in which all users log in after all connections were
-    /// closed at once, to the last own INF, in seconds.
+    /// Seconds until all users have logged in again after all connections were closed at once.
     pub(crate) storm_seconds: Option<f64>,
-    /// Resident memory after the storm, in MiB.
+    /// Resident memory after the reconnect storm, in MiB.
     pub(crate) storm_mib: Option<f64>,
-    /// What happened when the hub's process, or the leader's, was killed.
+    /// The effect of killing uhub's process or Quorate's leader.
     pub(crate) loss: Option<Loss>,
     /// Why the fields that are `None` were not measured.
     pub(crate) failure: Option<String>,
 }
 
 impl Hub {
-    /// Starts a group of ours that limits nothing.
-    pub(crate) fn quorate(replicas: u16, plan: &Plan) -> anyhow::Result<Self> {
+    /// Starts a Quorate group without rate or connection limits.
+    pub(crate) fn quorate(replicas: u16, plan: &HubPlan) -> anyhow::Result<Self> {
         pin_self(&plan.hub_cores)?;
         let group = Group::start_with(GroupOptions {
             replicas,
@@ -113,12 +110,12 @@ impl Hub {
     }
 
     /// Starts uhub.
-    pub(crate) fn uhub(plan: &Plan) -> anyhow::Result<Self> {
+    pub(crate) fn uhub(plan: &HubPlan) -> anyhow::Result<Self> {
         pin_self(&plan.swarm_cores)?;
         Ok(Self::Uhub(Uhub::start_on(Some(&plan.hub_cores))?))
     }
 
-    /// What it is called in tables.
+    /// The name of the hub in tables.
     #[must_use]
     pub(crate) fn name(&self) -> String {
         match self {
@@ -137,8 +134,8 @@ impl Hub {
 
     fn pids(&self) -> anyhow::Result<Vec<u32>> {
         match self {
-            Self::Quorate(group, replicas) => eventually("all members answer", PATIENCE, || {
-                // A member with much to do answers late.
+            Self::Quorate(group, replicas) => eventually("all members respond", PATIENCE, || {
+                // A busy member responds late.
                 let found = group
                     .statuses()
                     .iter()
@@ -156,8 +153,8 @@ impl Hub {
         }
     }
 
-    /// Kills the hub, or the leader. It is started again at once, as a supervisor does.
-    fn strike(&mut self, leader: Option<u32>) -> anyhow::Result<()> {
+    /// Kills uhub or Quorate's leader. The process is restarted at once, as a supervisor would.
+    fn kill_leader(&mut self, leader: Option<u32>) -> anyhow::Result<()> {
         match (self, leader) {
             (Self::Uhub(uhub), _) => uhub.launch(),
             (Self::Quorate(..), Some(leader)) => e2e::process::signal(leader, rustix::process::Signal::KILL),
@@ -173,12 +170,12 @@ impl Hub {
     }
 }
 
-/// Measures everything, as far as it gets.
-pub(crate) fn measure(hub: &mut Hub, users: usize, plan: &Plan) -> Measured {
-    let mut measured = Measured {
+/// Runs all cases, and stops at the first one that fails.
+pub(crate) fn measure(hub: &mut Hub, users: usize, plan: &HubPlan) -> HubMeasurement {
+    let mut measured = HubMeasurement {
         hub: hub.name(),
         users,
-        ..Measured::default()
+        ..HubMeasurement::default()
     };
     if let Err(error) = cases(hub, plan, &mut measured) {
         measured.failure = Some(format!("{error:#}"));
@@ -186,25 +183,25 @@ pub(crate) fn measure(hub: &mut Hub, users: usize, plan: &Plan) -> Measured {
     measured
 }
 
-fn cases(hub: &mut Hub, plan: &Plan, measured: &mut Measured) -> anyhow::Result<()> {
+fn cases(hub: &mut Hub, plan: &HubPlan, measured: &mut HubMeasurement) -> anyhow::Result<()> {
     let users = measured.users;
     let mut swarm = Swarm::new(hub.ports(), users)?;
     let within = Duration::from_secs(plan.wave_seconds_max);
     let lasts = Duration::from_secs(plan.seconds);
     let pids = hub.pids()?;
-    let processor_time = || {
+    let cpu_time = || {
         pids.iter()
             .copied()
             .map(processor_time)
             .sum::<anyhow::Result<Duration>>()
     };
     let empty = memory(&pids)?;
-    let used = processor_time()?;
+    let used = cpu_time()?;
     let wave = swarm
         .log_in_all(WAVE_AT_ONCE, within)
         .context("the wave of logins")?;
     measured.wave_seconds = Some(wave.as_secs_f64());
-    measured.wave_processor_seconds = Some(processor_time()?.saturating_sub(used).as_secs_f64());
+    measured.wave_cpu_seconds = Some(cpu_time()?.saturating_sub(used).as_secs_f64());
     settle(&mut swarm)?;
     let full = memory(&pids)?;
     let growth: Vec<u64> = full
@@ -216,8 +213,9 @@ fn cases(hub: &mut Hub, plan: &Plan, measured: &mut Measured) -> anyhow::Result<
     let most = growth.iter().max().copied().unwrap_or(0);
     measured.idle_kib_per_user_of_a_member = Some(kib(most) / count(users.div_ceil(growth.len().max(1))));
     let all: Vec<usize> = (0..users).collect();
-    measured.broadcast = Some(broadcast(&mut swarm, &all, BROADCAST_WINDOW, lasts).context("lines to all")?);
-    measured.relay = Some(relay(&mut swarm, RELAY_WINDOW, lasts).context("lines to one")?);
+    measured.broadcast =
+        Some(broadcast(&mut swarm, &all, BROADCAST_WINDOW, lasts).context("broadcast messages")?);
+    measured.relay = Some(relay(&mut swarm, RELAY_WINDOW, lasts).context("private messages")?);
     let (slow, fast): (Vec<usize>, Vec<usize>) = all.iter().partition(|user| *user % ONE_SLOW_OF == 0);
     for user in &slow {
         swarm.set_reading(*user, false)?;
@@ -229,7 +227,7 @@ fn cases(hub: &mut Hub, plan: &Plan, measured: &mut Measured) -> anyhow::Result<
     }
     settle(&mut swarm)?;
     probe(&mut swarm, hub.ports()[0], &all, lasts, measured).context("probes")?;
-    if wave > PATIENCE_WITH_WAVES {
+    if wave > SLOW_WAVE {
         return Ok(());
     }
     swarm.leave_all();
@@ -238,18 +236,18 @@ fn cases(hub: &mut Hub, plan: &Plan, measured: &mut Measured) -> anyhow::Result<
     measured.storm_mib = Some(kib(resident(&pids)?) / 1024.0);
     settle(&mut swarm)?;
     let leader = hub.leader()?;
-    let loss = survive(&mut swarm, within, || hub.strike(leader)).context("the loss")?;
+    let loss = survive(&mut swarm, within, || hub.kill_leader(leader)).context("the loss")?;
     measured.loss = Some(loss);
     Ok(())
 }
 
-/// Lets probes come while people talk, and counts the SIDs that they cost.
+/// Opens idle connections while users chat, and counts the SIDs that the hub spends on them.
 fn probe(
     swarm: &mut Swarm,
     port: u16,
     readers: &[usize],
     lasts: Duration,
-    measured: &mut Measured,
+    measured: &mut HubMeasurement,
 ) -> anyhow::Result<()> {
     let sid = |nick: &str| {
         let user = AdcUser::log_in(port, &AdcIdentity::new(nick))?;
@@ -262,12 +260,12 @@ fn probe(
     measured.broadcast_with_probes = Some(rate);
     let after = sid("after the probes")?;
     settle(swarm)?;
-    // A hub that gives SIDs again does not show how many the probes took.
+    // If the hub reuses SIDs, the number that the probes consumed is unknown.
     measured.sids_spent_on_probes = after.checked_sub(before + 1);
     Ok(())
 }
 
-/// The number of a SID; numbers are given in order.
+/// Decodes a SID into its number. Hubs assign these numbers in ascending order.
 fn sid_number(sid: &str) -> Option<u32> {
     let digits = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     sid.bytes().try_fold(0, |number, byte| {
@@ -276,7 +274,7 @@ fn sid_number(sid: &str) -> Option<u32> {
     })
 }
 
-/// Waits until nothing has come for a moment, and the hub has nothing to do.
+/// Waits until the hub is idle and no message has arrived for a moment.
 fn settle(swarm: &mut Swarm) -> anyhow::Result<()> {
     let (started, mut quiet, mut lines) = (now(), now(), swarm.lines);
     while quiet.elapsed() < Duration::from_secs(2) {
@@ -306,7 +304,7 @@ fn count(users: usize) -> f64 {
     users as f64
 }
 
-/// Runs this process, and what it starts from now on, on these processors only.
+/// Pins this process and its future children to these CPUs.
 pub(crate) fn pin_self(cores: &str) -> anyhow::Result<()> {
     let own = std::process::id().to_string();
     let output = Command::new("taskset")

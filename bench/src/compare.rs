@@ -1,4 +1,4 @@
-//! Compares a benchmark's runs with two programs; `bench/run NAME --against AGENT` makes them.
+//! Compares a benchmark's results for two agent binaries, as produced by `bench/run NAME --against AGENT`.
 
 use std::path::PathBuf;
 
@@ -6,15 +6,15 @@ use clap::Args;
 
 use crate::results::comparison::compare;
 
-/// Shows the figures of two programs side by side, and which of them differ by more than noise.
+/// Shows the results of two agent binaries side by side, and marks those that differ by more than noise.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The benchmark.
+    /// Name of the benchmark.
     name: String,
-    /// The results of one run with the old program; to be given for each.
+    /// Results directory of one run with the old binary. Give it once per run.
     #[arg(long, required = true)]
     before: Vec<PathBuf>,
-    /// The results of one run with the new program; to be given for each.
+    /// Results directory of one run with the new binary. Give it once per run.
     #[arg(long, required = true)]
     after: Vec<PathBuf>,
 }

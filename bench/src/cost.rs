@@ -1,4 +1,4 @@
-//! What processes cost: processor time, memory, and what they write to a disk.
+//! Resource usage of processes: CPU time, memory and disk writes.
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 /// Number of `fdatasync` calls in a measurement of the disk.
 const SYNCS: u64 = 600;
 
-/// The kernel's unit in `/sys/dev/block/*/stat`, whatever the disk's sectors are.
+/// The unit of `/sys/dev/block/*/stat`, regardless of the disk's sector size.
 const SECTOR: u64 = 512;
 
-/// Raises the limit of open files, which the servers inherit: a thousand connections need it.
+/// Raises the open-file limit, which the servers inherit and need for a thousand connections.
 pub(crate) fn allow_many_files() -> anyhow::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     ensure!(
@@ -32,17 +32,16 @@ pub(crate) fn allow_many_files() -> anyhow::Result<()> {
     setrlimit(Resource::Nofile, wanted).context("raising the limit of open files")
 }
 
-/// Counters of a group of processes and of the disk that holds their data, since they began.
+/// Cumulative counters of a group of processes and of the disk that holds their data.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counters {
-    /// Processor time of all of them.
-    pub(crate) processor: Duration,
-    /// What all of them caused to be written, by the kernel's account of each process (`write_bytes` of
-    /// proc_pid_io(5)): pages of files, without the file system's journal.
-    /// It overstates small writes into a file that was zeroed before, such as Quorate's log, because Linux
-    /// counts whole large folios of the page cache. `device` is exact, but includes other processes.
+    /// Total CPU time of the processes.
+    pub(crate) cpu: Duration,
+    /// Bytes that the processes wrote (`write_bytes` of proc_pid_io(5)), excluding the file system's journal. This
+    /// overstates small writes into a zero-filled file such as Quorate's WAL, because Linux counts whole large folios
+    /// of the page cache. `device` is exact, but includes other processes.
     pub(crate) written: u64,
-    /// What was written to the device, by whomever, the journal included; 0 where there is no such count.
+    /// Bytes written to the block device by any process, including the journal; 0 if there is no such counter.
     pub(crate) device: u64,
 }
 
@@ -54,7 +53,7 @@ impl Counters {
             ..Self::default()
         };
         for pid in pids {
-            counters.processor += processor_time(*pid)?;
+            counters.cpu += processor_time(*pid)?;
             counters.written += written_bytes(*pid)?;
         }
         Ok(counters)
@@ -64,7 +63,7 @@ impl Counters {
     #[must_use]
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
-            processor: self.processor.saturating_sub(before.processor),
+            cpu: self.cpu.saturating_sub(before.cpu),
             written: self.written.saturating_sub(before.written),
             device: self.device.saturating_sub(before.device),
         }
@@ -81,7 +80,7 @@ fn written_bytes(pid: u32) -> anyhow::Result<u64> {
         .context("reading write_bytes")
 }
 
-/// Bytes written to the device under a directory; none for a file system without one.
+/// Bytes written to the block device that holds a directory, or `None` if there is no such device.
 fn device_bytes(data: &Path) -> Option<u64> {
     let device = fs::metadata(data).ok()?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -92,7 +91,7 @@ fn device_bytes(data: &Path) -> Option<u64> {
 }
 
 /// The resident memory of the largest of the processes, in MiB.
-#[expect(clippy::cast_precision_loss, reason = "MiB for people")]
+#[expect(clippy::cast_precision_loss, reason = "MiB for display")]
 pub(crate) fn largest_resident_mib(pids: &[u32]) -> anyhow::Result<f64> {
     let sizes = pids
         .iter()
@@ -101,8 +100,7 @@ pub(crate) fn largest_resident_mib(pids: &[u32]) -> anyhow::Result<f64> {
     Ok(sizes.into_iter().max().unwrap_or_default() as f64 / f64::from(1 << 20))
 }
 
-/// How long the disk under a directory takes to make 512 bytes of a
-/// file durable whose space is allocated already.
+/// Measures the latency of writing and syncing 512 bytes of a preallocated file in `directory`.
 pub(crate) fn sync_latency(directory: &Path) -> anyhow::Result<Spread> {
     let path = directory.join("sync-latency");
     let file = fs::File::create(&path).context("creating a file to sync")?;
@@ -121,28 +119,29 @@ pub(crate) fn sync_latency(directory: &Path) -> anyhow::Result<Spread> {
     Ok(latencies.spread())
 }
 
-/// What a machine is, in general terms.
+/// A description of the machine that ran the benchmark.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Machine {
-    /// Processors that can be used.
-    pub(crate) processors: usize,
-    /// What the kernel calls them.
+    /// Number of available CPUs.
+    #[serde(rename = "processors")]
+    pub(crate) cpus: usize,
+    /// The CPU model, as the kernel reports it.
     pub(crate) model: String,
-    /// Runnable tasks, on average over a minute, before the benchmark began: other work.
+    /// One-minute load average before the benchmark, which shows whether other work was running.
     pub(crate) load_before: String,
-    /// `fdatasync` of 512 bytes, in milliseconds.
+    /// Latency of `fdatasync` after a 512-byte write, in milliseconds.
     pub(crate) sync: Spread,
 }
 
 impl Machine {
-    /// Looks at this one; `directory` is where the data will be.
+    /// Describes this machine. `directory` is where the stores will keep their data.
     pub(crate) fn look(directory: &Path) -> anyhow::Result<Self> {
         let text = fs::read_to_string("/proc/cpuinfo").context("reading /proc/cpuinfo")?;
         let model = text.lines().find_map(|line| line.strip_prefix("model name"));
         let model = model.unwrap_or("unknown").trim_start_matches(['\t', ' ', ':']);
         Ok(Self {
-            processors: std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
+            cpus: std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
             model: model.to_owned(),
             load_before: load_average()?,
             sync: sync_latency(directory)?,
@@ -150,14 +149,14 @@ impl Machine {
     }
 }
 
-/// Runnable tasks, on average over the last minute.
+/// The one-minute load average.
 pub(crate) fn load_average() -> anyhow::Result<String> {
     let text = fs::read_to_string("/proc/loadavg").context("reading /proc/loadavg")?;
     Ok(text.split(' ').next().unwrap_or_default().to_owned())
 }
 
-/// The size of a program, in MB (10^6 bytes).
-#[expect(clippy::cast_precision_loss, reason = "MB for people")]
+/// The size of a binary, in MB (10^6 bytes).
+#[expect(clippy::cast_precision_loss, reason = "MB for display")]
 pub(crate) fn program_mb(path: &PathBuf) -> anyhow::Result<f64> {
     let bytes = fs::metadata(path)
         .with_context(|| format!("looking at {}", path.display()))?

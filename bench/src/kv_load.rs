@@ -1,9 +1,7 @@
-//! The key-value benchmark: one load generator for Quorate and for
-//! etcd, and what their processes cost meanwhile.
+//! A load generator for Quorate's key-value store and for etcd.
 //!
-//! The generator shares the machine with the servers, so it must cost little and the
-//! same for both: one thread, requests written into buffers by hand, answers read only
-//! as far as it takes to tell whether they are right.
+//! The generator shares the machine with the servers, so its overhead must be small and equal for both. It uses one
+//! thread, encodes requests by hand, and parses a response only far enough to check that it is correct.
 
 pub(crate) mod generator;
 pub(crate) mod grpc;

@@ -4,16 +4,16 @@
 //! measurements to [`results`], which stores them as JSON and renders the tables of `bench/RESULTS.md`.
 #![expect(clippy::print_stdout, reason = "this binary prints progress and tables")]
 
-mod account;
 mod adc_hub;
 mod benchmarks;
+mod cgroup;
 mod compare;
 mod cost;
+mod fake_node;
 mod kv_load;
 mod reference;
 mod report;
 mod results;
-mod stand_ins;
 mod tftp_swarm;
 
 use clap::Parser;

@@ -1,4 +1,4 @@
-//! The TFTP servers that Quorate is measured against: Debian's, as people run them today.
+//! The reference TFTP servers that Quorate is compared with, from Debian's packages.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -14,37 +14,36 @@ use e2e::ports::free_run;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
-use crate::account::Account;
+use crate::cgroup::Cgroup;
 
-/// A running server of one directory: tftpd-hpa, atftpd or dnsmasq. Dropping it stops it.
+/// A running tftpd-hpa, atftpd or dnsmasq that serves one directory. Dropping it stops the server.
 #[derive(Debug)]
 pub(crate) struct Reference {
     program: PathBuf,
     root: TempDir,
     address: SocketAddr,
     child: Option<Child>,
-    account: Option<Account>,
+    cgroup: Option<Cgroup>,
 }
 
 impl Reference {
-    /// Starts `in.tftpd`, `atftpd` or `dnsmasq` on loopback. They change their root directory or user, so only root can do
-    /// this.
+    /// Starts `in.tftpd`, `atftpd` or `dnsmasq` on loopback. Needs root, because they chroot or switch users.
     pub(crate) fn start(program: &Path) -> anyhow::Result<Self> {
         ensure!(
             program.is_file(),
-            "{} is missing: start the benchmark by its script in bench",
+            "{} is missing: start the benchmark with `bench/run`",
             program.display()
         );
         ensure!(
             rustix::process::geteuid().is_root(),
-            "other TFTP servers change their root directory: run this as root"
+            "the reference TFTP servers call chroot: run this as root"
         );
-        let root = TempDir::new().context("making a directory to serve")?;
-        // They serve as the user `nobody`, who must be able to read the directory.
+        let root = TempDir::new().context("creating a directory to serve")?;
+        // The servers run as an unprivileged user, which must be able to read the directory.
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755))
             .context("opening the directory")?;
         let address = match program.ends_with("dnsmasq") {
-            // It knows no other port.
+            // dnsmasq serves TFTP on port 69 only.
             true => SocketAddr::from(([127, 0, 0, 69], 69)),
             false => SocketAddr::from((Ipv4Addr::LOCALHOST, free_run(1)?)),
         };
@@ -53,19 +52,19 @@ impl Reference {
             root,
             address,
             child: None,
-            account: None,
+            cgroup: None,
         };
         server.launch()?;
         Ok(server)
     }
 
-    /// Starts the server (again) on its port and waits until it has bound it.
+    /// Starts or restarts the server, and waits until it has bound its port.
     pub(crate) fn launch(&mut self) -> anyhow::Result<()> {
         self.kill()?;
         let log =
             File::create(self.root.path().with_extension("log")).context("creating the server's log")?;
-        let account = Account::open()?;
-        let child = account
+        let cgroup = Cgroup::open()?;
+        let child = cgroup
             .command(&self.program)
             .args(self.arguments())
             .stdin(Stdio::null())
@@ -74,7 +73,7 @@ impl Reference {
             .process_group(0)
             .spawn()
             .with_context(|| format!("starting {}", self.name()))?;
-        self.account = Some(account);
+        self.cgroup = Some(cgroup);
         self.child = Some(child);
         eventually("the server binds its port", PATIENCE, || {
             let bound = UdpSocket::bind(self.address).is_err();
@@ -98,7 +97,7 @@ impl Reference {
         arguments.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// What people call it.
+    /// The name of the server in tables.
     #[must_use]
     pub(crate) fn name(&self) -> String {
         match self.program.file_name().and_then(|name| name.to_str()) {
@@ -107,16 +106,15 @@ impl Reference {
         }
     }
 
-    /// The processor time that it has used so far, with all processes that it started.
-    pub(crate) fn processor_time(&self) -> anyhow::Result<Duration> {
-        self.account
+    /// The CPU time that the server and its child processes have used so far.
+    pub(crate) fn cpu_time(&self) -> anyhow::Result<Duration> {
+        self.cgroup
             .as_ref()
             .context("the server does not run")?
-            .processor_time()
+            .cpu_time()
     }
 
-    /// Kills the server and all the processes it forked, one for
-    /// each transfer, as the loss of its machine would.
+    /// Kills the server and its per-transfer child processes, as a machine failure would.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
@@ -127,11 +125,11 @@ impl Reference {
             .context("the server's process id")?;
         kill_process_group(group, Signal::KILL).context("killing the server")?;
         child.wait().context("waiting for the server's end")?;
-        self.account = None;
+        self.cgroup = None;
         Ok(())
     }
 
-    /// The address that it serves.
+    /// The address that the server listens on.
     #[must_use]
     pub(crate) fn address(&self) -> SocketAddr {
         self.address

@@ -1,4 +1,4 @@
-//! Results of benchmarks: tables in Markdown, figures in SVG, numbers in JSON.
+//! Output formats of the benchmarks: Markdown tables, SVG plots and JSON.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use plotters::prelude::{
 };
 use serde::Serialize;
 
-/// A table in Markdown. The first column holds names, the others numbers, which line up on the right.
+/// A Markdown table. The first column holds names; the others hold right-aligned numbers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
@@ -61,7 +61,7 @@ impl std::fmt::Display for Table {
     }
 }
 
-/// The value below which `part` (0 to 1) of the values lie; none of no values. Takes the nearest rank.
+/// The nearest-rank percentile at `part` (0 to 1), or `None` if there are no values.
 #[must_use]
 #[expect(
     clippy::cast_possible_truncation,
@@ -76,7 +76,7 @@ pub(crate) fn percentile(values: &[Duration], part: f64) -> Option<Duration> {
     sorted.get(rank.saturating_sub(1)).copied()
 }
 
-/// A duration in milliseconds, for a table; a dash for none.
+/// Formats a duration in milliseconds for a table, and `None` as a dash.
 #[must_use]
 pub(crate) fn milliseconds(value: Option<Duration>) -> String {
     value.map_or_else(
@@ -119,7 +119,7 @@ fn draw(
     title: &str,
     series: &[(String, Vec<Duration>)],
 ) -> Result<(), Box<dyn std::error::Error>> {
-    // A tenth of a millisecond: less is the machine's scheduling, and a logarithm knows no zero.
+    // Clamp to 0.1 ms: smaller values are scheduling noise, and a logarithmic axis has no zero.
     let in_ms = |value: &Duration| (value.as_secs_f64() * 1000.0).max(0.1);
     let longest = series
         .iter()
@@ -137,7 +137,7 @@ fn draw(
     chart
         .configure_mesh()
         .x_desc("milliseconds")
-        .y_desc(format!("part of the {things}"))
+        .y_desc(format!("fraction of {things}"))
         .draw()?;
     for (index, (name, values)) in series.iter().enumerate() {
         let mut sorted: Vec<f64> = values.iter().map(in_ms).collect();
@@ -168,7 +168,7 @@ fn draw(
 
 fn make_parent(path: &Path) -> anyhow::Result<()> {
     let parent: PathBuf = path.parent().unwrap_or(Path::new(".")).to_owned();
-    fs::create_dir_all(&parent).with_context(|| format!("making the directory {}", parent.display()))
+    fs::create_dir_all(&parent).with_context(|| format!("creating the directory {}", parent.display()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! What the benchmarks measured, and the page that shows it, `bench/RESULTS.md`.
+//! Benchmark results, and their rendering in `bench/RESULTS.md`.
 //!
-//! A benchmark writes all it measured as JSON to `bench/results`. Its part of the page, between two
-//! markers, is made from that file alone: nobody copies figures by hand.
+//! A benchmark writes all its measurements as JSON to `bench/results`. Its section of the page, between two markers, is
+//! generated from that file alone, so no figure is copied by hand.
 
 pub(crate) mod adc;
 pub(crate) mod boot_storm;
@@ -26,40 +26,42 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::report::write_json;
-use figures::{Figures, Target};
+use figures::Figures;
 
 /// Results of one benchmark.
 pub(crate) trait Summary: Serialize + DeserializeOwned {
-    /// Name of the benchmark for `bench/run`, of its file, and of its markers on the page.
+    /// Name of the benchmark in `bench/run`, of its JSON file, and of its marker in RESULTS.md.
     const NAME: &'static str;
 
-    /// The few figures that the page shows.
+    /// The table that RESULTS.md shows.
     fn figures(&self) -> Figures;
 
-    /// What the benchmark is to reach. Targets that this run did not measure are left out.
-    fn targets(&self) -> Vec<Target>;
+    /// A sentence for measurements that do not fit the table.
+    fn note(&self) -> Option<String> {
+        None
+    }
 }
 
-/// The command-line options that say how a run is kept. `bench/run` sets them.
+/// Command-line options that say where and how results are saved. `bench/run` sets them.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Keeper {
-    /// The directory for the results. The page beside it, if there is one, gets the new figures.
+pub(crate) struct ResultWriter {
+    /// Directory for the result files. A RESULTS.md next to it is updated too.
     #[arg(long)]
     pub(crate) results: PathBuf,
-    /// The arguments of `bench/run`, for the page.
+    /// The arguments of `bench/run`, to be quoted in RESULTS.md.
     #[arg(long)]
     called: String,
-    /// The date of this run, for the page.
+    /// The date of this run, to be quoted in RESULTS.md.
     #[arg(long)]
     date: String,
 }
 
-impl Keeper {
-    /// Writes the results to their file and to the page, and returns what the page shows of them.
+impl ResultWriter {
+    /// Writes the results to their JSON file and to RESULTS.md, and returns the rendered section.
     ///
     /// # Errors
-    /// When a file cannot be written, or the page lacks the benchmark's markers.
-    pub(crate) fn keep<S: Summary>(&self, results: &S) -> anyhow::Result<String> {
+    /// When a file cannot be written, or RESULTS.md lacks the benchmark's markers.
+    pub(crate) fn save<S: Summary>(&self, results: &S) -> anyhow::Result<String> {
         let run = Run {
             called: self.called.clone(),
             date: self.date.clone(),
@@ -68,14 +70,14 @@ impl Keeper {
         write_json(&self.results.join(S::NAME).with_extension("json"), &run)?;
         let page = self.results.with_file_name("RESULTS.md");
         if page.is_file() {
-            let text = fs::read_to_string(&page).context("reading the page of results")?;
-            fs::write(&page, with_figures(&text, &self.results)?).context("writing the page of results")?;
+            let text = fs::read_to_string(&page).context("reading RESULTS.md")?;
+            fs::write(&page, with_figures(&text, &self.results)?).context("writing RESULTS.md")?;
         }
-        Ok(Shown::of(&run).to_string())
+        Ok(Section::of(&run).to_string())
     }
 }
 
-/// One run of a benchmark, as its file has it.
+/// The content of a benchmark's JSON file.
 #[derive(Debug, Serialize, Deserialize)]
 struct Run<T> {
     called: String,
@@ -83,23 +85,23 @@ struct Run<T> {
     results: T,
 }
 
-/// What the page shows of a run.
-struct Shown {
+/// The section of RESULTS.md for one run.
+struct Section {
     name: &'static str,
     called: String,
     date: String,
     figures: Figures,
-    targets: Vec<Target>,
+    note: Option<String>,
 }
 
-impl Shown {
+impl Section {
     fn of<S: Summary>(run: &Run<&S>) -> Self {
         Self {
             name: S::NAME,
             called: run.called.clone(),
             date: run.date.clone(),
             figures: run.results.figures(),
-            targets: run.results.targets(),
+            note: run.results.note(),
         }
     }
 
@@ -119,25 +121,18 @@ impl Shown {
     }
 }
 
-impl std::fmt::Display for Shown {
+impl std::fmt::Display for Section {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
             name, called, date, ..
         } = self;
         writeln!(f, "`bench/run {called}`, {date}; [data](results/{name}.json)")?;
-        writeln!(f, "\n{}", self.figures)?;
-        for (title, met) in [("Met", true), ("Not met", false)] {
-            let targets = self.targets.iter().filter(|target| target.is_met == met);
-            let targets: Vec<_> = targets.map(|target| target.what.as_str()).collect();
-            if !targets.is_empty() {
-                writeln!(f, "{title}: {}.", targets.join("; "))?;
-            }
-        }
-        Ok(())
+        write!(f, "\n{}", self.figures)?;
+        self.note.iter().try_for_each(|note| writeln!(f, "\n{note}"))
     }
 }
 
-type Read = fn(&Path) -> anyhow::Result<Shown>;
+type Read = fn(&Path) -> anyhow::Result<Section>;
 
 /// All benchmarks.
 const BENCHMARKS: [(&str, Read); 12] = [
@@ -146,20 +141,20 @@ const BENCHMARKS: [(&str, Read); 12] = [
     benchmark::<boot_storm::Storm>(),
     benchmark::<Vec<http_throughput::Case>>(),
     benchmark::<Vec<failover::Trial>>(),
-    benchmark::<operator::Many>(),
+    benchmark::<operator::OperatorUsage>(),
     benchmark::<kv::Results>(),
     benchmark::<etcd::Results>(),
     benchmark::<etcd::Pair<Vec<kubernetes::Round>>>(),
-    benchmark::<Vec<adc::Measured>>(),
+    benchmark::<Vec<adc::HubMeasurement>>(),
     benchmark::<elections::Results>(),
     benchmark::<Vec<suspicion::Network>>(),
 ];
 
 const fn benchmark<S: Summary>() -> (&'static str, Read) {
-    (S::NAME, Shown::read::<S>)
+    (S::NAME, Section::read::<S>)
 }
 
-/// The page with the figures of these results between its markers.
+/// Returns `page` with each marked section regenerated from the files in `results`.
 fn with_figures(page: &str, results: &Path) -> anyhow::Result<String> {
     let mut page = page.to_owned();
     for (name, read) in BENCHMARKS {
@@ -167,7 +162,8 @@ fn with_figures(page: &str, results: &Path) -> anyhow::Result<String> {
         let parts = page
             .split_once(&begin)
             .and_then(|(before, rest)| Some((before, rest.split_once(end)?.1)));
-        let (before, after) = parts.with_context(|| format!("the page has no `{}`", begin.trim_end()))?;
+        let (before, after) =
+            parts.with_context(|| format!("RESULTS.md lacks the marker `{}`", begin.trim_end()))?;
         let file = results.join(name).with_extension("json");
         let shown = if file.is_file() {
             read(&file)?.to_string()
@@ -186,7 +182,7 @@ mod tests {
     use super::*;
     use e2e::program::source_root;
 
-    /// `UPDATE_EXPECT=1` writes the page anew.
+    /// `UPDATE_EXPECT=1` regenerates the page.
     #[test]
     fn page_shows_the_figures_of_the_results_beside_it() {
         let folder = source_root().join("bench");

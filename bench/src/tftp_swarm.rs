@@ -1,5 +1,5 @@
-//! Many TFTP clients in one process, which take what the kernel has gathered for them at once. They cost the machine so
-//! little that a measurement is the server's.
+//! Many TFTP clients in one process. They receive datagrams in batches and use so little CPU that the server is the
+//! bottleneck.
 
 use std::cell::RefCell;
 use std::io::{IoSliceMut, Result as IoResult};
@@ -18,8 +18,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-/// How long a client waits before it repeats itself.
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// A client's retransmission timeout.
+const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 
 /// Clients that download the same file at the same time.
 #[derive(Debug, Clone, Copy)]
@@ -28,22 +28,22 @@ pub(crate) struct Swarm<'a> {
     pub(crate) server: SocketAddr,
     /// The file's name.
     pub(crate) file: &'a str,
-    /// The file's bytes; each client compares what it gets.
+    /// The expected content, which each client compares with what it receives.
     pub(crate) content: &'a [u8],
     /// Number of clients.
     pub(crate) clients: usize,
-    /// The `blksize` that they ask for (RFC 2348).
+    /// The requested `blksize` (RFC 2348).
     pub(crate) block_size: u16,
-    /// The `windowsize` that they ask for (RFC 7440); none is asked for if it is 1.
+    /// The requested `windowsize` (RFC 7440). With 1 the option is omitted.
     pub(crate) window: u16,
-    /// Of 1,000 packets in each direction, so many are lost.
+    /// Packet loss in each direction, per 1,000 packets.
     pub(crate) lost_per_mille: u32,
-    /// Seed of the losses.
+    /// Random seed of the packet loss.
     pub(crate) seed: u64,
 }
 
-/// Room for what one call to the kernel returns. All clients share it.
-struct Room {
+/// Buffers for one batched receive call, shared by all clients.
+struct ReceiveBuffers {
     buffers: Vec<Vec<u8>>,
     metas: [RecvMeta; BATCH_SIZE],
 }
@@ -53,35 +53,36 @@ struct Client<'a> {
     socket: UdpSocket,
     state: UdpSocketState,
     rng: StdRng,
-    /// Where the server sends from: its TID.
+    /// The server's source address (its TID).
     server: SocketAddr,
     is_answered: bool,
     block_size: usize,
     window: u64,
-    /// Blocks that came, in order.
+    /// Number of blocks received in order.
     blocks: u64,
     acknowledged: u64,
-    /// Whether a gap was told already.
-    is_gap_told: bool,
+    /// Whether the current gap was already reported to the server.
+    is_gap_reported: bool,
     is_done: bool,
 }
 
 impl Swarm<'_> {
-    /// Downloads the file with all clients. `arrived` counts the bytes meanwhile. Returns the time until all have it.
+    /// Downloads the file with all clients, and returns the time until the last one finishes. `arrived` counts the
+    /// bytes received so far.
     ///
     /// # Errors
-    /// When a client gets other bytes, an error, or nothing more.
+    /// When a client receives wrong bytes or an error packet, or times out.
     pub(crate) fn download(&self, arrived: &AtomicU64) -> anyhow::Result<Duration> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .context("starting a runtime for the clients")?;
-        let room = RefCell::new(Room {
+        let buffers = RefCell::new(ReceiveBuffers {
             buffers: vec![vec![0; 65_535]; BATCH_SIZE],
             metas: [RecvMeta::default(); BATCH_SIZE],
         });
         let started = now();
-        let clients = (0..self.clients).map(|number| self.download_once(number as u64, &room, arrived));
+        let clients = (0..self.clients).map(|number| self.download_once(number as u64, &buffers, arrived));
         runtime.block_on(futures::future::try_join_all(clients))?;
         Ok(started.elapsed())
     }
@@ -89,7 +90,7 @@ impl Swarm<'_> {
     async fn download_once(
         &self,
         number: u64,
-        room: &RefCell<Room>,
+        buffers: &RefCell<ReceiveBuffers>,
         arrived: &AtomicU64,
     ) -> anyhow::Result<()> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
@@ -106,18 +107,18 @@ impl Swarm<'_> {
             window: 1,
             blocks: 0,
             acknowledged: 0,
-            is_gap_told: false,
+            is_gap_reported: false,
             is_done: false,
         };
         client.ask();
-        let mut heard = now();
+        let mut received = now();
         while !client.is_done {
-            match timeout(REPEAT_AFTER, client.socket.readable()).await {
+            match timeout(RETRANSMIT_AFTER, client.socket.readable()).await {
                 Ok(readable) => readable.context("waiting for the server")?,
                 Err(_) => {
                     ensure!(
-                        heard.elapsed() < PATIENCE,
-                        "client {number}: nothing after block {}",
+                        received.elapsed() < PATIENCE,
+                        "client {number}: timed out after block {}",
                         client.blocks
                     );
                     client.repeat();
@@ -125,9 +126,9 @@ impl Swarm<'_> {
                 }
             }
             let before = client.blocks;
-            client.receive(&mut room.borrow_mut())?;
+            client.receive(&mut buffers.borrow_mut())?;
             if client.blocks > before {
-                heard = now();
+                received = now();
                 let bytes = (client.blocks - before) * client.block_size as u64;
                 arrived.fetch_add(bytes, Ordering::Relaxed);
             }
@@ -144,8 +145,8 @@ impl Client<'_> {
         self.send(&request(1, self.swarm.file, "octet", options));
     }
 
-    /// A full send buffer loses the packet, as a network does. tokio would also lose the first one, before it has heard that
-    /// the socket can be written.
+    /// Drops the packet if the send buffer is full, as a network would. This bypasses tokio, which would also drop the
+    /// first packet, before it knows that the socket is writable.
     fn send(&self, packet: &[u8]) {
         SockRef::from(&self.socket)
             .send_to(packet, &self.server.into())
@@ -165,22 +166,22 @@ impl Client<'_> {
 
     fn repeat(&mut self) {
         if self.is_answered {
-            self.is_gap_told = false;
+            self.is_gap_reported = false;
             self.acknowledge();
         } else {
             self.ask();
         }
     }
 
-    /// Takes what has come.
-    fn receive(&mut self, room: &mut Room) -> anyhow::Result<()> {
-        let Room { buffers, metas } = room;
+    /// Processes the datagrams that have arrived.
+    fn receive(&mut self, buffers: &mut ReceiveBuffers) -> anyhow::Result<()> {
+        let ReceiveBuffers { buffers, metas } = buffers;
         let received: IoResult<usize> = self.socket.try_io(Interest::READABLE, || {
             let mut slices: Vec<_> = buffers.iter_mut().map(|buffer| IoSliceMut::new(buffer)).collect();
             self.state.recv((&self.socket).into(), &mut slices, metas)
         });
         let Ok(received) = received else {
-            // Nothing was there after all.
+            // Spurious wakeup.
             return Ok(());
         };
         for (buffer, meta) in buffers.iter().zip(metas.iter()).take(received) {
@@ -204,7 +205,7 @@ impl Client<'_> {
                     match name.as_str() {
                         "blksize" => self.block_size = value.into(),
                         "windowsize" => self.window = value.into(),
-                        _ => bail!("{name} was not asked for"),
+                        _ => bail!("the server granted {name}, which was not requested"),
                     }
                 }
                 self.acknowledge();
@@ -213,7 +214,7 @@ impl Client<'_> {
                 (self.server, self.is_answered) = (from, true);
                 self.take_block(block, bytes)?;
             }
-            Packet::Error { code, message } => bail!("the server says {code}: {message}"),
+            Packet::Error { code, message } => bail!("the server sent error {code}: {message}"),
             _ => {}
         }
         Ok(())
@@ -221,9 +222,10 @@ impl Client<'_> {
 
     fn take_block(&mut self, number: u16, bytes: &[u8]) -> anyhow::Result<()> {
         if number != ((self.blocks + 1) & 0xffff) as u16 {
-            // RFC 7440 §4: the last block in order, once for each gap. In lockstep it is an old block, whose ACK was lost.
-            if self.window == 1 || !self.is_gap_told {
-                self.is_gap_told = true;
+            // RFC 7440 §4: acknowledge the last in-order block, once per gap. In lockstep this is a duplicate block
+            // whose ACK was lost.
+            if self.window == 1 || !self.is_gap_reported {
+                self.is_gap_reported = true;
                 self.acknowledge();
             }
             return Ok(());
@@ -231,11 +233,11 @@ impl Client<'_> {
         let offset = usize::try_from(self.blocks)? * self.block_size;
         ensure!(
             self.swarm.content.get(offset..offset + bytes.len()) == Some(bytes),
-            "block {} has other bytes",
+            "block {} has the wrong content",
             self.blocks + 1
         );
         self.blocks += 1;
-        self.is_gap_told = false;
+        self.is_gap_reported = false;
         let is_last = bytes.len() < self.block_size;
         if is_last || self.blocks - self.acknowledged >= self.window {
             self.acknowledge();

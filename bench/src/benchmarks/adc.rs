@@ -1,4 +1,4 @@
-//! Benchmark: our hub, with one member and with three, beside Debian's uhub in the same run.
+//! Benchmark: Quorate's ADC hub with one and three members, compared with Debian's uhub in the same run.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,38 +7,37 @@ use anyhow::Context;
 use clap::Args;
 use e2e::adc::swarm::raise_limit_of_files;
 
-use crate::adc_hub::{Hub, Measured, Plan, measure};
+use crate::adc_hub::{Hub, HubMeasurement, HubPlan, measure};
 use crate::report::plot_distribution_of;
-use crate::results::Keeper;
+use crate::results::ResultWriter;
 use crate::results::figures::readable;
 
-/// Measures logins, chat, private messages, memory, slow readers and the loss of a hub, with thousands of
-/// users.
+/// Measures logins, chat, private messages, memory, slow readers and failover, with thousands of users.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Number of users, one for each round.
+    /// Numbers of users to measure.
     #[arg(long, value_delimiter = ',', default_value = "1000,5000,10000")]
     users: Vec<usize>,
     /// Seconds for which messages are sent in each case.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Seconds after which a wave of logins is given up.
+    /// Timeout of a login wave, in seconds.
     #[arg(long, default_value_t = 600)]
     wave_seconds_max: u64,
-    /// The hubs to measure: `uhub`, or a number of members for one of Quorate.
+    /// The hubs to measure: `uhub`, or the number of members of a Quorate hub.
     #[arg(long, value_delimiter = ',', default_value = "uhub,1,3")]
     hubs: Vec<String>,
-    /// Processors of the hub, as `taskset -c` takes them; by default all of this machine but the last one.
+    /// CPUs of the hub, in the syntax of `taskset -c`. Default: all but the last one.
     #[arg(long)]
     hub_cores: Option<String>,
-    /// Processors of the users, likewise; by default the last one of this machine.
+    /// CPUs of the simulated users. Default: the last one.
     #[arg(long)]
     swarm_cores: Option<String>,
     /// Runs for a minute or two only: 300 users, two seconds for each case.
     #[arg(long)]
     quick: bool,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
 pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
@@ -47,19 +46,18 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
         arguments.seconds = 2;
     }
     let plan = plan(&arguments)?;
-    // Before the hubs are started: they inherit it.
+    // Raise the limit before starting the hubs, which inherit it.
     raise_limit_of_files(arguments.users.iter().copied().max().unwrap_or(0))?;
-    println!(
-        "hubs on processors {}, users on {}",
-        plan.hub_cores, plan.swarm_cores
-    );
+    println!("hubs on CPUs {}, users on {}", plan.hub_cores, plan.swarm_cores);
     let mut all = Vec::new();
     for users in &arguments.users {
         for name in &arguments.hubs {
             let mut hub = match name.as_str() {
                 "uhub" => Hub::uhub(&plan)?,
                 members => {
-                    let members = members.parse().with_context(|| format!("{members} is no hub"))?;
+                    let members = members.parse().with_context(|| {
+                        format!("invalid hub {members}: expected `uhub` or a number of members")
+                    })?;
                     Hub::quorate(members, &plan)?
                 }
             };
@@ -68,42 +66,42 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
             all.push(measured);
         }
     }
-    println!("\n{}", arguments.keeper.keep(&all)?);
+    println!("\n{}", arguments.writer.save(&all)?);
     let largest = all.iter().map(|one| one.users).max().unwrap_or(0);
-    plot(&arguments.keeper.results.join("adc.svg"), largest, &all)
+    plot(&arguments.writer.results.join("adc.svg"), largest, &all)
 }
 
-fn plan(arguments: &Arguments) -> anyhow::Result<Plan> {
-    let processors = std::thread::available_parallelism()
+fn plan(arguments: &Arguments) -> anyhow::Result<HubPlan> {
+    let cpus = std::thread::available_parallelism()
         .context("counting processors")?
         .get();
-    let hubs = processors.saturating_sub(1).max(1);
+    let hubs = cpus.saturating_sub(1).max(1);
     let hub_cores = match (&arguments.hub_cores, hubs) {
         (Some(cores), _) => cores.clone(),
         (None, 1) => "0".to_owned(),
         (None, hubs) => format!("0-{}", hubs - 1),
     };
-    Ok(Plan {
+    Ok(HubPlan {
         seconds: arguments.seconds,
         wave_seconds_max: arguments.wave_seconds_max,
         hub_cores,
         swarm_cores: arguments
             .swarm_cores
             .clone()
-            .unwrap_or_else(|| (processors - 1).to_string()),
+            .unwrap_or_else(|| (cpus - 1).to_string()),
         threads: u16::try_from(hubs).unwrap_or(u16::MAX),
     })
 }
 
-fn one_line(measured: &Measured) -> String {
-    let Measured { hub, users, .. } = measured;
+fn one_line(measured: &HubMeasurement) -> String {
+    let HubMeasurement { hub, users, .. } = measured;
     let wave = readable(measured.wave_seconds);
     let failure = measured.failure.as_deref().unwrap_or("done");
-    format!("{users} users on {hub}: all in after {wave} s; {failure}")
+    format!("{users} users on {hub}: all logged in after {wave} s; {failure}")
 }
 
-/// Draws how late lines to all came with the most users.
-fn plot(path: &Path, users: usize, all: &[Measured]) -> anyhow::Result<()> {
+/// Plots the broadcast latency at the largest number of users.
+fn plot(path: &Path, users: usize, all: &[HubMeasurement]) -> anyhow::Result<()> {
     let series: Vec<(String, Vec<Duration>)> = all
         .iter()
         .filter(|measured| measured.users == users)
@@ -114,6 +112,6 @@ fn plot(path: &Path, users: usize, all: &[Measured]) -> anyhow::Result<()> {
             Some((measured.hub.clone(), points.collect()))
         })
         .collect();
-    let title = format!("Chat with {users} users, 20 lines on their way at any time");
+    let title = format!("Chat with {users} users, 20 messages in flight");
     plot_distribution_of("deliveries", path, &title, &series)
 }

@@ -1,5 +1,5 @@
-//! Benchmark: many machines load a large file over TFTP at the same time, on a line that loses packets; once undisturbed, and
-//! once while the leader is killed half way.
+//! Benchmark: many machines download a large file over TFTP at once, with packet loss. It runs once undisturbed and
+//! once with the leader killed halfway.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,11 +12,11 @@ use e2e::data::{MIB, random_bytes};
 use e2e::{Group, GroupOptions};
 use serde_json::json;
 
-use crate::results::Keeper;
+use crate::results::ResultWriter;
 use crate::results::boot_storm::Storm;
 use crate::tftp_swarm::Swarm;
 
-/// Lets many clients download one file, twice.
+/// Measures many concurrent downloads of one file, with and without a failover.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Number of clients.
@@ -25,17 +25,17 @@ pub(crate) struct Arguments {
     /// Size of the file in MiB.
     #[arg(long, default_value_t = 20)]
     size: usize,
-    /// Of 1,000 packets in each direction, so many are lost.
+    /// Packet loss in each direction, per 1,000 packets.
     #[arg(long, default_value_t = 10)]
     lost: u32,
-    /// Seed of the losses.
+    /// Random seed of the packet loss.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
-/// Half of the files has come by then on any machine.
+/// Timeout for receiving half of the bytes, generous enough for any machine.
 const HALF_WITHIN: Duration = Duration::from_secs(1800);
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -64,11 +64,11 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let (arrived, half) = (AtomicU64::new(0), (content.len() * arguments.clients / 2) as u64);
     let killed = std::thread::scope(|scope| {
         let storm = scope.spawn(|| swarm.download(&arrived));
-        eventually("half of the files has come", HALF_WITHIN, || {
+        eventually("half of the bytes have arrived", HALF_WITHIN, || {
             let bytes = arrived.load(Ordering::Relaxed);
             ensure!(
                 bytes >= half || storm.is_finished(),
-                "{bytes} bytes of {half} have come"
+                "{bytes} bytes of {half} have arrived"
             );
             Ok(())
         })?;
@@ -86,6 +86,6 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         undisturbed_seconds: undisturbed.as_secs_f64(),
         killed_seconds: killed.as_secs_f64(),
     };
-    println!("\n{}", arguments.keeper.keep(&storm)?);
+    println!("\n{}", arguments.writer.save(&storm)?);
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! Benchmark: how long a killed leader is missed, by the time-outs of the five members, in virtual time and with real
-//! processes; whether leadership stays when processors are busy; and fixed time-outs beside suspicion by degrees.
+//! Benchmark of elections. It measures the failover time of five members for several election timeouts, both simulated
+//! and with real processes. It also checks that leadership is stable under CPU starvation, and compares fixed timeouts
+//! with phi accrual failure detection.
 
 mod plot;
 
@@ -15,54 +16,53 @@ use e2e::process::Process;
 use e2e::{Group, GroupOptions};
 use operator_api::{MemberStatus, Role};
 
-use crate::results::Keeper;
+use crate::results::ResultWriter;
 use crate::results::elections::{Counts, Results, Setting, Starved};
-use crate::results::suspicion::{Network, Patience};
+use crate::results::suspicion::{DetectorResult, Network};
 
 /// Measures elections.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The members' time-outs: the shortest and the longest silence in milliseconds after which a member stands for
-    /// election, or a profile.
+    /// Election timeouts to measure: a range in milliseconds such as `150-300`, or a timing profile.
     #[arg(long, value_delimiter = ',', default_values_t = SETTINGS.map(str::to_owned))]
     time_outs: Vec<String>,
-    /// Number of elections in virtual time for each of them.
+    /// Number of simulated elections per timeout setting.
     #[arg(long, default_value_t = 1000)]
     simulated: u64,
-    /// Number of elections of real processes for each of them.
+    /// Number of elections with real processes per timeout setting.
     #[arg(long, default_value_t = 100)]
     real: usize,
-    /// Seconds for which leadership is watched on busy processors.
+    /// Duration of the CPU starvation test, in seconds.
     #[arg(long, default_value_t = 60)]
     starved: u64,
-    /// Hours on each modelled network.
+    /// Simulated hours per network model.
     #[arg(long, default_value_t = 20)]
     hours: u64,
-    /// The program `simulation`.
+    /// Path of the `simulation` binary.
     #[arg(long)]
     simulation: PathBuf,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
-/// The time-outs of the Raft paper, and both profiles.
+/// The election timeouts of the Raft paper, and both timing profiles.
 const SETTINGS: [&str; 8] = [
     "150-150", "150-151", "150-155", "150-175", "150-200", "150-300", "lan", "edge",
 ];
 
-/// Groups whose leaders are killed in turn. A killed member is back after a second or more, and the others need not wait
-/// for that.
+/// Number of groups whose leaders are killed in turn. A killed member needs a second or more to restart, and the other
+/// groups are measured meanwhile.
 const GROUPS: usize = 4;
 
-/// Busy loops beside the members.
+/// Number of busy loops that compete with the members for CPU.
 const LOOPS: usize = 30;
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let Arguments {
-        simulation, keeper, ..
+        simulation, writer, ..
     } = &arguments;
     let networks = model(simulation, arguments.hours)?;
-    println!("{}", keeper.keep(&networks)?);
+    println!("{}", writer.save(&networks)?);
     let in_virtual_time = arguments.time_outs.iter().map(|time_outs| {
         let (simulated, messages) = simulate(simulation, time_outs, arguments.simulated)?;
         anyhow::Ok(Setting {
@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         })
     });
     let mut settings = in_virtual_time.collect::<anyhow::Result<Vec<_>>>()?;
-    println!("Real processes follow: this machine should do nothing else.");
+    println!("Measuring real processes now: keep this machine otherwise idle.");
     for setting in &mut settings {
         setting.real = kill_leaders(&setting.time_outs, arguments.real)?;
         println!("{}: measured", setting.time_outs);
@@ -82,11 +82,11 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         settings,
         starved: starve(arguments.starved)?,
     };
-    println!("{}", keeper.keep(&results)?);
-    plot::plot(&keeper.results.join("elections.svg"), &results.settings)
+    println!("{}", writer.save(&results)?);
+    plot::plot(&writer.results.join("elections.svg"), &results.settings)
 }
 
-/// What the simulation prints: a line of words for each result.
+/// Runs the simulation and returns its output: one line per result, split into words.
 fn ask(simulation: &Path, arguments: [&str; 2], time_outs: &str) -> anyhow::Result<Vec<Vec<String>>> {
     let mut command = Command::new(simulation);
     command.args(arguments).env("QUORATE_TIME_OUTS", time_outs);
@@ -99,12 +99,12 @@ fn ask(simulation: &Path, arguments: [&str; 2], time_outs: &str) -> anyhow::Resu
     Ok(said.lines().map(words).collect())
 }
 
-/// Milliseconds and messages of elections in virtual time.
+/// Simulates elections, and returns histograms of their duration in milliseconds and of their message count.
 fn simulate(simulation: &Path, time_outs: &str, trials: u64) -> anyhow::Result<(Counts, Counts)> {
     let (mut missed, mut messages) = (Counts::new(), Counts::new());
     for line in ask(simulation, ["--elections", &trials.to_string()], time_outs)? {
         let [ms, sent] = line.as_slice() else {
-            anyhow::bail!("the simulation says {line:?}: a time and a number of messages are expected");
+            anyhow::bail!("the simulation printed {line:?}: expected a time and a message count");
         };
         *missed.entry(ms.parse()?).or_default() += 1;
         *messages.entry(sent.parse()?).or_default() += 1;
@@ -112,15 +112,15 @@ fn simulate(simulation: &Path, time_outs: &str, trials: u64) -> anyhow::Result<(
     Ok((missed, messages))
 }
 
-/// Fixed time-outs and suspicion by degrees on each network.
+/// Compares fixed timeouts with phi accrual on each network model.
 fn model(simulation: &Path, hours: u64) -> anyhow::Result<Vec<Network>> {
     let lines = ask(simulation, ["--suspicion", &hours.to_string()], "lan")?;
-    let patience = |line: &[String]| -> anyhow::Result<Patience> {
+    let detector = |line: &[String]| -> anyhow::Result<DetectorResult> {
         let number = |at: usize| -> anyhow::Result<f64> {
             let word = line.get(at).context("a number is missing")?;
-            word.parse().with_context(|| format!("`{word}` is no number"))
+            word.parse().with_context(|| format!("`{word}` is not a number"))
         };
-        Ok(Patience {
+        Ok(DetectorResult {
             needless: number(2)?,
             missed_p50: number(3)?,
             missed_p99: number(4)?,
@@ -131,14 +131,14 @@ fn model(simulation: &Path, hours: u64) -> anyhow::Result<Vec<Network>> {
         .map(|pair| {
             Ok(Network {
                 name: pair[0][0].to_lowercase(),
-                fixed: patience(&pair[0])?,
-                by_degrees: patience(&pair[1])?,
+                fixed: detector(&pair[0])?,
+                by_degrees: detector(&pair[1])?,
             })
         })
         .collect()
 }
 
-/// Kills leaders of real processes, and counts the milliseconds until others had committed.
+/// Kills the leaders of real groups, and returns a histogram of the milliseconds until a new leader commits.
 fn kill_leaders(time_outs: &str, trials: usize) -> anyhow::Result<Counts> {
     let start = |_| {
         Group::start_with(GroupOptions {
@@ -156,8 +156,11 @@ fn kill_leaders(time_outs: &str, trials: usize) -> anyhow::Result<Counts> {
         let killed = now();
         group.kill(&leader)?;
         while !has_successor(group, &leader) {
-            ensure!(killed.elapsed() < PATIENCE, "nobody leads after {PATIENCE:?}");
-            // Looks cost processor time, which the members need.
+            ensure!(
+                killed.elapsed() < PATIENCE,
+                "no leader was elected within {PATIENCE:?}"
+            );
+            // Polling faster would take CPU time from the members.
             std::thread::sleep(Duration::from_millis(1));
         }
         *missed
@@ -167,7 +170,8 @@ fn kill_leaders(time_outs: &str, trials: usize) -> anyhow::Result<Counts> {
     Ok(missed)
 }
 
-/// Whether another member leads after `old`. It says so once it has committed an entry of its own.
+/// Whether another member has succeeded `old`. A member reports itself as leader once it has committed an entry of its
+/// own term.
 fn has_successor(group: &Group, old: &MemberStatus) -> bool {
     let leads = |member: MemberStatus| {
         let serves = detail(&member).is_ok_and(|detail| detail.serving);
@@ -176,11 +180,11 @@ fn has_successor(group: &Group, old: &MemberStatus) -> bool {
     group.statuses().into_iter().flatten().any(leads)
 }
 
-/// How often leadership moves among three members while processors are busy.
+/// Counts leader changes among three members under CPU starvation.
 fn starve(seconds: u64) -> anyhow::Result<Starved> {
     let moves = std::thread::spawn(move || -> anyhow::Result<u64> {
-        // Counts for this thread and for what it starts: others on this machine go first.
-        rustix::process::nice(19).context("being nice")?;
+        // Applies to this thread and its children, so that other processes on this machine keep priority.
+        rustix::process::nice(19).context("lowering the priority")?;
         let group = Group::start()?;
         let before = group.leader()?.term;
         let busy = |number: usize| {

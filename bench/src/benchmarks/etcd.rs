@@ -1,4 +1,4 @@
-//! Benchmark: the key-value store behind etcd's API, beside etcd in the same run, by etcd's own load generator.
+//! Benchmark: Quorate's etcd API compared with etcd in the same run, using etcd's own load generator.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,43 +11,43 @@ use e2e::process::processor_time;
 use serde::Deserialize;
 
 use crate::cost::{allow_many_files, largest_resident_mib};
-use crate::results::Keeper;
-use crate::results::etcd::{Measured, Pair, Results};
+use crate::results::ResultWriter;
+use crate::results::etcd::{EtcdMeasurement, Pair, Results};
 
 /// How many keys are written.
 const KEYS: &str = "10000";
 /// The key that is read.
 const READ_KEY: &str = "greeting";
 
-/// Puts, reads and watchers, as etcd's project measures them.
+/// Measures puts, reads and watches with etcd's `benchmark` tool.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Number of rounds, of which the median counts.
+    /// Number of runs per case; the median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Puts of 1,000 clients in each round, and as many reads; one client does a twentieth.
+    /// Number of puts, and of reads, per run with 1,000 clients. The single-client case does a twentieth.
     #[arg(long, default_value_t = 100_000)]
     puts: usize,
     /// Puts on 10,000 keys before memory is measured.
     #[arg(long, default_value_t = 250_000)]
     fill: usize,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
-/// Both stores, and what is asked of them.
+/// The two running stores and etcd's tools.
 struct Bench {
     quorate: RunningStore,
     etcd: RunningStore,
-    /// The folder of etcd's programs.
+    /// The directory of etcd's binaries.
     programs: PathBuf,
 }
 
-/// Many clients at the leader, who share connections.
+/// Many clients that share connections to the leader.
 const MANY: [&str; 3] = ["--clients=1000", "--conns=100", "--target-leader"];
 /// One client at the leader.
 const ONE: [&str; 1] = ["--target-leader"];
-/// A client for each stream of watchers.
+/// One client per watch stream.
 const WATCHERS: [&str; 2] = ["--clients=100", "--conns=100"];
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -65,7 +65,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             &["--consistency", consistency],
         )
     };
-    // Each put is told to a hundred watchers.
+    // Each put notifies a hundred watchers.
     let watched = words(
         &[
             "watch",
@@ -92,7 +92,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             memory(&puts(arguments.fill))?
         },
     };
-    println!("\n{}", arguments.keeper.keep(&results)?);
+    println!("\n{}", arguments.writer.save(&results)?);
     Ok(())
 }
 
@@ -100,10 +100,10 @@ fn words(first: &[&str], then: &[&str]) -> Vec<String> {
     first.iter().chain(then).map(|word| (*word).to_owned()).collect()
 }
 
-/// How long after a compaction memory is measured. Both stores give it back bit by bit.
+/// Delay between a compaction and the memory measurement. Both stores release memory gradually.
 const REST: Duration = Duration::from_secs(20);
 
-/// What new stores take after these puts and a compaction, in MiB.
+/// Memory of fresh stores after these puts and a compaction, in MiB.
 fn memory(puts: &[String]) -> anyhow::Result<Pair<f64>> {
     let bench = Bench::start()?;
     bench.on_both(|store| {
@@ -143,11 +143,16 @@ impl Bench {
         })
     }
 
-    /// Puts a load on the stores in turn; of each the median counts.
-    fn rounds(&self, rounds: usize, clients: &[&str], load: &[String]) -> anyhow::Result<Pair<Measured>> {
+    /// Loads the stores alternately, and returns the median run of each.
+    fn rounds(
+        &self,
+        rounds: usize,
+        clients: &[&str],
+        load: &[String],
+    ) -> anyhow::Result<Pair<EtcdMeasurement>> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for round in 0..rounds {
-            // Neither always finds the machine warm.
+            // Alternate the order, so that neither store always runs on a warm machine.
             if round % 2 == 0 {
                 ours.push(self.load(&self.quorate, clients, load)?);
                 theirs.push(self.load(&self.etcd, clients, load)?);
@@ -163,15 +168,20 @@ impl Bench {
     }
 
     /// Puts a load on one store.
-    fn load(&self, store: &RunningStore, clients: &[&str], load: &[String]) -> anyhow::Result<Measured> {
+    fn load(
+        &self,
+        store: &RunningStore,
+        clients: &[&str],
+        load: &[String],
+    ) -> anyhow::Result<EtcdMeasurement> {
         let mut benchmark = self.command("benchmark", store);
         benchmark.arg("--precise").args(clients).args(load);
-        let processor =
-            || -> anyhow::Result<Duration> { store.pids.iter().copied().map(processor_time).sum() };
-        let before = processor()?;
-        let told = stdout_of(benchmark)?;
-        let spent = processor()? - before;
-        let measured = Measured::of_report(&told, spent).with_context(|| format!("no figures in {told}"))?;
+        let cpu = || -> anyhow::Result<Duration> { store.pids.iter().copied().map(processor_time).sum() };
+        let before = cpu()?;
+        let output = stdout_of(benchmark)?;
+        let spent = cpu()? - before;
+        let measured =
+            EtcdMeasurement::of_report(&output, spent).with_context(|| format!("no figures in {output}"))?;
         println!("{} {}: {measured:?}", store.kind.name(), load.join(" "));
         Ok(measured)
     }
@@ -182,7 +192,7 @@ impl Bench {
         stdout_of(etcdctl)
     }
 
-    /// A program of etcd's that is to speak to this store.
+    /// Returns a command that runs one of etcd's tools against this store.
     fn command(&self, program: &str, store: &RunningStore) -> Command {
         let endpoints = store.members.iter().map(|port| format!("127.0.0.1:{port}"));
         let mut command = Command::new(self.programs.join(program));
@@ -191,18 +201,18 @@ impl Bench {
     }
 }
 
-/// What a program printed, which is to end well.
+/// Runs a command, which must succeed, and returns its standard output.
 fn stdout_of(mut command: Command) -> anyhow::Result<String> {
     let output = command.output().with_context(|| format!("running {command:?}"))?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    // The rest of the errors are progress bars.
+    // The earlier lines of stderr are progress bars.
     let last = errors.lines().last().unwrap_or_default();
     ensure!(output.status.success(), "{command:?}: {}: {last}", output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn median(mut rounds: Vec<Measured>) -> anyhow::Result<Measured> {
+fn median(mut rounds: Vec<EtcdMeasurement>) -> anyhow::Result<EtcdMeasurement> {
     rounds.sort_by(|one, other| one.per_second.total_cmp(&other.per_second));
     let middle = rounds.len() / 2;
-    rounds.into_iter().nth(middle).context("no round was measured")
+    rounds.into_iter().nth(middle).context("no run was measured")
 }

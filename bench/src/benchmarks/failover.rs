@@ -1,9 +1,8 @@
-//! Benchmark: how long a Service's address is without an answer
-//! when its leader is lost, on a real Kubernetes.
+//! Benchmark: the downtime of a Kubernetes Service when its leader fails.
 //!
-//! Each trial asks the leader's Service every 10 ms, from outside the pod network, at the node port of a node
-//! that is not the leader's. The result is the longest time between two good answers. It is divided at the
-//! moment when a member began to lead (its own status), and when the API server told the new route (a watch).
+//! Each trial sends a request every 10 ms from outside the pod network, to the node port of a node other than the
+//! leader's. The downtime is the longest gap between two successful responses. It is split at the moment when a member
+//! became leader (from its status) and when the API server published the new EndpointSlice (from a watch).
 
 mod probe;
 mod report;
@@ -18,13 +17,13 @@ use e2e::clock::now;
 use e2e::kubernetes::faults::{CutNode, PausedPod, kill_pod, kill_processes};
 use e2e::kubernetes::{ADMIN_PORT, Cluster, KvCluster, Operator, PATIENCE, Resource, Space, TftpCluster};
 
-use crate::results::Keeper;
+use crate::results::ResultWriter;
 use crate::results::failover::{Fault, Service, Trial};
-use probe::{Asked, Probe, Request};
+use probe::{Probe, ProbeTarget, Request};
 use report::{plot, summary};
 use route::{Election, Route};
 
-/// How long the leader's Service is without an answer, by what happens to the leader.
+/// Measures the downtime of the leader's Service for several kinds of leader failure.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Number of trials for each fault and service, with the operator and again without it.
@@ -40,7 +39,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     with_operator_only: bool,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
 const GROUPS: &str = r#"
@@ -55,21 +54,21 @@ metadata: {name: settings}
 spec: {replicas: 3, service: {type: NodePort}}
 "#;
 
-/// A trial that goes wrong for another reason than its fault is left out. More of them than this end the run.
+/// A trial that fails for a reason other than its injected fault is discarded. More than this many abort the run.
 const BROKEN_MAX: u32 = 10;
 
-/// Good answers before the fault, and after it.
+/// Number of successful responses required before the fault, and again after it.
 const ANSWERS_AROUND: usize = 20;
 
-/// After this time every node leads to the new leader, since kube-proxy writes once a second. Before, the old
-/// leader may hide that a node does not, as long as it lives.
+/// After this time every node routes to the new leader, since kube-proxy syncs once a second. Until then a surviving
+/// old leader can hide a stale route.
 const ROUTES_SETTLE: Duration = Duration::from_millis(1500);
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let trials = measure(&arguments)?;
-    println!("\n{}", arguments.keeper.keep(&trials)?);
+    println!("\n{}", arguments.writer.save(&trials)?);
     for service in [Service::Tftp, Service::Kv] {
-        plot(&arguments.keeper.results, service, &trials)?;
+        plot(&arguments.writer.results, service, &trials)?;
     }
     Ok(())
 }
@@ -104,16 +103,16 @@ fn measure(arguments: &Arguments) -> anyhow::Result<Vec<Trial>> {
                 &mut trials,
                 &mut broken,
             )?;
-            // Results are written after each block, so that a run that ends early leaves some.
-            arguments.keeper.keep(&trials)?;
+            // Save after each block, so that an aborted run leaves partial results.
+            arguments.writer.save(&trials)?;
         }
     }
     drop(operator);
-    println!("{broken} trials went wrong and are not among these");
+    println!("{broken} trials failed for other reasons and were discarded");
     Ok(trials)
 }
 
-/// All trials of one fault, the services taking turns.
+/// Runs all trials of one fault, alternating between the services.
 fn block(
     arguments: &Arguments,
     (fault, operator): (Fault, bool),
@@ -121,7 +120,7 @@ fn block(
     trials: &mut Vec<Trial>,
     broken: &mut u32,
 ) -> anyhow::Result<()> {
-    // Each block has watches of its own, because the API server ends a watch after half an hour.
+    // Each block starts new watches, because the API server closes a watch after half an hour.
     let benches = [
         Bench::new(boot, Service::Tftp)?,
         Bench::new(settings, Service::Kv)?,
@@ -138,7 +137,7 @@ fn block(
                     let (service, fault) = (bench.service.name(), fault.name());
                     println!("{number:3} {service} {fault}: NOT MEASURED: {error:#}");
                     *broken += 1;
-                    ensure!(*broken <= BROKEN_MAX, "{broken} trials went wrong");
+                    ensure!(*broken <= BROKEN_MAX, "{broken} trials failed for other reasons");
                 }
             }
         }
@@ -241,10 +240,10 @@ impl<'a> Bench<'a> {
             .context("reading a node's address")
     }
 
-    fn asked(&self) -> Asked {
+    fn asked(&self) -> ProbeTarget {
         match self.service {
-            Service::Tftp => Asked::File("probe".to_owned()),
-            Service::Kv => Asked::Key("probe".to_owned()),
+            Service::Tftp => ProbeTarget::File("probe".to_owned()),
+            Service::Kv => ProbeTarget::Key("probe".to_owned()),
         }
     }
 
@@ -280,7 +279,7 @@ impl<'a> Bench<'a> {
 
 enum Undo<'a> {
     Nothing,
-    /// Replaces the pod: the kubelet would let a container that is killed again and again wait for minutes.
+    /// Replaces the pod, because the kubelet backs off for minutes from a container that is killed often.
     Replace(String),
     Continue(PausedPod<'a>),
     Heal(CutNode<'a>),
@@ -300,8 +299,8 @@ impl Undo<'_> {
     }
 }
 
-/// The longest time between two good answers that ended after `since`. Answers after the last request was
-/// sent do not count: a lost request that waits for its repetition is no silence of the Service.
+/// The longest gap between two successful responses that ends after `since`. Responses after the last request was sent
+/// are ignored: a lost request that waits for its retransmission is not downtime.
 fn longest_gap(requests: &[Request], since: Instant) -> (Instant, Instant) {
     let Some(asked_until) = requests.iter().map(|request| request.sent).max() else {
         return (since, since);

@@ -1,4 +1,4 @@
-//! Benchmark: how fast a large file comes over HTTP, beside nginx in the same run.
+//! Benchmark: HTTP download throughput of a large file, compared with nginx in the same run.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,10 +16,10 @@ use e2e::process::{Process, processor_time};
 use e2e::{Group, GroupOptions};
 use rustix::process::Signal;
 
-use crate::account::Account;
-use crate::results::Keeper;
+use crate::cgroup::Cgroup;
+use crate::results::ResultWriter;
 use crate::results::http_throughput::Case;
-use crate::results::tftp_throughput::Side;
+use crate::results::tftp_throughput::Throughput;
 
 /// Downloads a file with one client and with many at once.
 #[derive(Args)]
@@ -30,20 +30,20 @@ pub(crate) struct Arguments {
     /// Numbers of clients that download at once.
     #[arg(long, value_delimiter = ',', default_value = "1,50")]
     clients: Vec<usize>,
-    /// Number of rounds, of which the median counts.
+    /// Number of runs per case; the median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// The program `nginx`.
+    /// Path of the `nginx` binary.
     #[arg(long)]
     reference: PathBuf,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
 /// A running nginx, with its defaults and `sendfile`. Dropping it stops it.
 struct Nginx {
     port: u16,
-    account: Account,
+    cgroup: Cgroup,
     process: Process,
 }
 
@@ -60,21 +60,21 @@ impl Nginx {
              server {{ listen 127.0.0.1:{port}; root {root}; }} }}\n"
         );
         fs::write(&configuration, text).context("writing nginx's configuration")?;
-        let account = Account::open()?;
-        let mut command = account.command(program);
+        let cgroup = Cgroup::open()?;
+        let mut command = cgroup.command(program);
         command.arg("-e").arg(configuration.with_file_name("errors"));
         command.arg("-c").arg(&configuration);
         let process = Process::start("nginx", command, configuration.with_extension("output"))?;
         Ok(Self {
             port,
-            account,
+            cgroup,
             process,
         })
     }
 }
 
 impl Drop for Nginx {
-    /// Asks it to end: its workers would outlive a killed one.
+    /// Stops nginx gracefully, because its workers would survive a SIGKILL of the master process.
     fn drop(&mut self) {
         self.process.signal(Signal::TERM).ok();
         self.process.wait(PATIENCE).ok();
@@ -82,12 +82,12 @@ impl Drop for Nginx {
 }
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let place = tempfile::tempdir().context("making a directory")?;
-    // nginx's workers are another user's.
+    let place = tempfile::tempdir().context("creating a directory")?;
+    // nginx's workers run as another user.
     fs::set_permissions(place.path(), fs::Permissions::from_mode(0o755)).context("opening the directory")?;
     let content = random_bytes(1, arguments.size * MIB);
     fs::write(place.path().join("image"), &content).context("writing the file")?;
-    // Both have as many processors as they want: one member serves, as one nginx does.
+    // Neither server is limited in CPUs. One member is compared with one nginx.
     let group = Group::start_with(GroupOptions {
         replicas: 1,
         ..GroupOptions::default()
@@ -105,30 +105,30 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
                 processor_time(member)
             })?);
             theirs.push(measure(nginx.port, clients, megabytes, || {
-                nginx.account.processor_time()
+                nginx.cgroup.cpu_time()
             })?);
         }
         let case = Case {
             clients,
-            quorate: Side::median(&ours),
-            nginx: Side::median(&theirs),
+            quorate: Throughput::median(&ours),
+            nginx: Throughput::median(&theirs),
         };
         println!("{case:?}");
         cases.push(case);
     }
-    println!("\n{}", arguments.keeper.keep(&cases)?);
+    println!("\n{}", arguments.writer.save(&cases)?);
     Ok(())
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+#[expect(clippy::cast_precision_loss, reason = "a rate for display")]
 fn measure(
     port: u16,
     clients: usize,
     bytes: usize,
     used: impl Fn() -> anyhow::Result<Duration>,
-) -> anyhow::Result<Side> {
+) -> anyhow::Result<Throughput> {
     let url = format!("http://127.0.0.1:{port}/image");
-    eventually("the server answers", PATIENCE, || {
+    eventually("the server responds", PATIENCE, || {
         let answered = Command::new("curl")
             .args(["-sSfI", "-o", "/dev/null", &url])
             .status()?;
@@ -154,8 +154,8 @@ fn measure(
     }
     let (took, used) = (started.elapsed(), used()?.saturating_sub(before));
     let megabytes = (bytes * clients) as f64 / 1e6;
-    Ok(Side {
+    Ok(Throughput {
         megabytes_a_second: megabytes / took.as_secs_f64(),
-        megabytes_a_processor_second: megabytes / used.as_secs_f64().max(0.01),
+        megabytes_per_cpu_second: megabytes / used.as_secs_f64().max(0.01),
     })
 }

@@ -1,6 +1,6 @@
-//! Benchmark: a Kubernetes whose API server keeps its objects in either store, each of three members that sync their disks.
+//! Benchmark: Kubernetes with Quorate or etcd as its datastore, each with three members and fsync enabled.
 //!
-//! The pods are on a node that runs nothing, so that the control plane and its store are what is measured.
+//! The pods are scheduled on a fake node, so that only the control plane and its datastore are measured.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Stdio};
@@ -20,10 +20,10 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::results::Keeper;
+use crate::fake_node::FakeNode;
+use crate::results::ResultWriter;
 use crate::results::etcd::Pair;
-use crate::results::kubernetes::{Loss, Round};
-use crate::stand_ins::StandIns;
+use crate::results::kubernetes::{Round, WriteOutage};
 
 /// Starts pods on a Kubernetes with either store, and kills the store's leader while objects are written.
 #[derive(Args)]
@@ -31,42 +31,42 @@ pub(crate) struct Arguments {
     /// Number of new clusters for each store.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Pods that are started in each.
+    /// Number of pods to start in each cluster.
     #[arg(long, default_value_t = 1000)]
     pods: u64,
-    /// How often each loses its store's leader.
+    /// How often the datastore's leader is killed in each cluster.
     #[arg(long, default_value_t = 10)]
     kills: usize,
-    /// Measures the cluster of KUBECONFIG, and prints its round. The program starts itself so.
+    /// Measures the cluster of KUBECONFIG and prints the result as JSON. The benchmark runs itself with this flag.
     #[arg(long, hide = true)]
     beside: bool,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
-/// The name of the clusters that are measured: not that of the usual one.
+/// Name of the measured clusters, distinct from that of the test cluster.
 const CLUSTER: &str = "stores";
 
-/// Pods that are started before any are measured, so that all programs are warm.
+/// Number of pods started before the measurement, to warm up the control plane.
 const WARM_PODS: u64 = 50;
 
-/// Objects that are written at a time, each again and again.
+/// Number of concurrent writers, each updating one object in a loop.
 const WRITERS: usize = 8;
 
-/// Between two tries to write: a refusal comes at once.
+/// Pause before retrying a write, since rejections return immediately.
 const TRY_AGAIN: Duration = Duration::from_millis(5);
 
-/// For how long all members are well and all writers go on before the next leader is killed.
-const STEADY: Duration = Duration::from_secs(2);
+/// How long all members must be healthy and all writers succeed before the next leader is killed.
+const HEALTHY_FOR: Duration = Duration::from_secs(2);
 
-/// Where the store's members answer, in the network of the cluster's own machine.
+/// Endpoints of the datastore's members, in the network namespace of the cluster's host.
 const MEMBERS: [&str; 3] = [
     "http://127.0.0.1:2380",
     "http://127.0.0.1:2381",
     "http://127.0.0.1:2382",
 ];
 
-/// Where all objects of this program are.
+/// The namespace of all objects that this benchmark creates.
 const NAMESPACE: &str = "default";
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         etcd: Vec::new(),
     };
     for round in 0..arguments.rounds {
-        // Neither always finds the machine warm.
+        // Alternate the order, so that neither store always runs on a warm machine.
         let mut stores = [Store::Quorate, Store::Etcd];
         stores.rotate_left(round % 2);
         for store in stores {
@@ -91,11 +91,11 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             }
         }
     }
-    println!("\n{}", arguments.keeper.keep(&results)?);
+    println!("\n{}", arguments.writer.save(&results)?);
     Ok(())
 }
 
-/// Starts a cluster, runs this program beside it, and ends the cluster.
+/// Starts a cluster, runs this binary in its network namespace, and stops the cluster.
 fn on_new_cluster(store: Store) -> anyhow::Result<Round> {
     let cluster = |words: &[&str]| -> anyhow::Result<Command> {
         let mut command = Command::new(source_root().join("e2e/cluster"));
@@ -114,19 +114,19 @@ fn on_new_cluster(store: Store) -> anyhow::Result<Round> {
         "--owner",
         &owner,
     ])?)?;
-    let program = std::env::current_exe().context("finding this program")?;
+    let program = std::env::current_exe().context("finding this binary")?;
     let mut beside = cluster(&["shell"])?;
     beside.arg(program).args(std::env::args_os().skip(1));
-    let told = stdout_of({
+    let output = stdout_of({
         beside.arg("--beside");
         beside
     })?;
     stdout_of(cluster(&["down"])?)?;
-    let last = told.lines().last().unwrap_or_default();
-    serde_json::from_str(last).with_context(|| format!("no results in {told}"))
+    let last = output.lines().last().unwrap_or_default();
+    serde_json::from_str(last).with_context(|| format!("no results in {output}"))
 }
 
-/// What a program printed, which is to end well.
+/// Runs a command, which must succeed, and returns its standard output.
 fn stdout_of(mut command: Command) -> anyhow::Result<String> {
     let output = command.output().with_context(|| format!("running {command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", output.status);
@@ -135,14 +135,14 @@ fn stdout_of(mut command: Command) -> anyhow::Result<String> {
 
 fn measure(arguments: &Arguments) -> anyhow::Result<Round> {
     let cluster = Cluster::connect()?;
-    let _node = StandIns::start(&cluster)?;
+    let _node = FakeNode::start(&cluster)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()
         .context("starting threads")?;
     let api = Arc::new(Proxy::start(&cluster)?);
-    eventually("the proxy answers", PATIENCE, || {
+    eventually("the proxy responds", PATIENCE, || {
         runtime.block_on(api.get("/readyz")).map(drop)?;
         Ok(())
     })?;
@@ -163,14 +163,14 @@ fn measure(arguments: &Arguments) -> anyhow::Result<Round> {
     })
 }
 
-/// Pods that run nothing.
+/// Creates pods on the fake node.
 struct Pods<'a> {
     api: &'a Proxy,
     runtime: &'a Runtime,
 }
 
 impl Pods<'_> {
-    /// Starts so many, and waits until all run.
+    /// Starts `count` pods and waits until all are running.
     fn start(&self, name: &str, count: u64) -> anyhow::Result<()> {
         let deployments = format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments");
         let labels = json!({"app": name});
@@ -178,7 +178,7 @@ impl Pods<'_> {
             "metadata": {"name": name},
             "spec": {"replicas": count, "selector": {"matchLabels": labels}, "template": {
                 "metadata": {"labels": labels},
-                "spec": {"nodeSelector": StandIns::selector(), "containers": [{"name": "none", "image": "none"}]},
+                "spec": {"nodeSelector": FakeNode::selector(), "containers": [{"name": "none", "image": "none"}]},
             }},
         });
         self.runtime
@@ -198,17 +198,17 @@ impl Pods<'_> {
             .block_on(async { self.api.get(path).await?.text().await })?)
     }
 
-    fn request_times(&self) -> anyhow::Result<Times> {
+    fn request_times(&self) -> anyhow::Result<LatencyHistogram> {
         Ok(times(&self.read("/metrics")?))
     }
 }
 
-/// How many requests took at most so long, since the API server's start.
-type Times = BTreeMap<Duration, f64>;
+/// Cumulative histogram of request durations since the API server started.
+type LatencyHistogram = BTreeMap<Duration, f64>;
 
-/// Reads them from the API server's metrics. Requests that last until somebody ends them do not count.
-fn times(metrics: &str) -> Times {
-    let mut times = Times::new();
+/// Parses the histogram from the API server's metrics, ignoring long-running requests such as watches.
+fn times(metrics: &str) -> LatencyHistogram {
+    let mut times = LatencyHistogram::new();
     for line in metrics.lines() {
         let Some((labels, count)) = line
             .strip_prefix("apiserver_request_duration_seconds_bucket{")
@@ -225,7 +225,7 @@ fn times(metrics: &str) -> Times {
             .contains(&label("verb"));
         let most = label("le").and_then(|most| most.parse::<f64>().ok());
         if let (false, Some(most), Ok(count)) = (lasts, most, count.parse::<f64>()) {
-            // The last bucket has no end.
+            // The last bucket is unbounded.
             let most = Duration::try_from_secs_f64(most).unwrap_or(Duration::MAX);
             *times.entry(most).or_default() += count;
         }
@@ -233,9 +233,9 @@ fn times(metrics: &str) -> Times {
     times
 }
 
-/// Within how many seconds a part of the requests between two looks was answered, as Prometheus reckons it: with times that are
-/// spread evenly in each bucket.
-fn quantile(before: &Times, after: &Times, part: f64) -> Option<f64> {
+/// The latency quantile, in seconds, of the requests between two scrapes. Interpolates linearly within a bucket, as
+/// Prometheus does.
+fn quantile(before: &LatencyHistogram, after: &LatencyHistogram, part: f64) -> Option<f64> {
     let new = |(most, count): (&Duration, &f64)| {
         let former = before.get(most).copied().unwrap_or_default();
         (*most, count - former)
@@ -258,7 +258,7 @@ fn quantile(before: &Times, after: &Times, part: f64) -> Option<f64> {
     None
 }
 
-/// A write that succeeded in the end.
+/// A write that succeeded, possibly after retries.
 #[derive(Clone, Copy)]
 struct Write {
     writer: usize,
@@ -266,13 +266,13 @@ struct Write {
     done: Instant,
 }
 
-/// Kills the store's leader again and again, while objects are written.
+/// Kills the datastore's leader several times while objects are written.
 fn lose_leaders(
     cluster: &Cluster,
     api: &Arc<Proxy>,
     runtime: &Runtime,
     kills: usize,
-) -> anyhow::Result<Vec<Loss>> {
+) -> anyhow::Result<Vec<WriteOutage>> {
     let (writes, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
     let mut writers = JoinSet::new();
     for number in 0..WRITERS {
@@ -280,10 +280,10 @@ fn lose_leaders(
         writers.spawn_on(write_on(api, number, writes, stop), runtime.handle());
     }
     let mut losses = Vec::new();
-    let mut since = steady(runtime, &writes)?;
+    let mut since = await_healthy(runtime, &writes)?;
     for _ in 0..kills {
         cluster.lab(&["lose-leader"])?;
-        let next = steady(runtime, &writes)?;
+        let next = await_healthy(runtime, &writes)?;
         losses.push(loss(&lock(&writes), since, next).context("nothing was written")?);
         since = next;
     }
@@ -292,7 +292,7 @@ fn lose_leaders(
     Ok(losses)
 }
 
-/// Changes an object again and again.
+/// Updates one object in a loop.
 async fn write_on(api: Arc<Proxy>, number: usize, writes: Arc<Mutex<Vec<Write>>>, stop: Arc<AtomicBool>) {
     let maps = format!("/api/v1/namespaces/{NAMESPACE}/configmaps");
     let name = format!("written-{number}");
@@ -317,9 +317,9 @@ async fn write_on(api: Arc<Proxy>, number: usize, writes: Arc<Mutex<Vec<Write>>>
     }
 }
 
-/// Waits until all members of the store and all writers have been well for a while. Returns when that was.
-fn steady(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Result<Instant> {
-    eventually("the store is whole", PATIENCE, || {
+/// Waits until all members and all writers have been healthy for a while, and returns that moment.
+fn await_healthy(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Result<Instant> {
+    eventually("all members of the datastore are healthy", PATIENCE, || {
         for member in MEMBERS {
             let health =
                 runtime.block_on(async { reqwest::get(format!("{member}/health")).await?.text().await })?;
@@ -327,21 +327,24 @@ fn steady(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Result<Insta
         }
         Ok(())
     })?;
-    // The API server may still wait for an answer of the lost leader.
+    // The API server may still be waiting for a response from the killed leader.
     let whole = now();
     eventually("all objects are written again", PATIENCE, || {
         let writes = lock(writes);
         let new = writes.iter().filter(|write| write.begun > whole);
         let writers: BTreeSet<_> = new.map(|write| write.writer).collect();
-        ensure!(writers.len() == WRITERS, "of {WRITERS} only {writers:?}");
+        ensure!(
+            writers.len() == WRITERS,
+            "of {WRITERS} writers only {writers:?} succeeded"
+        );
         Ok(())
     })?;
-    std::thread::sleep(STEADY);
+    std::thread::sleep(HEALTHY_FOR);
     Ok(now())
 }
 
-/// What the writers saw between two moments.
-fn loss(writes: &[Write], since: Instant, until: Instant) -> Option<Loss> {
+/// Computes the write outage and the slowest write between `since` and `until`.
+fn loss(writes: &[Write], since: Instant, until: Instant) -> Option<WriteOutage> {
     let mut seen: Vec<_> = writes
         .iter()
         .filter(|write| write.done > since && write.done <= until)
@@ -350,7 +353,7 @@ fn loss(writes: &[Write], since: Instant, until: Instant) -> Option<Loss> {
     let gaps = seen.windows(2).map(|pair| pair[1].done - pair[0].done);
     let took = seen.iter().map(|write| write.done - write.begun);
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
-    Some(Loss {
+    Some(WriteOutage {
         pause_ms: ms(gaps.max()?),
         slowest_ms: ms(took.max()?),
     })
@@ -372,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn quantile_is_that_of_the_requests_between_two_looks() {
+    fn quantile_covers_the_requests_between_two_scrapes() {
         let (before, after) = (times(&metrics(10)), times(&metrics(30)));
         let half = quantile(&before, &after, 0.5).unwrap();
         assert!((half - 0.15).abs() < 1e-9, "{half}");

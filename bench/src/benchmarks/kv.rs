@@ -1,4 +1,4 @@
-//! Benchmark: the key-value store beside etcd, in the same run, by the same load generator.
+//! Benchmark: the key-value store compared with etcd, in the same run and with the same load generator.
 
 mod plot;
 
@@ -14,21 +14,20 @@ use crate::cost::{Counters, Machine, allow_many_files, largest_resident_mib, loa
 use crate::kv_load::generator::{self, Load, Mix, Outcome, Pace, Protocol, Until};
 use crate::kv_load::grpc::Api;
 use crate::kv_load::wire::Operation;
-use crate::results::Keeper;
-use crate::results::kv::{Case, Measured, Results};
+use crate::results::ResultWriter;
+use crate::results::kv::{Case, KvMeasurement, Results};
 use plot::plot_over_time;
 
-/// Measures the key-value store beside etcd: 1 to 1,000 clients, fixed rates, memory, disk and processor
-/// time.
+/// Compares the key-value store with etcd: 1 to 1,000 clients, fixed rates, memory, disk writes and CPU time.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The program `etcd`; without it only Quorate is measured.
+    /// Path of the `etcd` binary. Without it only Quorate is measured.
     #[arg(long)]
     reference: Option<PathBuf>,
     #[command(flatten)]
-    keeper: Keeper,
-    /// Lets Quorate's clients speak gRPC over a hundred shared connections, as etcd's do, not HTTP/1.1 on one
-    /// each. A thousand clients get about as many puts a second either way.
+    writer: ResultWriter,
+    /// Uses gRPC over 100 shared connections for Quorate, as for etcd, instead of one HTTP/1.1 connection per client.
+    /// With 1,000 clients the put rate is about the same either way.
     #[arg(long)]
     grpc: bool,
     /// Runs for a few minutes only: three members, short phases.
@@ -38,7 +37,7 @@ pub(crate) struct Arguments {
     /// `none` runs none.
     #[arg(long, default_value = "")]
     only: String,
-    /// Members of a group, one number for each group size.
+    /// Group sizes to measure.
     #[arg(long, value_delimiter = ',', default_values_t = [3, 5])]
     members: Vec<u16>,
     /// Seconds that each case is measured, after one second of warm-up.
@@ -113,15 +112,15 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
         cases,
         rates,
     };
-    println!("\n{}", arguments.keeper.keep(&results)?);
+    println!("\n{}", arguments.writer.save(&results)?);
     let figures: Vec<_> = results.rates.iter().map(figure).collect();
     if figures.is_empty() {
         return Ok(());
     }
-    plot_over_time(&arguments.keeper.results.join("kv-rates.svg"), &figures)
+    plot_over_time(&arguments.writer.results.join("kv-rates.svg"), &figures)
 }
 
-/// Which members are asked.
+/// The members that receive the requests.
 #[derive(Debug, Clone, Copy)]
 enum Target {
     Leader,
@@ -130,8 +129,7 @@ enum Target {
 
 struct Bench<'a> {
     arguments: &'a Arguments,
-    /// Number of cases so far. The stores take turns in going first,
-    /// so that neither always finds the machine warm.
+    /// Number of cases so far. The stores alternate in going first, so that neither always runs on a warm machine.
     turn: usize,
 }
 
@@ -173,7 +171,7 @@ impl Bench<'_> {
                 measured.per_second,
                 measured.latency.p50,
                 measured.latency.p99,
-                measured.processor_us_per_request,
+                measured.cpu_us_per_request,
                 measured.wrong + measured.lost,
             );
             Ok(measured)
@@ -198,8 +196,13 @@ impl Bench<'_> {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
-fn measure(side: &RunningStore, protocol: Protocol, load: &Load, target: Target) -> anyhow::Result<Measured> {
+#[expect(clippy::cast_precision_loss, reason = "figures for display")]
+fn measure(
+    side: &RunningStore,
+    protocol: Protocol,
+    load: &Load,
+    target: Target,
+) -> anyhow::Result<KvMeasurement> {
     let ports = match target {
         Target::Leader => vec![side.leader],
         Target::All => side.members.clone(),
@@ -213,12 +216,12 @@ fn measure(side: &RunningStore, protocol: Protocol, load: &Load, target: Target)
         Pace::Open(_) => outcome.by_second.clone(),
         Pace::Closed => Vec::new(),
     };
-    Ok(Measured {
+    Ok(KvMeasurement {
         store: side.kind.name().to_owned(),
         per_second: outcome.rate(),
         latency: outcome.latencies.spread(),
-        processor_seconds: cost.processor.as_secs_f64(),
-        processor_us_per_request: cost.processor.as_secs_f64() * 1e6 / requests,
+        cpu_seconds: cost.cpu.as_secs_f64(),
+        cpu_us_per_request: cost.cpu.as_secs_f64() * 1e6 / requests,
         written_kib_per_request: cost.written as f64 / 1024.0 / requests,
         device_kib_per_request: cost.device as f64 / 1024.0 / requests,
         resident_mib: largest_resident_mib(&side.pids)?,

@@ -1,6 +1,6 @@
-//! Benchmark: what an operator needs for a thousand groups of three, on a real API server.
+//! Benchmark: the operator's resource usage with 1,000 groups of three, on a real API server.
 //!
-//! Their three thousand pods are real objects, and stand-ins answer for the members: machines for so many are not there.
+//! The 3,000 pods are real objects on a fake node, which also responds for the members.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use e2e::kubernetes::{Cluster, Operator, PATIENCE, Space};
 use e2e::process::{processor_time, resident_bytes};
 use serde_json::{Value, json};
 
-use crate::results::Keeper;
-use crate::results::operator::{Look, Many};
-use crate::stand_ins::StandIns;
+use crate::fake_node::FakeNode;
+use crate::results::ResultWriter;
+use crate::results::operator::{OperatorUsage, UsageSample};
 
-/// Measures the memory and processor time that an operator needs for many resources.
+/// Measures the operator's memory and CPU time with many resources.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Number of resources.
@@ -25,38 +25,38 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     batch: u64,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
 /// How long one batch of groups may take to be ready.
 const BATCH_WITHIN: Duration = Duration::from_secs(900);
 
-/// Pause between two looks at all groups.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Interval for polling the status of all groups.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// For how long nothing changes: the operator looks at each group six times in it.
+/// Length of the idle period, during which the operator reconciles each group six times.
 const QUIET: Duration = Duration::from_mins(1);
 
-/// The kinds of resources, which take turns.
+/// The resource kinds, used in rotation.
 const KINDS: [&str; 3] = ["TftpCluster", "KvCluster", "AdcHub"];
 
-/// How many groups of the first kind are changed at the end, one after the other, if there are so many.
+/// Maximum number of groups of the first kind that are updated, one by one, at the end.
 const CHANGES: u64 = 20;
 
 #[expect(clippy::cast_precision_loss, reason = "mebibytes of one process")]
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let cluster = Cluster::connect()?;
     Operator::define(&cluster)?;
-    let _pods = StandIns::start(&cluster)?;
+    let _pods = FakeNode::start(&cluster)?;
     let space = Space::new(&cluster, "many")?;
     let operator = Operator::start(&space)?;
     let begun = now();
     let mut looks = Vec::new();
     let mut look = |resources: u64| -> anyhow::Result<()> {
-        let seen = Look {
+        let seen = UsageSample {
             resources,
             memory_mib: resident_bytes(operator.pid())? as f64 / f64::from(1 << 20),
-            processor_seconds: processor_time(operator.pid())?.as_secs_f64(),
+            cpu_seconds: processor_time(operator.pid())?.as_secs_f64(),
             seconds: begun.elapsed().as_secs_f64(),
         };
         println!("{seen:?}");
@@ -79,13 +79,13 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             if ready as u64 == made {
                 return Ok(());
             }
-            // To list so much is work for the machine that all this shares.
-            std::thread::sleep(LOOK_EVERY);
+            // Listing this many objects loads the machine that everything shares.
+            std::thread::sleep(POLL_INTERVAL);
             bail!("{ready} of {made}")
         })?;
         look(made)?;
     }
-    // The last pods have just become ready: what follows from that is no rest yet.
+    // The last pods have only just become ready, and the operator is still reacting to that.
     std::thread::sleep(QUIET);
     look(made)?;
     let asked = operator.requests()?;
@@ -95,18 +95,18 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let change_seconds = (0..CHANGES.min(made.div_ceil(KINDS.len() as u64)))
         .map(|number| change(&space, number))
         .collect::<anyhow::Result<_>>()?;
-    let many = Many {
+    let many = OperatorUsage {
         looks,
         requests_when_quiet: asked,
         quiet_seconds: QUIET.as_secs_f64(),
         change_seconds,
     };
-    println!("{}", arguments.keeper.keep(&many)?);
+    println!("{}", arguments.writer.save(&many)?);
     Ok(())
 }
 
-/// Changes what a group's pods are made of. Returns after how many seconds the API server had their new template; `kubectl` is
-/// part of that.
+/// Changes a group's pod template, and returns the seconds until the API server has the new template, including the run
+/// time of `kubectl`.
 fn change(space: &Space<'_>, number: u64) -> anyhow::Result<f64> {
     let (kind, name) = (KINDS[0], name(number * KINDS.len() as u64));
     let patch = json!({"spec": {"pod": {"annotations": {"changed": "yes"}}}}).to_string();
@@ -133,7 +133,7 @@ fn resource(number: u64) -> Value {
         "spec": {
             "replicas": 3,
             "storage": {"type": "Ephemeral", "size": "256Mi", "whenDeleted": "Delete"},
-            "scheduling": {"nodeSelector": StandIns::selector(), "spread": "Preferred"},
+            "scheduling": {"nodeSelector": FakeNode::selector(), "spread": "Preferred"},
         },
     })
 }

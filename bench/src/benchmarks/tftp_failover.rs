@@ -1,7 +1,7 @@
-//! Benchmark: downloads whose server dies. How many end identical, and how long the client was without data.
+//! Benchmark: how many TFTP downloads survive a server failure, and how long they stall.
 //!
-//! Quorate with three members (the leader killed with SIGKILL at a random block; and leadership handed over
-//! as an operator does) beside Debian's tftpd-hpa under a supervisor, in one run on one machine.
+//! It compares a Quorate group of three with Debian's tftpd-hpa under a supervisor, in one run on one machine.
+//! Quorate's leader either gets SIGKILL at a random block or transfers its leadership.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,16 +16,16 @@ use rand::{RngExt, SeedableRng};
 
 use crate::reference::Reference;
 use crate::report::{milliseconds, plot_distribution};
-use crate::results::Keeper;
+use crate::results::ResultWriter;
 use crate::results::tftp_failover::{Event, Trial, pauses};
 
-/// Measures how many downloads survive the loss of their leader, and how long they are without data.
+/// Measures how many downloads survive a failover, and how long they stall.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Number of downloads during which the leader is killed.
     #[arg(long, default_value_t = 100)]
     downloads: u32,
-    /// Number of downloads during which leadership is handed over.
+    /// Number of downloads during which leadership is transferred.
     #[arg(long, default_value_t = 50)]
     planned: u32,
     /// Number of downloads from the reference server, which is killed meanwhile; 0 leaves it out.
@@ -37,19 +37,18 @@ pub(crate) struct Arguments {
     /// Seed of all random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The reference server, tftpd-hpa's program `in.tftpd`; without it only Quorate is measured.
+    /// Path of tftpd-hpa's `in.tftpd`, the reference server. Without it only Quorate is measured.
     #[arg(long)]
     reference: Option<PathBuf>,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
-/// How long a client may take in all: curl waits 72 s before it repeats itself.
+/// Timeout of a whole download. curl waits 72 s before it retransmits.
 const DOWNLOAD_WITHIN: Duration = Duration::from_secs(150);
 
-/// How long a client of the dead reference server is left to
-/// recover: twice the five seconds of the demonstration.
-const REFERENCE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a client of the killed reference server may try to recover: twice the five seconds of the demonstration.
+const REFERENCE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// systemd's pause before it restarts a service (`RestartSec`, 100 ms unless configured).
 const SUPERVISOR_PAUSE: Duration = Duration::from_millis(100);
@@ -76,8 +75,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
             &mut rng,
         )?);
     }
-    println!("\n{}", arguments.keeper.keep(&trials)?);
-    plot(&arguments.keeper.results.join("tftp-failover.svg"), &trials)
+    println!("\n{}", arguments.writer.save(&trials)?);
+    plot(&arguments.writer.results.join("tftp-failover.svg"), &trials)
 }
 
 fn quorate_trials(arguments: &Arguments, content: &[u8], rng: &mut StdRng) -> anyhow::Result<Vec<Trial>> {
@@ -143,7 +142,7 @@ fn reference_trials(
 ) -> anyhow::Result<Vec<Trial>> {
     let mut server = Reference::start(program)?;
     server.put(NAME, content)?;
-    let scratch = tempfile::tempdir().context("making a directory")?;
+    let scratch = tempfile::tempdir().context("creating a directory")?;
     let local = scratch.path().join("download");
     let mut trials = Vec::new();
     for number in 0..count {
@@ -167,7 +166,7 @@ fn reference_trial(
     std::fs::remove_file(local).ok();
     let mut download = client.start(server.address().port(), NAME, local)?;
     let bytes = at_block * client.block_size() as u64;
-    eventually("the download comes to its random block", PATIENCE, || {
+    eventually("the download reaches the chosen block", PATIENCE, || {
         ensure!(
             download.arrived() >= bytes,
             "{} bytes have arrived",
@@ -180,7 +179,7 @@ fn reference_trial(
     // Not a wait for a state: the supervisor's own pause is part of what is measured.
     std::thread::sleep(SUPERVISOR_PAUSE);
     server.launch()?;
-    let outcome = download.ends_identical(content, REFERENCE_PATIENCE);
+    let outcome = download.ends_identical(content, REFERENCE_RECOVERY_TIMEOUT);
     drop(download);
     let finished = match &outcome {
         Ok(()) => None,
@@ -199,7 +198,7 @@ fn reference_trial(
     })
 }
 
-/// Starts the client again, as its user has to, and returns the time from the event to the complete file.
+/// Restarts the client, as its user would have to, and returns the time from the event to the complete file.
 fn again(
     server: &Reference,
     client: Client,
@@ -238,7 +237,7 @@ fn summary(trial: &Trial) -> String {
         ..
     } = trial;
     format!(
-        "{client}, block {at_block} of {blocks}: {end}, {gap} without data, {client_time_outs} time-outs {problem}"
+        "{client}, block {at_block} of {blocks}: {end}, {gap} without data, {client_time_outs} timeouts {problem}"
     )
 }
 
@@ -260,9 +259,5 @@ fn plot(path: &Path, trials: &[Trial]) -> anyhow::Result<()> {
         ),
     ]);
     series.retain(|(_, gaps)| !gaps.is_empty());
-    plot_distribution(
-        path,
-        "Time without data when the server of a TFTP download dies",
-        &series,
-    )
+    plot_distribution(path, "Stall of a TFTP download when its server fails", &series)
 }

@@ -1,4 +1,4 @@
-//! Benchmark: how fast files are served, beside other TFTP servers in the same run, and what it costs.
+//! Benchmark: TFTP throughput and CPU cost, compared with other TFTP servers in the same run.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -14,11 +14,11 @@ use e2e::process::{processor_time, resident_bytes};
 use e2e::{Client, Group, GroupOptions};
 
 use crate::reference::Reference;
-use crate::results::Keeper;
-use crate::results::tftp_throughput::{Case, Idle, Results, Side};
+use crate::results::ResultWriter;
+use crate::results::tftp_throughput::{Case, Idle, Results, Throughput};
 use crate::tftp_swarm::Swarm;
 
-/// Measures the throughput of one download and of many at once, and what idle members cost.
+/// Measures the throughput of single and concurrent downloads, and the resource usage of idle members.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Size in MiB of the file that a single client downloads.
@@ -27,25 +27,25 @@ pub(crate) struct Arguments {
     /// Numbers of clients that download at once, 1 MiB each.
     #[arg(long, value_delimiter = ',', default_value = "50,500")]
     clients: Vec<usize>,
-    /// Number of rounds, of which the median counts.
+    /// Number of runs per case; the median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// Seconds for which the idle members are watched, before the downloads and after them.
     #[arg(long, default_value_t = 10)]
     idle: u64,
-    /// The programs of other servers: `in.tftpd`, `atftpd`, `dnsmasq`. Without any, only Quorate is measured.
+    /// Paths of the reference servers: `in.tftpd`, `atftpd`, `dnsmasq`. Without any, only Quorate is measured.
     #[arg(long)]
     reference: Vec<PathBuf>,
     #[command(flatten)]
-    keeper: Keeper,
+    writer: ResultWriter,
 }
 
-/// Who downloads.
+/// The kind of client that downloads.
 #[derive(Clone, Copy)]
 enum Downloader {
-    /// One program that people use.
+    /// One stock TFTP client.
     Stock(Client),
-    /// So many clients of [`Swarm`], with these sizes of blocks and windows.
+    /// A [`Swarm`] with this number of clients, block size and window size.
     Swarm(usize, u16, u16),
 }
 
@@ -66,7 +66,7 @@ impl Downloader {
     }
 }
 
-/// One client: in lockstep, and with windows.
+/// The single-client cases, in lockstep and with windows.
 const ALONE: [Downloader; 7] = [
     Downloader::Stock(Client::Curl { block_size: 512 }),
     Downloader::Stock(Client::Curl { block_size: 1468 }),
@@ -83,8 +83,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         .iter()
         .map(|program| Reference::start(program));
     let references = references.collect::<anyhow::Result<Vec<_>>>()?;
-    // In memory: a client that writes to a disk is measured with it.
-    let scratch = tempfile::tempdir_in("/dev/shm").context("making a directory in /dev/shm")?;
+    // Download into memory, so that the client's disk is not part of the measurement.
+    let scratch = tempfile::tempdir_in("/dev/shm").context("creating a directory in /dev/shm")?;
     let watch = Duration::from_secs(arguments.idle);
     let (mut cases, mut idle) = (Vec::new(), Vec::new());
     for members in [3, 1] {
@@ -121,7 +121,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         }
     }
     let results = Results { cases, idle };
-    println!("\n{}", arguments.keeper.keep(&results)?);
+    println!("\n{}", arguments.writer.save(&results)?);
     Ok(())
 }
 
@@ -148,22 +148,22 @@ impl Bench<'_> {
     }
 
     fn case(&self, downloader: Downloader) -> anyhow::Result<Case> {
-        // The others are measured beside three members, and need not be measured again beside one.
+        // The reference servers were already measured in the three-member run.
         let others = if self.members == 3 { self.references } else { &[] };
         let ours = SocketAddr::from((Ipv4Addr::LOCALHOST, self.group.tftp_port()));
         let mut sides = vec![Vec::new(); others.len() + 1];
         for round in 0..self.rounds {
-            // Each begins once, so that none always finds the machine warm.
+            // Rotate the order, so that no server always runs on a warm machine.
             for place in 0..sides.len() {
                 let place = (place + round) % sides.len();
                 let side = match place.checked_sub(1).and_then(|place| others.get(place)) {
-                    None => self.measure(downloader, ours, || group_processor_time(self.group))?,
-                    Some(other) => self.measure(downloader, other.address(), || other.processor_time())?,
+                    None => self.measure(downloader, ours, || group_cpu_time(self.group))?,
+                    Some(other) => self.measure(downloader, other.address(), || other.cpu_time())?,
                 };
                 sides[place].push(side);
             }
         }
-        let mut sides = sides.into_iter().map(|rounds| Side::median(&rounds));
+        let mut sides = sides.into_iter().map(|rounds| Throughput::median(&rounds));
         Ok(Case {
             client: downloader.name(),
             clients: downloader.clients(),
@@ -173,21 +173,21 @@ impl Bench<'_> {
         })
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+    #[expect(clippy::cast_precision_loss, reason = "a rate for display")]
     fn measure(
         &self,
         downloader: Downloader,
         server: SocketAddr,
         used: impl Fn() -> anyhow::Result<Duration>,
-    ) -> anyhow::Result<Side> {
+    ) -> anyhow::Result<Throughput> {
         let before = used()?;
         let took = self.download(downloader, server)?;
         let used = used()?.saturating_sub(before);
         let megabytes = (self.content.len() * downloader.clients()) as f64 / 1e6;
-        Ok(Side {
+        Ok(Throughput {
             megabytes_a_second: megabytes / took.as_secs_f64(),
             // The kernel counts in hundredths of a second.
-            megabytes_a_processor_second: megabytes / used.as_secs_f64().max(0.01),
+            megabytes_per_cpu_second: megabytes / used.as_secs_f64().max(0.01),
         })
     }
 
@@ -218,8 +218,8 @@ impl Bench<'_> {
     }
 }
 
-/// The processor time that all members together have used.
-fn group_processor_time(group: &Group) -> anyhow::Result<Duration> {
+/// The total CPU time of all members.
+fn group_cpu_time(group: &Group) -> anyhow::Result<Duration> {
     let members = group.statuses();
     members
         .iter()
@@ -228,8 +228,8 @@ fn group_processor_time(group: &Group) -> anyhow::Result<Duration> {
         .sum()
 }
 
-/// What each member uses while nothing happens.
-#[expect(clippy::cast_precision_loss, reason = "MiB for people")]
+/// Measures each member's CPU and memory usage while the group is idle.
+#[expect(clippy::cast_precision_loss, reason = "MiB for display")]
 fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<Idle>> {
     let members: Vec<_> = group.statuses().into_iter().flatten().collect();
     let times = || -> anyhow::Result<Vec<Duration>> {
@@ -249,7 +249,7 @@ fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<
             Ok(Idle {
                 when: when.to_owned(),
                 role: member.role,
-                processor_percent: used.as_secs_f64() / watch.as_secs_f64() * 100.0,
+                cpu_percent: used.as_secs_f64() / watch.as_secs_f64() * 100.0,
                 resident_mib: resident_bytes(pid(member)?)? as f64 / MIB as f64,
             })
         })

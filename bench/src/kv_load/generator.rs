@@ -1,4 +1,4 @@
-//! The load: clients in closed loop, or requests at a given rate, from one thread.
+//! Generates closed-loop or fixed-rate load from a single thread.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,15 +15,15 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
 use super::grpc::{Api, Grpc};
 use super::http::Http;
-use super::wire::{Answered, Operation, Request, Wire};
+use super::wire::{Completion, Operation, Request, Wire};
 
 /// How many keys are in use.
 pub(crate) const KEYS: u64 = 10_000;
 
-/// Most bytes that are read from a connection at a time.
+/// Maximum number of bytes read from a connection at a time.
 const READ_BYTES: usize = 64 << 10;
 
-/// Answers that come later than this after the last request was sent are not waited for.
+/// How long to wait for outstanding responses after the last request.
 const DRAIN: Duration = Duration::from_secs(10);
 
 /// The longest sleep, so that the end of a phase is noticed.
@@ -33,7 +33,7 @@ const NAP: Duration = Duration::from_millis(20);
 /// hundred connections (`--conns=100 --clients=1000`).
 const GRPC_CONNECTIONS_MAX: usize = 100;
 
-/// What a server speaks.
+/// The protocol used to talk to a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocol {
     /// HTTP/1.1 and JSON, with a connection for each client.
@@ -42,18 +42,18 @@ pub(crate) enum Protocol {
     Grpc(Api),
 }
 
-/// What the clients do.
+/// The parameters of a load.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Load {
     /// Which operations the clients send.
     pub(crate) mix: Mix,
     /// Size of every value in bytes.
     pub(crate) value_bytes: usize,
-    /// How many clients there are: the most requests under way.
+    /// Number of clients, which is also the maximum number of requests in flight.
     pub(crate) clients: usize,
     /// When a request is sent.
     pub(crate) pace: Pace,
-    /// Time at the beginning whose answers are not counted.
+    /// Initial period whose responses are not counted.
     pub(crate) warm_up: Duration,
     /// What ends the load.
     pub(crate) until: Until,
@@ -64,66 +64,66 @@ pub(crate) struct Load {
 pub(crate) enum Mix {
     /// Only this operation.
     Only(Operation),
-    /// Puts and consistent gets, one as likely as the other.
+    /// Equal shares of puts and linearizable gets.
     Half,
 }
 
 /// When a request is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// When its client has the answer to the last one.
+    /// Closed loop: a client sends its next request when it has the previous response.
     Closed,
-    /// So many a second, whatever was answered; a request for which
-    /// no client is free waits, and its time counts.
+    /// Open loop, at this many requests per second. If no client is free, the request waits, and the wait counts as
+    /// latency.
     Open(u32),
 }
 
 /// What ends a load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// This time after the warm-up.
+    /// This much time has passed since the warm-up.
     Time(Duration),
-    /// This number of requests.
+    /// This many requests were sent.
     Count(u64),
 }
 
 /// Results of a load.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outcome {
-    /// Right answers after the warm-up: how long each took.
+    /// Latencies of the correct responses after the warm-up.
     pub(crate) latencies: Latencies,
-    /// The time in which they came.
+    /// Length of the measured period.
     pub(crate) seconds: f64,
-    /// Right answers, those in the warm-up and after the end too.
+    /// Number of correct responses, including those during the warm-up and after the end.
     pub(crate) right: u64,
-    /// Wrong answers, those in the warm-up and after the end too.
+    /// Number of wrong responses, including those during the warm-up and after the end.
     pub(crate) wrong: u64,
-    /// Requests without an answer.
+    /// Number of requests without a response.
     pub(crate) lost: u64,
-    /// Right answers in each second since the first request.
+    /// Correct responses in each second since the first request.
     pub(crate) by_second: Vec<u64>,
 }
 
 impl Outcome {
-    /// Right answers a second.
+    /// Correct responses per second.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+    #[expect(clippy::cast_precision_loss, reason = "a rate for display")]
     pub(crate) fn rate(&self) -> f64 {
         self.latencies.total() as f64 / self.seconds
     }
 }
 
-/// Puts a load on the servers at these ports of loopback, clients evenly among them.
+/// Runs a load against the servers at these loopback ports, spreading the clients evenly.
 ///
 /// # Errors
-/// When a server cannot be reached, ends a connection, or speaks another protocol.
+/// When a server is unreachable, closes a connection, or violates the protocol.
 pub(crate) fn run(protocol: Protocol, ports: &[u16], load: &Load) -> anyhow::Result<Outcome> {
     Generator::new(protocol, ports, load)?.run()
 }
 
-/// A request that was sent.
+/// A request that awaits its response.
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     ticket: u32,
     since: Instant,
 }
@@ -134,22 +134,21 @@ struct Connection {
     wire: Box<dyn Wire>,
     input: Vec<u8>,
     output: Vec<u8>,
-    under_way: Vec<UnderWay>,
+    in_flight: Vec<InFlight>,
 }
 
 struct Generator<'a> {
     load: &'a Load,
     epoll: OwnedFd,
     connections: Vec<Connection>,
-    /// For each free client, its connection.
+    /// The connection index of each idle client.
     free: VecDeque<usize>,
     chance: u64,
     key: String,
     value: Vec<u8>,
-    /// What is read goes here first: a buffer of each connection's
-    /// own would be filled with zeros before each read.
+    /// Shared read buffer. A per-connection buffer would have to be zeroed before each read.
     read: Box<[u8]>,
-    answered: Vec<Answered>,
+    answered: Vec<Completion>,
     sent: u64,
     started: Instant,
     outcome: Outcome,
@@ -167,7 +166,7 @@ impl<'a> Generator<'a> {
             Protocol::Http => load.clients,
             Protocol::Grpc(_) => load.clients.min(GRPC_CONNECTIONS_MAX),
         };
-        let epoll = epoll::create(CreateFlags::CLOEXEC).context("making an epoll")?;
+        let epoll = epoll::create(CreateFlags::CLOEXEC).context("creating an epoll instance")?;
         let connect = |index: usize| -> anyhow::Result<Connection> {
             let port = ports[index % ports.len()];
             let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))
@@ -183,7 +182,7 @@ impl<'a> Generator<'a> {
                 },
                 input: Vec::new(),
                 output: Vec::new(),
-                under_way: Vec::new(),
+                in_flight: Vec::new(),
             })
         };
         let connections = (0..count).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
@@ -244,7 +243,7 @@ impl<'a> Generator<'a> {
         let all = self
             .connections
             .iter()
-            .flat_map(|connection| &connection.under_way);
+            .flat_map(|connection| &connection.in_flight);
         all.map(|one| one.since.elapsed()).min().unwrap_or_default()
     }
 
@@ -304,7 +303,7 @@ impl<'a> Generator<'a> {
         };
         let was_empty = connection.output.is_empty();
         let ticket = connection.wire.ask(request, &mut connection.output);
-        connection.under_way.push(UnderWay { ticket, since });
+        connection.in_flight.push(InFlight { ticket, since });
         if was_empty {
             self.flush(index)?;
         }
@@ -364,7 +363,7 @@ impl<'a> Generator<'a> {
             Some(&timeout),
         ) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error).context("waiting for answers"),
+            Err(error) => return Err(error).context("waiting for responses"),
         }
         for event in events {
             let (index, flags) = (event.data.u64(), event.flags);
@@ -379,12 +378,12 @@ impl<'a> Generator<'a> {
                 )?;
                 self.flush(index)?;
             }
-            self.hear(index)?;
+            self.receive(index)?;
         }
         Ok(())
     }
 
-    fn hear(&mut self, index: usize) -> anyhow::Result<()> {
+    fn receive(&mut self, index: usize) -> anyhow::Result<()> {
         let connection = &mut self.connections[index];
         let read = match connection.socket.read(&mut self.read) {
             Ok(0) => bail!("a server closed a connection"),
@@ -395,7 +394,7 @@ impl<'a> Generator<'a> {
         connection.input.extend_from_slice(&self.read[..read]);
         let taken = connection
             .wire
-            .hear(&connection.input, &mut connection.output, &mut self.answered)?;
+            .receive(&connection.input, &mut connection.output, &mut self.answered)?;
         connection.input.drain(..taken);
         let mut answered = std::mem::take(&mut self.answered);
         for answer in answered.drain(..) {
@@ -408,11 +407,11 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    fn count(&mut self, index: usize, Answered { ticket, is_right }: Answered) -> anyhow::Result<()> {
-        let under_way = &mut self.connections[index].under_way;
-        let place = under_way.iter().position(|one| one.ticket == ticket);
-        ensure!(place.is_some(), "an answer to nothing");
-        let since = under_way.swap_remove(place.unwrap_or_default()).since;
+    fn count(&mut self, index: usize, Completion { ticket, is_right }: Completion) -> anyhow::Result<()> {
+        let in_flight = &mut self.connections[index].in_flight;
+        let place = in_flight.iter().position(|one| one.ticket == ticket);
+        ensure!(place.is_some(), "a response matches no request");
+        let since = in_flight.swap_remove(place.unwrap_or_default()).since;
         self.free.push_back(index);
         if !is_right {
             self.outcome.wrong += 1;
@@ -426,7 +425,7 @@ impl<'a> Generator<'a> {
         }
         self.outcome.by_second[second] += 1;
         let is_late = matches!(self.load.until, Until::Time(time) if at >= self.load.warm_up + time);
-        // At a given rate a late answer is the one that matters: it counts where it was due.
+        // At a fixed rate, late responses are the ones that matter, so a request counts at the time when it was due.
         let counts = match self.load.pace {
             Pace::Closed => !is_late,
             Pace::Open(_) => true,
@@ -441,5 +440,5 @@ impl<'a> Generator<'a> {
 fn write_key(key: &mut String, number: u64) {
     use std::fmt::Write as _;
     key.clear();
-    write!(key, "bench/{number:08}").expect("a string takes everything");
+    write!(key, "bench/{number:08}").expect("writing to a String cannot fail");
 }

@@ -1,13 +1,12 @@
-//! gRPC, which is HTTP/2 (RFC 9113) with header compression (RFC 7541), many requests at a time on each
-//! connection, as etcd's own clients do it. Only as much of it as a client of the key-value service of etcd
-//! or of Quorate needs.
+//! A minimal gRPC client for the key-value services of etcd and Quorate: HTTP/2 (RFC 9113) with header compression (RFC
+//! 7541), and many concurrent requests per connection, as in etcd's own clients.
 //!
-//! It is written by hand because the generator shares the processors with the servers. A put costs it 8 to 16
-//! us of processor time; with tonic it cost 39 to 65 us, and a group answered half as many puts or fewer.
+//! It is written by hand because the generator shares the CPUs with the servers. A put costs it 8 to 16 us of CPU time.
+//! With tonic a put cost 39 to 65 us, which at least halved the measured throughput.
 
 use anyhow::{bail, ensure};
 
-use super::wire::{Answered, Operation, Request, Wire};
+use super::wire::{Completion, Operation, Request, Wire};
 
 /// What a client sends first on a connection (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -51,8 +50,8 @@ impl Api {
         }
     }
 
-    /// Both name the key in field 1 and the value in field 2. A get without a quorum is `serializable = 7` of
-    /// a `RangeRequest`, or `terms = 2` with `local = 1` of a `KeyRequest`.
+    /// Encodes a request. Both APIs have the key in field 1 and the value in field 2. A local get sets
+    /// `serializable = 7` in a `RangeRequest`, or `terms = 2` with `local = 1` in a `KeyRequest`.
     fn message(self, request: Request<'_>, out: &mut Vec<u8>) {
         bytes_field(1, request.key.as_bytes(), out);
         match (request.operation, self) {
@@ -63,8 +62,8 @@ impl Api {
         }
     }
 
-    /// Whether a message, the five bytes before it included, is what a client hopes for, with a value of
-    /// `wanted` bytes. An `Answer` of Quorate says so itself: `valid = 1` is true, and `timeout = 2` is not.
+    /// Whether a response, including its five-byte prefix, is a success with a value of `wanted` bytes. In Quorate's
+    /// `Answer`, field `valid = 1` must be true and `timeout = 2` false.
     fn is_right(self, data: &[u8], wanted: usize) -> bool {
         let says_so = match self {
             Self::Etcd => true,
@@ -78,17 +77,17 @@ impl Api {
 #[derive(Debug)]
 pub(crate) struct Grpc {
     api: Api,
-    /// The next stream; 0 before the preface was sent.
+    /// The next stream ID; 0 until the preface is sent.
     next: u32,
-    /// The header fields that the server remembers (RFC 7541 §2.3.2), the oldest first.
-    remembered: Vec<&'static [u8]>,
+    /// The header fields in the server's dynamic table (RFC 7541 §2.3.2), oldest first.
+    dynamic_table: Vec<&'static [u8]>,
     /// Bytes that may still be sent before the server's next WINDOW_UPDATE.
     window: usize,
     /// DATA frames that wait for the server's next WINDOW_UPDATE.
     held: Vec<u8>,
-    /// Bytes that came since the last WINDOW_UPDATE to the server.
-    heard: u32,
-    /// Streams under way: their numbers, what they must return, and whether a right message came.
+    /// Bytes received since the client's last WINDOW_UPDATE.
+    received: u32,
+    /// Open streams: the ID, the expected value length, and whether a correct message has arrived.
     streams: Vec<(u32, usize, bool)>,
     scratch: Vec<u8>,
 }
@@ -100,10 +99,10 @@ impl Grpc {
         Self {
             api,
             next: 0,
-            remembered: Vec::new(),
+            dynamic_table: Vec::new(),
             window: 0,
             held: Vec::new(),
-            heard: 0,
+            received: 0,
             streams: Vec::new(),
             scratch: Vec::new(),
         }
@@ -118,11 +117,11 @@ impl Grpc {
         self.window = WINDOW;
     }
 
-    /// The head of a request. What the server remembers from an earlier one takes one byte.
+    /// Encodes the headers of a request. A field that is in the dynamic table takes one byte.
     fn head(&mut self, path: &'static [u8], out: &mut Vec<u8>) {
         // :method POST, :scheme http (RFC 7541 appendix A).
         out.extend_from_slice(&[0x83, 0x86]);
-        // With incremental indexing (§6.2.1), the name by its place in the static table or as it is.
+        // Literals with incremental indexing (§6.2.1). The name is an index into the static table, or a literal.
         let fields: [(&[u8], &'static [u8]); 4] = [
             (&[0x44], path),
             (&[0x41], b"bench"),
@@ -130,30 +129,30 @@ impl Grpc {
             (b"\x40\x02te", b"trailers"),
         ];
         for (name, value) in fields {
-            if let Some(place) = self.remembered.iter().rev().position(|known| *known == value) {
-                // §6.1; the dynamic table begins at 62, with the newest.
-                out.push(0x80 | (62 + u8::try_from(place).expect("five fields are remembered")));
+            if let Some(place) = self.dynamic_table.iter().rev().position(|known| *known == value) {
+                // Indexed field (§6.1). The dynamic table starts at index 62, with the newest entry.
+                out.push(0x80 | (62 + u8::try_from(place).expect("the dynamic table holds five fields")));
             } else {
                 out.extend_from_slice(name);
                 out.push(u8::try_from(value.len()).expect("short values"));
                 out.extend_from_slice(value);
-                self.remembered.push(value);
+                self.dynamic_table.push(value);
             }
         }
     }
 
-    fn finish(&mut self, stream: u32, is_whole: bool, answered: &mut Vec<Answered>) {
+    fn finish(&mut self, stream: u32, is_whole: bool, answered: &mut Vec<Completion>) {
         if let Some(place) = self.streams.iter().position(|(id, _, _)| *id == stream) {
             let (ticket, _, is_right) = self.streams.swap_remove(place);
-            answered.push(Answered {
+            answered.push(Completion {
                 ticket,
                 is_right: is_right && is_whole,
             });
         }
     }
 
-    /// A message of gRPC: five bytes before it (compressed or
-    /// not, length), here always in one frame of HTTP/2.
+    /// Handles a gRPC message with its five-byte prefix (compression flag, length). It is assumed to fit one HTTP/2
+    /// frame.
     fn message(&mut self, stream: u32, data: &[u8]) {
         if let Some((_, wanted, is_right)) = self.streams.iter_mut().find(|(id, _, _)| *id == stream) {
             *is_right |= self.api.is_right(data, *wanted);
@@ -165,21 +164,21 @@ impl Grpc {
         (kind, flags, stream): (u8, u8, u32),
         body: &[u8],
         out: &mut Vec<u8>,
-        answered: &mut Vec<Answered>,
+        answered: &mut Vec<Completion>,
     ) -> anyhow::Result<()> {
         match kind {
             DATA => {
                 self.message(stream, body);
-                self.heard += u32::try_from(body.len())?;
-                if self.heard > OUR_WINDOW / 2 {
-                    frame(out, WINDOW_UPDATE, 0, 0, &self.heard.to_be_bytes());
-                    self.heard = 0;
+                self.received += u32::try_from(body.len())?;
+                if self.received > OUR_WINDOW / 2 {
+                    frame(out, WINDOW_UPDATE, 0, 0, &self.received.to_be_bytes());
+                    self.received = 0;
                 }
                 if flags & END_STREAM != 0 {
                     self.finish(stream, true, answered);
                 }
             }
-            // The last headers end the stream; a refusal is nothing but those.
+            // The trailers end the stream. An error response consists of trailers only.
             HEADERS if flags & END_STREAM != 0 => self.finish(stream, true, answered),
             RST_STREAM => self.finish(stream, false, answered),
             SETTINGS if flags & ACK == 0 => frame(out, SETTINGS, ACK, 0, &[]),
@@ -227,11 +226,11 @@ impl Wire for Grpc {
         stream
     }
 
-    fn hear(
+    fn receive(
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
-        answered: &mut Vec<Answered>,
+        answered: &mut Vec<Completion>,
     ) -> anyhow::Result<usize> {
         let mut taken = 0;
         while let Some((head, end)) = next_frame(&input[taken..]) {
@@ -249,7 +248,7 @@ impl Wire for Grpc {
     }
 }
 
-/// The type, flags and stream of the first frame, and where it ends; none before it is whole (RFC 9113 §4.1).
+/// The type, flags, stream and end offset of the first frame, or `None` if it is incomplete (RFC 9113 §4.1).
 fn next_frame(bytes: &[u8]) -> Option<((u8, u8, u32), usize)> {
     let head = bytes.get(..FRAME_HEAD)?;
     let end = FRAME_HEAD + (usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]));
@@ -287,7 +286,7 @@ mod tests {
     };
 
     #[test]
-    fn fields_that_the_server_remembers_take_one_byte() {
+    fn fields_in_the_dynamic_table_take_one_byte() {
         let mut grpc = Grpc::new(Api::Etcd);
         let put = Api::Etcd.path(Operation::Put);
         let mut first = Vec::new();
@@ -300,7 +299,7 @@ mod tests {
         let mut other = Vec::new();
         grpc.head(Api::Etcd.path(Operation::Get), &mut other);
         assert_eq!(&other[..4], b"\x83\x86\x44\x16");
-        // The newest comes first, so that all others move on by one.
+        // The newest entry comes first, so all other indexes grow by one.
         assert_eq!(&other[other.len() - 3..], [0x80 | 65, 0x80 | 64, 0x80 | 63]);
     }
 
@@ -324,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_right_with_a_message_and_wrong_without() {
+    fn response_without_a_message_is_wrong() {
         let mut grpc = Grpc::new(Api::Etcd);
         let (first, second) = (grpc.ask(PUT_K, &mut Vec::new()), grpc.ask(PUT_K, &mut Vec::new()));
         let mut input = Vec::new();
@@ -335,7 +334,10 @@ mod tests {
         let mut answered = Vec::new();
         let whole = input.len();
         input.extend_from_slice(&[0, 0, 9]);
-        assert_eq!(grpc.hear(&input, &mut Vec::new(), &mut answered).unwrap(), whole);
+        assert_eq!(
+            grpc.receive(&input, &mut Vec::new(), &mut answered).unwrap(),
+            whole
+        );
         let [right, wrong] = answered[..] else {
             panic!("{answered:?}")
         };
@@ -344,14 +346,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_quorate_says_itself_whether_it_is_right() {
+    fn quorate_response_is_judged_by_its_flags() {
         let answer = |fields: &[u8]| Api::Quorate.is_right(&[&[0; 5], fields].concat(), 0);
         assert!(answer(&[8, 1]) && answer(&[8, 1, 0x20, 7]));
         assert!(!answer(&[]) && !answer(&[0x10, 1]) && !answer(&[8, 1, 0x10, 1]));
     }
 
     #[test]
-    fn requests_wait_for_leave() {
+    fn requests_wait_for_flow_control_credit() {
         let mut grpc = Grpc::new(Api::Etcd);
         let large = Request {
             value: &[0; 40_000],
@@ -363,7 +365,7 @@ mod tests {
         assert!(out.len() < WINDOW);
         let (mut leave, mut more) = (Vec::new(), Vec::new());
         frame(&mut leave, WINDOW_UPDATE, 0, 0, &40_000_u32.to_be_bytes());
-        grpc.hear(&leave, &mut more, &mut Vec::new()).unwrap();
+        grpc.receive(&leave, &mut more, &mut Vec::new()).unwrap();
         assert!(more.len() > 40_000);
     }
 }

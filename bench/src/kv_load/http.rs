@@ -1,18 +1,18 @@
-//! Quorate's API: HTTP/1.1 on connections that are kept open, one request at a time on each.
+//! A client for Quorate's HTTP/1.1 API, with keep-alive connections and one request at a time on each.
 
 use std::io::Write as _;
 
 use anyhow::{Context, ensure};
 
-use super::wire::{Answered, Operation, Request, Wire};
+use super::wire::{Completion, Operation, Request, Wire};
 
-/// An answer whose head is longer is none of Quorate's.
+/// Quorate never sends a longer response header.
 const HEAD_BYTES_MAX: usize = 4096;
 
 /// One connection to Quorate.
 #[derive(Debug, Default)]
 pub(crate) struct Http {
-    /// The bytes of the value that the request under way must return.
+    /// The expected value length of the request in flight.
     wanted: usize,
 }
 
@@ -39,25 +39,25 @@ impl Wire for Http {
                 "GET /v1/kv/{key}?consistent=false HTTP/1.1\r\nhost: bench\r\n\r\n"
             ),
         };
-        written.expect("a vector takes everything");
+        written.expect("writing to a Vec cannot fail");
         if operation == Operation::Put {
             out.extend_from_slice(value);
         }
         0
     }
 
-    fn hear(
+    fn receive(
         &mut self,
         input: &[u8],
         _out: &mut Vec<u8>,
-        answered: &mut Vec<Answered>,
+        answered: &mut Vec<Completion>,
     ) -> anyhow::Result<usize> {
         let Some(head_end) = find(input, b"\r\n\r\n") else {
-            ensure!(input.len() < HEAD_BYTES_MAX, "an endless head");
+            ensure!(input.len() < HEAD_BYTES_MAX, "the response header is too long");
             return Ok(0);
         };
         let (head, body) = (&input[..head_end], &input[head_end + 4..]);
-        let at = find(head, b"content-length: ").context("an answer without content-length")?;
+        let at = find(head, b"content-length: ").context("a response lacks content-length")?;
         let digits = head[at + 16..].iter().take_while(|byte| byte.is_ascii_digit());
         let length = digits.fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
         let Some(body) = body.get(..length) else {
@@ -66,7 +66,7 @@ impl Wire for Http {
         let is_right = head.starts_with(b"HTTP/1.1 200")
             && body.starts_with(br#"{"valid":true,"timeout":false"#)
             && body.len() > self.wanted;
-        answered.push(Answered { ticket: 0, is_right });
+        answered.push(Completion { ticket: 0, is_right });
         Ok(head_end + 4 + length)
     }
 }
@@ -85,10 +85,10 @@ mod tests {
         value: b"abc",
     };
 
-    fn hear(input: &[u8]) -> (usize, Vec<Answered>) {
+    fn receive(input: &[u8]) -> (usize, Vec<Completion>) {
         let (mut http, mut answered) = (Http::default(), Vec::new());
         http.ask(GET, &mut Vec::new());
-        let taken = http.hear(input, &mut Vec::new(), &mut answered).unwrap();
+        let taken = http.receive(input, &mut Vec::new(), &mut answered).unwrap();
         (taken, answered)
     }
 
@@ -107,19 +107,19 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_judged_once_they_are_whole() {
+    fn responses_are_judged_once_complete() {
         let body = br#"{"valid":true,"timeout":false,"value":"abc"}"#;
         let mut whole = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len()).into_bytes();
         whole.extend_from_slice(body);
         for end in 0..whole.len() {
-            assert_eq!(hear(&whole[..end]), (0, Vec::new()));
+            assert_eq!(receive(&whole[..end]), (0, Vec::new()));
         }
-        let right = Answered {
+        let right = Completion {
             ticket: 0,
             is_right: true,
         };
-        assert_eq!(hear(&whole), (whole.len(), vec![right]));
-        let (_, answered) = hear(b"HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 2\r\n\r\n{}");
+        assert_eq!(receive(&whole), (whole.len(), vec![right]));
+        let (_, answered) = receive(b"HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 2\r\n\r\n{}");
         assert!(!answered[0].is_right);
     }
 }

@@ -1,4 +1,4 @@
-//! What the generator asks of a protocol.
+//! The interface between the load generator and a protocol.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub(crate) enum Operation {
     Put,
     /// Reads linearizably.
     Get,
-    /// Reads what the asked member has, without a quorum (etcd: serializable).
+    /// Reads the member's local state, without a quorum (serializable, in etcd's terms).
     LocalGet,
 }
 
@@ -23,33 +23,33 @@ pub(crate) struct Request<'a> {
     pub(crate) operation: Operation,
     /// The key.
     pub(crate) key: &'a str,
-    /// The value that a put stores, or that a get must return as many bytes of.
+    /// The value that a put stores. For a get, only its length is checked.
     pub(crate) value: &'a [u8],
 }
 
-/// An answer that has come.
+/// A received response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Answered {
-    /// What [`Wire::ask`] called the request.
+pub(crate) struct Completion {
+    /// The ID that [`Wire::ask`] returned for the request.
     pub(crate) ticket: u32,
-    /// Whether the answer is what a client hopes for.
+    /// Whether the response is the expected success.
     pub(crate) is_right: bool,
 }
 
-/// A client's half of one connection.
+/// The client side of one connection.
 pub(crate) trait Wire: fmt::Debug {
-    /// Writes a request to `out` and names it.
+    /// Encodes a request into `out` and returns its ID.
     fn ask(&mut self, request: Request<'_>, out: &mut Vec<u8>) -> u32;
 
-    /// Takes the whole answers off the front of `input` and
-    /// returns how many bytes they had; may write to `out`.
+    /// Parses the complete responses at the start of `input`, and returns the number of bytes consumed. May write to
+    /// `out`.
     ///
     /// # Errors
-    /// When the server has ended the connection or does not speak the protocol.
-    fn hear(
+    /// When the server has closed the connection or violates the protocol.
+    fn receive(
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
-        answered: &mut Vec<Answered>,
+        answered: &mut Vec<Completion>,
     ) -> anyhow::Result<usize>;
 }

@@ -1,11 +1,11 @@
-//! Results of many machines that load a large file over TFTP at the same time.
+//! Results of many concurrent TFTP downloads of a large file.
 
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
-use super::figures::{Figures, Target, targets};
+use super::figures::Figures;
 
-/// A storm that nobody disturbs, and one whose leader is killed half way.
+/// Two boot storms: one undisturbed, and one with the leader killed halfway.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Storm {
@@ -13,11 +13,11 @@ pub(crate) struct Storm {
     pub(crate) clients: usize,
     /// Size of the file in MiB.
     pub(crate) size_mib: usize,
-    /// Of 1,000 packets in each direction, so many were lost.
+    /// Packet loss in each direction, per 1,000 packets.
     pub(crate) lost_per_mille: u32,
-    /// Seconds until all had it.
+    /// Seconds until all clients had the file, without a failover.
     pub(crate) undisturbed_seconds: f64,
-    /// The same while the leader was killed.
+    /// Seconds until all clients had the file, with the leader killed.
     pub(crate) killed_seconds: f64,
 }
 
@@ -26,13 +26,13 @@ impl Summary for Storm {
 
     fn figures(&self) -> Figures {
         let mut figures = Figures::new(&[
-            "s until all have the file",
+            "time to finish all downloads, s",
             "undisturbed",
             "leader killed",
             "ratio",
         ]);
         let name = format!(
-            "{} clients, {} MiB each, {} % of the packets lost",
+            "{} clients, {} MiB each, {} % packet loss",
             self.clients,
             self.size_mib,
             f64::from(self.lost_per_mille) / 10.0
@@ -41,13 +41,5 @@ impl Summary for Storm {
         let numbers = [self.undisturbed_seconds, self.killed_seconds, ratio];
         figures.row(name, numbers.map(Some).to_vec());
         figures
-    }
-
-    fn targets(&self) -> Vec<Target> {
-        let is_met = self.killed_seconds <= 1.2 * self.undisturbed_seconds;
-        targets([(
-            "all files whole, in at most 1.2 times the time when the leader is killed",
-            Some(is_met),
-        )])
     }
 }

@@ -1,4 +1,4 @@
-//! Two programs measured in turn: their figures side by side, with the noise of each.
+//! Compares the results of two agent binaries that were measured alternately.
 
 use std::path::{Path, PathBuf};
 
@@ -8,15 +8,15 @@ use super::BENCHMARKS;
 use super::figures::readable;
 use crate::report::Table;
 
-/// Compares the runs of a benchmark with one program and with another. Each is a directory with a file of
-/// results. Figures whose ranges overlap are within noise. Those of two equal programs are apart by chance in
-/// one of ten figures with three runs each, and in one of 126 with five.
+/// Compares the runs of a benchmark with two binaries. Each run is a directory with a result file. A figure is within
+/// noise if its two ranges overlap. For identical binaries the ranges are disjoint by chance in one of ten figures with
+/// three runs each, and in one of 126 with five.
 ///
 /// # Errors
-/// When there is no such benchmark, or a run has no results of it.
+/// When there is no such benchmark, or a run has no results for it.
 pub(crate) fn compare(benchmark: &str, before: &[PathBuf], after: &[PathBuf]) -> anyhow::Result<Table> {
     let (before, after) = (columns(benchmark, before)?, columns(benchmark, after)?);
-    let mut table = Table::new(&["median (least to most)", "before", "after", "ratio", ""]);
+    let mut table = Table::new(&["median (min to max)", "before", "after", "ratio", ""]);
     for ((name, before), (_, after)) in before.iter().zip(&after) {
         let (Some(old), Some(new)) = (Range::of(before), Range::of(after)) else {
             continue;
@@ -69,7 +69,7 @@ struct Range {
 }
 
 impl Range {
-    /// The range of some values; none of no values.
+    /// The range of `values`, or `None` if there are none.
     fn of(values: &[f64]) -> Option<Self> {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
@@ -90,7 +90,7 @@ impl std::fmt::Display for Range {
 
 #[cfg(test)]
 mod tests {
-    use super::super::operator::{Look, Many};
+    use super::super::operator::{OperatorUsage, UsageSample};
     use super::super::{Run, Summary as _};
     use super::*;
     use crate::report::write_json;
@@ -100,16 +100,16 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let runs = |program: &str, memory: [f64; 3]| {
             let run = |(number, memory_mib): (usize, f64)| {
-                let look = Look {
+                let look = UsageSample {
                     resources: 1,
                     memory_mib,
-                    processor_seconds: 1.0,
+                    cpu_seconds: 1.0,
                     seconds: 1.0,
                 };
                 let run = Run {
                     called: String::new(),
                     date: String::new(),
-                    results: Many {
+                    results: OperatorUsage {
                         looks: vec![look],
                         requests_when_quiet: 0,
                         quiet_seconds: 1.0,
@@ -117,7 +117,7 @@ mod tests {
                     },
                 };
                 let folder = place.path().join(format!("{program}-{number}"));
-                write_json(&folder.join(Many::NAME).with_extension("json"), &run).unwrap();
+                write_json(&folder.join(OperatorUsage::NAME).with_extension("json"), &run).unwrap();
                 folder
             };
             memory.into_iter().enumerate().map(run).collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! Results of elections: how long a killed leader of five members is missed.
+//! Results of the election benchmark: the failover time of a group of five.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,51 +6,51 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
-use super::figures::{Figures, Target, targets};
+use super::figures::Figures;
 use crate::report::percentile;
 
-/// How often each number came.
+/// A histogram: the number of occurrences of each value.
 pub(crate) type Counts = BTreeMap<u64, usize>;
 
-/// Elections with the same time-outs.
+/// The elections of one timeout setting.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Setting {
-    /// The shortest and the longest silence in milliseconds after which a member stands for election, or a profile.
+    /// The election timeout: a range in milliseconds, or a timing profile.
     pub(crate) time_outs: String,
-    /// Milliseconds until another member had committed, in virtual time.
+    /// Milliseconds until a new leader committed, in the simulation.
     pub(crate) simulated: Counts,
-    /// Questions and answers that members sent each other to elect it.
+    /// Number of requests and responses that the members exchanged to elect the new leader.
     pub(crate) messages: Counts,
-    /// Milliseconds until another member had committed, with real processes.
+    /// Milliseconds until a new leader committed, with real processes.
     pub(crate) real: Counts,
 }
 
-/// A group whose processors were busy. Nobody died.
+/// The result of running a group under CPU starvation, without killing a member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Starved {
-    /// Number of busy loops beside three members, all of them with the same right to a processor.
+    /// Number of busy loops that competed with three members, all at the same priority.
     pub(crate) loops: usize,
-    /// How long that lasted.
+    /// Duration of the test.
     pub(crate) seconds: u64,
-    /// How often leadership moved.
+    /// Number of leader changes.
     pub(crate) moves: u64,
 }
 
-/// All of a run.
+/// The results of one run.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Results {
-    /// Elections, by the members' time-outs.
+    /// Elections, by timeout setting.
     pub(crate) settings: Vec<Setting>,
-    /// Leadership on busy processors.
+    /// Leadership under CPU starvation.
     pub(crate) starved: Starved,
 }
 
-/// A line that others published: points of a cumulative distribution.
+/// A published cumulative distribution of election times.
 pub(crate) struct Published {
-    /// The time-outs, or the system.
+    /// The timeout setting, or the name of the system.
     pub(crate) name: &'static str,
-    /// Parts of the elections, each with the milliseconds within which they were over.
+    /// Pairs of a fraction of the elections and the milliseconds within which they finished.
     pub(crate) points: &'static [(f64, f64)],
 }
 
@@ -118,7 +118,7 @@ pub(crate) const PAPER: [Published; 6] = [
     },
 ];
 
-/// The durations that were counted.
+/// Expands a histogram of milliseconds into a list of durations.
 #[must_use]
 pub(crate) fn durations(counts: &Counts) -> Vec<Duration> {
     let each = counts.iter();
@@ -131,14 +131,14 @@ impl Summary for Results {
 
     fn figures(&self) -> Figures {
         let mut figures = Figures::new(&[
-            "time-outs, ms",
-            "virtual: median",
-            "longest",
+            "election timeout, ms",
+            "simulated: median",
+            "max",
             "real: median",
-            "longest",
+            "max",
             "Raft paper: median",
-            "longest",
-            "messages: least",
+            "max",
+            "messages: min",
             "median",
         ]);
         let at = |counts: &Counts, part| Some(percentile(&durations(counts), part)?.as_secs_f64() * 1e3);
@@ -163,13 +163,14 @@ impl Summary for Results {
         figures
     }
 
-    fn targets(&self) -> Vec<Target> {
+    fn note(&self) -> Option<String> {
         let Starved {
             loops,
             seconds,
             moves,
         } = self.starved;
-        let stays = format!("leadership stays for {seconds} s beside {loops} busy loops, while nobody dies");
-        targets([(stays.as_str(), (seconds > 0).then_some(moves == 0))])
+        (seconds > 0).then(|| {
+            format!("Leader changes in {seconds} s of CPU starvation by {loops} busy loops: {moves}.")
+        })
     }
 }

@@ -1,30 +1,32 @@
-//! Results of the key-value store behind etcd's API, by etcd's own load generator.
+//! Results of Quorate's etcd API, measured with etcd's own load generator.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
-use super::figures::{Figures, Target, targets};
+use super::figures::Figures;
 
-/// What a store did in one case; of several rounds the one with the median rate.
+/// One store's result in one case, from the run with the median rate.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Measured {
-    /// Requests answered, or events delivered, a second.
+pub(crate) struct EtcdMeasurement {
+    /// Responses, or delivered events, per second.
     pub(crate) per_second: f64,
-    /// Half of them took at most so long, in milliseconds.
+    /// Median latency, in milliseconds.
     pub(crate) p50_ms: f64,
-    /// 99 of 100 took at most so long, in milliseconds.
+    /// 99th percentile latency, in milliseconds.
     pub(crate) p99_ms: f64,
-    /// Processor time of all members for each of them, in microseconds.
-    pub(crate) processor_us: f64,
+    /// CPU time of all members per request or event, in microseconds.
+    #[serde(rename = "processorUs")]
+    pub(crate) cpu_us: f64,
 }
 
-impl Measured {
-    /// Reads the last report in what etcd's `benchmark --precise` printed. `processor` is what the members took meanwhile.
+impl EtcdMeasurement {
+    /// Parses the last report in the output of etcd's `benchmark --precise`. `cpu` is the CPU time that the
+    /// members used during the run.
     #[must_use]
-    pub(crate) fn of_report(printed: &str, processor: Duration) -> Option<Self> {
+    pub(crate) fn of_report(printed: &str, cpu: Duration) -> Option<Self> {
         let number = |before: &str| {
             let lines = printed.lines().rev().map(str::trim);
             let rest = lines.filter_map(|line| line.strip_prefix(before)).next()?;
@@ -35,77 +37,62 @@ impl Measured {
             per_second,
             p50_ms: number("50% in")? * 1e3,
             p99_ms: number("99% in")? * 1e3,
-            processor_us: processor.as_secs_f64() * 1e6 / (per_second * number("Total:")?),
+            cpu_us: cpu.as_secs_f64() * 1e6 / (per_second * number("Total:")?),
         })
     }
 }
 
-/// A figure of both stores.
+/// The same figure for both stores.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Pair<T> {
-    /// Quorate's.
+    /// The figure for Quorate.
     pub(crate) quorate: T,
-    /// etcd's.
+    /// The figure for etcd.
     pub(crate) etcd: T,
 }
 
-/// All of a run.
+/// The results of one run.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Results {
     /// Puts of 256 bytes by 1,000 clients.
-    pub(crate) many_puts: Pair<Measured>,
+    pub(crate) many_puts: Pair<EtcdMeasurement>,
     /// Puts of 256 bytes by one client.
-    pub(crate) lone_puts: Pair<Measured>,
+    pub(crate) lone_puts: Pair<EtcdMeasurement>,
     /// Linearizable reads of a key by 1,000 clients.
-    pub(crate) reads: Pair<Measured>,
+    pub(crate) reads: Pair<EtcdMeasurement>,
     /// Serializable reads of a key by 1,000 clients.
-    pub(crate) serializable_reads: Pair<Measured>,
+    pub(crate) serializable_reads: Pair<EtcdMeasurement>,
     /// Events for 10,000 watchers on 100 streams.
-    pub(crate) events: Pair<Measured>,
+    pub(crate) events: Pair<EtcdMeasurement>,
     /// Resident memory of the largest member, in MiB, after 250,000 puts on 10,000 keys and a compaction.
     pub(crate) compacted_mib: Pair<f64>,
-}
-
-impl<T> Pair<T> {
-    /// Quorate's figure divided by etcd's.
-    fn ratio(&self, read: impl Fn(&T) -> f64) -> f64 {
-        read(&self.quorate) / read(&self.etcd)
-    }
 }
 
 impl Summary for Results {
     const NAME: &'static str = "etcd";
 
     fn figures(&self) -> Figures {
-        let mut figures = Figures::beside("etcd", "3 members, values of 256 bytes");
-        let rate = |measured: &Measured| measured.per_second;
-        let p50 = |measured: &Measured| measured.p50_ms;
-        let processor = |measured: &Measured| measured.processor_us;
+        let mut figures = Figures::beside("etcd", "3 members, 256-byte values");
+        let rate = |measured: &EtcdMeasurement| measured.per_second;
+        let p50 = |measured: &EtcdMeasurement| measured.p50_ms;
+        let cpu = |measured: &EtcdMeasurement| measured.cpu_us;
         for (name, pair, read) in [
             (
-                "puts a second, 1,000 clients",
+                "puts/s, 1,000 clients",
                 &self.many_puts,
-                rate as fn(&Measured) -> f64,
+                rate as fn(&EtcdMeasurement) -> f64,
             ),
+            ("CPU time per put, all members, us", &self.many_puts, cpu),
+            ("put latency, 1 client, median, ms", &self.lone_puts, p50),
+            ("reads/s, 1,000 clients", &self.reads, rate),
+            ("CPU time per read, all members, us", &self.reads, cpu),
             (
-                "a put's processor time in all members, us",
-                &self.many_puts,
-                processor,
-            ),
-            ("a put of 1 client, median, ms", &self.lone_puts, p50),
-            ("reads a second, 1,000 clients", &self.reads, rate),
-            (
-                "a read's processor time in all members, us",
-                &self.reads,
-                processor,
-            ),
-            (
-                "serializable reads a second, 1,000 clients",
+                "serializable reads/s, 1,000 clients",
                 &self.serializable_reads,
                 rate,
             ),
-            ("events a second for 10,000 watchers", &self.events, rate),
+            ("watch events/s, 10,000 watchers", &self.events, rate),
         ] {
             figures.pair(name, Some(read(&pair.quorate)), Some(read(&pair.etcd)));
         }
@@ -116,29 +103,6 @@ impl Summary for Results {
             Some(memory.etcd),
         );
         figures
-    }
-
-    fn targets(&self) -> Vec<Target> {
-        let rate = |pair: Pair<Measured>| pair.ratio(|measured| measured.per_second);
-        targets([
-            (
-                "3 times etcd's puts with 1,000 clients",
-                Some(rate(self.many_puts) >= 3.0),
-            ),
-            (
-                "at most 0.7 times etcd's median latency of a put with one client",
-                Some(self.lone_puts.ratio(|measured| measured.p50_ms) <= 0.7),
-            ),
-            ("twice etcd's reads", Some(rate(self.reads) >= 2.0)),
-            (
-                "events are delivered at least as fast as by etcd",
-                Some(rate(self.events) >= 1.0),
-            ),
-            (
-                "a third of etcd's memory when filled and compacted",
-                Some(self.compacted_mib.ratio(|mib| *mib) <= 1.0 / 3.0),
-            ),
-        ])
     }
 }
 
@@ -154,9 +118,9 @@ mod tests {
             )
         };
         let printed = report("1", "2") + &report("5000", "1.5e-03");
-        let measured = Measured::of_report(&printed, Duration::from_secs(1)).unwrap();
+        let measured = EtcdMeasurement::of_report(&printed, Duration::from_secs(1)).unwrap();
         assert_eq!((measured.per_second, measured.p50_ms), (5000.0, 1.5));
-        assert_eq!((measured.p99_ms, measured.processor_us), (250.0, 100.0));
-        assert!(Measured::of_report("Requests/sec: 1", Duration::ZERO).is_none());
+        assert_eq!((measured.p99_ms, measured.cpu_us), (250.0, 100.0));
+        assert!(EtcdMeasurement::of_report("Requests/sec: 1", Duration::ZERO).is_none());
     }
 }

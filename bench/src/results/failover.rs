@@ -1,4 +1,4 @@
-//! Results of Services in Kubernetes whose leader is lost.
+//! Results of the Kubernetes failover benchmark.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
-use super::figures::{Figures, Target, targets};
+use super::figures::Figures;
 use crate::report::percentile;
 
 /// What happens to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Fault {
-    /// The leader's pod is deleted without grace.
+    /// The leader's pod is deleted with no grace period.
     PodKilled,
     /// The leader's processes get SIGKILL.
     Killed,
@@ -21,12 +21,12 @@ pub(crate) enum Fault {
     Stopped,
     /// The leader's node is cut off from the network.
     NodeCut,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     PlannedTransfer,
 }
 
 impl Fault {
-    /// All faults, as tables have them.
+    /// All faults, in table order.
     pub(crate) const ALL: [Self; 5] = [
         Self::PodKilled,
         Self::Killed,
@@ -35,20 +35,20 @@ impl Fault {
         Self::PlannedTransfer,
     ];
 
-    /// What tables call it.
+    /// The name of the fault in tables.
     #[must_use]
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::PodKilled => "pod killed",
             Self::Killed => "SIGKILL",
             Self::Stopped => "SIGSTOP",
-            Self::NodeCut => "node cut off",
-            Self::PlannedTransfer => "planned transfer",
+            Self::NodeCut => "node partitioned",
+            Self::PlannedTransfer => "leadership transfer",
         }
     }
 }
 
-/// The service that is asked.
+/// The service under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Service {
@@ -59,7 +59,7 @@ pub(crate) enum Service {
 }
 
 impl Service {
-    /// What tables call it.
+    /// The name of the service in tables.
     #[must_use]
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -73,24 +73,24 @@ impl Service {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Trial {
-    /// The service that was asked.
+    /// The service under test.
     pub(crate) service: Service,
     /// What happened to its leader.
     pub(crate) fault: Fault,
-    /// Whether an operator ran. Without one, lost transfers pile up from trial to trial: all requests come from
-    /// one address, and each transfer counts against its `sessionsPerClientMax` until `idleSecondsMax` is over.
+    /// Whether the operator was running. Without it, abandoned transfers accumulate across trials: all requests come
+    /// from one address, and each transfer counts against its `sessionsPerClientMax` until `idleSecondsMax` expires.
     pub(crate) operator: bool,
-    /// Between the last good answer before the gap and the first one after it.
+    /// Downtime: from the last successful response before the gap to the first one after it.
     pub(crate) without_answer: f64,
-    /// From the beginning of the gap until a member led and served.
+    /// From the start of the gap until a new leader was serving.
     pub(crate) election: Option<f64>,
-    /// From the election until the API server told the new route.
+    /// From the election until the API server published the new EndpointSlice.
     pub(crate) publication: Option<f64>,
-    /// From the publication until the first good answer.
+    /// From the publication until the first successful response.
     pub(crate) kube_proxy: Option<f64>,
     /// Number of requests.
     pub(crate) requests: usize,
-    /// Requests that had no good answer within 5 s.
+    /// Number of requests that did not succeed within 5 s.
     pub(crate) failed: usize,
 }
 
@@ -99,11 +99,11 @@ impl Summary for Vec<Trial> {
 
     fn figures(&self) -> Figures {
         let mut figures = Figures::new(&[
-            "without an answer, ms",
+            "downtime, ms",
             "TFTP: median",
-            "longest",
+            "max",
             "KV: median",
-            "longest",
+            "max",
             "KV: failed, %",
         ]);
         for fault in Fault::ALL {
@@ -127,42 +127,9 @@ impl Summary for Vec<Trial> {
         }
         figures
     }
-
-    fn targets(&self) -> Vec<Target> {
-        // Holds for both services, or is not met.
-        let within = |faults: &[Fault], part, ms| {
-            let of = |service| {
-                faults
-                    .iter()
-                    .filter_map(move |fault| gap(self, service, *fault, part))
-            };
-            let longest = of(Service::Tftp).chain(of(Service::Kv)).reduce(f64::max);
-            longest.map(|longest| longest <= ms)
-        };
-        let both = |one: Option<bool>, other: Option<bool>| Some(one? && other?);
-        let killed = [Fault::PodKilled, Fault::Killed];
-        let planned = self
-            .iter()
-            .filter(|trial| trial.operator && trial.fault == Fault::PlannedTransfer);
-        let failed: usize = planned.map(|trial| trial.failed).sum();
-        targets([
-            (
-                "after a kill at most 1 s (median) and 2 s (p99)",
-                both(within(&killed, 0.5, 1000.0), within(&killed, 0.99, 2000.0)),
-            ),
-            (
-                "after a cut at most 4 s (p99)",
-                within(&[Fault::NodeCut], 0.99, 4000.0),
-            ),
-            (
-                "a planned transfer takes at most 0.3 s, and no request fails",
-                within(&[Fault::PlannedTransfer], 1.0, 300.0).map(|is_short| is_short && failed == 0),
-            ),
-        ])
-    }
 }
 
-/// For how many milliseconds a service with an operator was without an answer.
+/// A percentile of the service's downtime in milliseconds, over the trials with the operator running.
 fn gap(trials: &[Trial], service: Service, fault: Fault, part: f64) -> Option<f64> {
     let trials = trials
         .iter()

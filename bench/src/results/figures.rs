@@ -1,4 +1,4 @@
-//! The figures that a page shows, and the targets that they are held to.
+//! The tables of RESULTS.md, and their number format.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// An empty table. The first title is that of the rows' names.
+    /// An empty table. The first title heads the column of row names.
     #[must_use]
     pub(crate) fn new(titles: &[&str]) -> Self {
         Self {
@@ -27,7 +27,7 @@ impl Figures {
         Self::new(&[what, "Quorate", peer, "ratio"])
     }
 
-    /// Adds a row; `None` was not measured.
+    /// Adds a row. `None` stands for a figure that was not measured.
     pub(crate) fn row(&mut self, name: impl Into<String>, numbers: Vec<Option<f64>>) {
         self.rows.push((name.into(), numbers));
     }
@@ -59,7 +59,7 @@ impl fmt::Display for Figures {
     }
 }
 
-/// A number with about three digits that count, and commas between thousands; a dash for none.
+/// Formats a number with about three significant digits and thousands separators, and `None` as a dash.
 #[must_use]
 pub(crate) fn readable(number: Option<f64>) -> String {
     let Some(number) = number else {
@@ -82,32 +82,12 @@ pub(crate) fn readable(number: Option<f64>) -> String {
     grouped
 }
 
-/// What a benchmark is to reach.
-#[derive(Debug, Clone)]
-pub(crate) struct Target {
-    /// The target, in a few words.
-    pub(crate) what: String,
-    /// Whether the run reached it.
-    pub(crate) is_met: bool,
-}
-
-/// The targets that were measured: those with an answer.
-pub(crate) fn targets<const N: usize>(all: [(&str, Option<bool>); N]) -> Vec<Target> {
-    let measured = all.into_iter().filter_map(|(what, is_met)| {
-        Some(Target {
-            what: what.to_owned(),
-            is_met: is_met?,
-        })
-    });
-    measured.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_the_digits_that_count() {
+    fn numbers_have_three_significant_digits() {
         let shown =
             [1_529_212.4, 100.4, 999.5, 96.4, 8.157, 0.333, 0.0, 20.0].map(|number| readable(Some(number)));
         assert_eq!(

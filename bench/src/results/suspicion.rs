@@ -1,32 +1,32 @@
-//! Results of a model: fixed time-outs beside suspicion by degrees, on several kinds of networks.
+//! Results of a model that compares fixed election timeouts with phi accrual on several kinds of network.
 
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
-use super::figures::{Figures, Target};
+use super::figures::Figures;
 
-/// What a kind of patience costs, and what it prevents.
+/// The false-positive rate and the failover time of one failure detector.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Patience {
-    /// Elections in an hour in which no leader dies.
+pub(crate) struct DetectorResult {
+    /// Elections per hour although the leader is alive.
     pub(crate) needless: f64,
-    /// How long a killed leader is missed, in milliseconds: the median.
+    /// Median failover time after the leader is killed, in milliseconds.
     pub(crate) missed_p50: f64,
-    /// 99 of 100 are missed for at most so long.
+    /// 99th percentile of the failover time, in milliseconds.
     pub(crate) missed_p99: f64,
 }
 
-/// Both kinds on one network.
+/// The results of both failure detectors on one network.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Network {
-    /// What disturbs the members.
+    /// Name of the network model.
     pub(crate) name: String,
-    /// With fixed time-outs.
-    pub(crate) fixed: Patience,
-    /// When a silence is judged by those before it.
-    pub(crate) by_degrees: Patience,
+    /// With fixed election timeouts.
+    pub(crate) fixed: DetectorResult,
+    /// With phi accrual, which adapts the timeout to earlier heartbeat intervals.
+    pub(crate) by_degrees: DetectorResult,
 }
 
 impl Summary for Vec<Network> {
@@ -34,13 +34,13 @@ impl Summary for Vec<Network> {
 
     fn figures(&self) -> Figures {
         let mut figures = Figures::new(&[
-            "fixed time-outs, then suspicion by degrees",
-            "needless elections an hour",
-            "by degrees",
-            "leader missed, median, ms",
-            "by degrees",
-            "p99, ms",
-            "by degrees",
+            "network",
+            "spurious elections/h: fixed",
+            "phi accrual",
+            "failover, median, ms: fixed",
+            "phi accrual",
+            "p99, ms: fixed",
+            "phi accrual",
         ]);
         for Network {
             name,
@@ -59,9 +59,5 @@ impl Summary for Vec<Network> {
             figures.row(name.clone(), numbers.map(Some).to_vec());
         }
         figures
-    }
-
-    fn targets(&self) -> Vec<Target> {
-        Vec::new()
     }
 }

@@ -1,11 +1,11 @@
-//! Results of TFTP downloads whose server dies.
+//! Results of the TFTP failover benchmark.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
-use super::figures::{Figures, Target, targets};
+use super::figures::Figures;
 use crate::report::percentile;
 
 /// How a server is disturbed.
@@ -14,7 +14,7 @@ use crate::report::percentile;
 pub(crate) enum Event {
     /// The leader gets SIGKILL.
     Killed,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transferred,
     /// tftpd-hpa gets SIGKILL.
     ReferenceKilled,
@@ -28,24 +28,24 @@ pub(crate) struct Trial {
     pub(crate) event: Event,
     /// The client and its options.
     pub(crate) client: String,
-    /// The block during which it happened.
+    /// The block at which the event happened.
     pub(crate) at_block: u64,
     /// Number of blocks of the file.
     pub(crate) blocks: u64,
-    /// Whether the client got the whole file as it is.
+    /// Whether the client received an identical file.
     pub(crate) identical: bool,
-    /// The longest time between two new blocks that ended after the event; for the reference, the time from
-    /// the event until the file was there, the client started again when it gave up.
+    /// The longest gap between two new blocks that ended after the event. For the reference server: the time from the
+    /// event to the complete file, restarting the client if it gave up.
     pub(crate) without_data: Option<Duration>,
-    /// How often the client repeated itself.
+    /// Number of retransmissions by the client.
     pub(crate) client_time_outs: u32,
-    /// How often the server repeated a block.
+    /// Number of blocks that the server retransmitted.
     pub(crate) server_repeats: u32,
     /// Why the download failed.
     pub(crate) problem: Option<String>,
 }
 
-/// How long the clients of these trials were without data.
+/// The stall durations of the trials with this event.
 #[must_use]
 pub(crate) fn pauses(trials: &[Trial], event: Event) -> Vec<Duration> {
     let trials = trials.iter().filter(|trial| trial.event == event);
@@ -64,46 +64,16 @@ impl Summary for Vec<Trial> {
         };
         let mut figures = Figures::beside("tftpd-hpa", "download of 4 MiB");
         for (name, event, peer) in [
-            ("killed", Event::Killed, Some(Event::ReferenceKilled)),
-            ("handed over", Event::Transferred, None),
+            ("server killed", Event::Killed, Some(Event::ReferenceKilled)),
+            ("leadership transfer", Event::Transferred, None),
         ] {
             let mut pair = |what: &str, read: &dyn Fn(Event) -> Option<f64>| {
                 figures.pair(format!("{name}: {what}"), read(event), peer.and_then(read));
             };
             pair("files intact, %", &intact);
-            pair("pause, median, ms", &|event| pause(event, 0.5));
-            pair("pause, longest, ms", &|event| pause(event, 1.0));
+            pair("stall, median, ms", &|event| pause(event, 0.5));
+            pair("stall, max, ms", &|event| pause(event, 1.0));
         }
         figures
-    }
-
-    fn targets(&self) -> Vec<Target> {
-        let ours: Vec<_> = self
-            .iter()
-            .filter(|trial| trial.event != Event::ReferenceKilled)
-            .collect();
-        let within = |event, part, ms| {
-            percentile(&pauses(self, event), part).map(|pause| pause <= Duration::from_millis(ms))
-        };
-        let handed_over = |trial: &&&Trial| trial.event == Event::Transferred;
-        let time_outs: u32 = ours
-            .iter()
-            .filter(handed_over)
-            .map(|trial| trial.client_time_outs)
-            .sum();
-        targets([
-            (
-                "every file arrives intact",
-                (!ours.is_empty()).then(|| ours.iter().all(|trial| trial.identical)),
-            ),
-            (
-                "a median pause of at most 0.6 s after a kill",
-                within(Event::Killed, 0.5, 600),
-            ),
-            (
-                "no pause over 50 ms and no client time-out when leadership is handed over",
-                within(Event::Transferred, 1.0, 50).map(|is_short| is_short && time_outs == 0),
-            ),
-        ])
     }
 }

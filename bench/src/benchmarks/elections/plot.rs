@@ -1,4 +1,4 @@
-//! Draws how long killed leaders were missed, beside the published lines.
+//! Plots the distribution of failover times next to published distributions.
 
 use std::path::Path;
 
@@ -10,14 +10,14 @@ use plotters::prelude::{
 
 use crate::results::elections::{Counts, PAPER, Published, Setting, durations};
 
-/// etcd 3.4.23 with its defaults (time-outs of 1,000 to 2,000 ms): the shortest, median and longest of 12 elections of
-/// three members on the machine of our other results.
+/// etcd 3.4.23 with its default election timeouts of 1,000 to 2,000 ms: the minimum, median and maximum of 12 elections
+/// among three members, on the same machine as the other results.
 const ETCD: Published = Published {
     name: "etcd 3.4, defaults",
     points: &[(0.0, 1000.0), (0.5, 1500.0), (1.0, 1700.0)],
 };
 
-/// Milliseconds from the first to the last tick of the axis.
+/// Range of the time axis, in milliseconds.
 const SHOWN_MS: std::ops::Range<f64> = 50.0..20_000.0;
 
 /// Draws the elections in virtual time above those of real processes. Circles are published points.
@@ -31,7 +31,7 @@ fn draw(path: &Path, settings: &[Setting]) -> Result<(), Box<dyn std::error::Err
     let area = SVGBackend::new(path, (900, 1000)).into_drawing_area();
     area.fill(&WHITE)?;
     let parts: [(&str, Read); 2] = [
-        ("in virtual time; circles: Raft paper, figure 16", |setting| {
+        ("simulated; circles: Raft paper, figure 16", |setting| {
             &setting.simulated
         }),
         ("with real processes; circles: Raft paper, etcd", |setting| {
@@ -48,7 +48,7 @@ fn draw(path: &Path, settings: &[Setting]) -> Result<(), Box<dyn std::error::Err
         chart
             .configure_mesh()
             .x_desc("milliseconds without a leader")
-            .y_desc("part of the elections")
+            .y_desc("fraction of elections")
             .draw()?;
         for (index, setting) in settings.iter().enumerate() {
             let color = Palette99::pick(index).to_rgba();

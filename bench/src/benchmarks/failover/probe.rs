@@ -1,5 +1,4 @@
-//! Sends requests to a Service's address in quick succession, each from a port of its own, and records which
-//! are answered, and when.
+//! Sends requests to a Service in quick succession, each from its own source port, and records when responses arrive.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,18 +17,18 @@ use tokio::time::{sleep_until, timeout};
 /// The pause between two requests.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a request may take, repetitions included.
+/// Timeout of a request, including retransmissions.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long a TFTP client waits before it repeats itself.
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// The TFTP retransmission timeout.
+const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 
-/// What each request asks for.
+/// What the probe requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// A file of less than a block, by TFTP.
+pub(crate) enum ProbeTarget {
+    /// A file smaller than one block, over TFTP.
     File(String),
-    /// A key, consistently, by HTTP.
+    /// A linearizable read of a key, over HTTP.
     Key(String),
 }
 
@@ -38,7 +37,7 @@ pub(crate) enum Asked {
 pub(crate) struct Request {
     /// When it was sent first.
     pub(crate) sent: Instant,
-    /// When the correct answer came; `None` when there was none.
+    /// When the correct response arrived, or `None` if it never did.
     pub(crate) answered: Option<Instant>,
 }
 
@@ -51,9 +50,9 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Starts to ask at an address.
+    /// Starts sending requests to `address`.
     #[must_use]
-    pub(crate) fn start(address: SocketAddr, asked: Asked) -> Self {
+    pub(crate) fn start(address: SocketAddr, asked: ProbeTarget) -> Self {
         let (requests, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
         let (all, end) = (requests.clone(), stop.clone());
         let thread = std::thread::spawn(move || {
@@ -71,14 +70,14 @@ impl Probe {
         }
     }
 
-    /// Waits until so many answers to requests that were sent after `since` have come.
+    /// Waits until `count` requests that were sent after `since` have succeeded.
     pub(crate) fn await_answers_since(
         &self,
         since: Instant,
         count: usize,
         within: Duration,
     ) -> anyhow::Result<()> {
-        eventually("the Service answers", within, || {
+        eventually("the Service responds", within, || {
             let requests = lock(&self.requests);
             let answered = requests
                 .iter()
@@ -89,7 +88,7 @@ impl Probe {
         })
     }
 
-    /// Stops after the requests under way, and returns all requests in the order in which they were sent.
+    /// Waits for the requests in flight, and returns all requests in the order in which they were sent.
     pub(crate) fn finish(mut self) -> anyhow::Result<Vec<Request>> {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -107,45 +106,48 @@ impl Drop for Probe {
     }
 }
 
-async fn ask_on(address: SocketAddr, asked: &Asked, all: &Arc<Mutex<Vec<Request>>>, end: &AtomicBool) {
-    let mut under_way = JoinSet::new();
+async fn ask_on(address: SocketAddr, asked: &ProbeTarget, all: &Arc<Mutex<Vec<Request>>>, end: &AtomicBool) {
+    let mut in_flight = JoinSet::new();
     let mut next = now();
     while !end.load(Ordering::Relaxed) {
         let (all, asked) = (all.clone(), asked.clone());
-        under_way.spawn(async move {
+        in_flight.spawn(async move {
             let sent = now();
             let answer = timeout(ANSWER_WITHIN, ask(address, &asked)).await;
             let answered = matches!(answer, Ok(Ok(()))).then(now);
             lock(&all).push(Request { sent, answered });
         });
-        while under_way.try_join_next().is_some() {}
-        // A machine that fell behind asks less often rather than in bursts.
+        while in_flight.try_join_next().is_some() {}
+        // If the probe falls behind, it lowers its rate instead of sending a burst.
         next = (next + PAUSE).max(now());
         sleep_until(next.into()).await;
     }
-    while under_way.join_next().await.is_some() {}
+    while in_flight.join_next().await.is_some() {}
 }
 
-async fn ask(address: SocketAddr, asked: &Asked) -> anyhow::Result<()> {
+async fn ask(address: SocketAddr, asked: &ProbeTarget) -> anyhow::Result<()> {
     match asked {
-        Asked::File(name) => fetch(address, name).await,
-        Asked::Key(key) => get(address, key).await,
+        ProbeTarget::File(name) => fetch(address, name).await,
+        ProbeTarget::Key(key) => get(address, key).await,
     }
 }
 
 /// RFC 1350: RRQ, DATA 1 of less than a block, ACK 1.
 async fn fetch(address: SocketAddr, name: &str) -> anyhow::Result<()> {
-    let socket = UdpSocket::bind("0.0.0.0:0").await.context("making a socket")?;
-    socket.connect(address).await.context("naming the server")?;
+    let socket = UdpSocket::bind("0.0.0.0:0").await.context("creating a socket")?;
+    socket
+        .connect(address)
+        .await
+        .context("connecting to the server")?;
     let request = [b"\0\x01", name.as_bytes(), b"\0octet\0"].concat();
     let mut buffer = [0; 600];
     loop {
-        // An error tells of a pod that is gone (ICMP), and is no answer: the request is repeated.
+        // An ICMP error means that the pod is gone. It is not a response, so the request is retransmitted.
         socket.send(&request).await.ok();
-        match timeout(REPEAT_AFTER, socket.recv(&mut buffer)).await {
+        match timeout(RETRANSMIT_AFTER, socket.recv(&mut buffer)).await {
             Ok(Ok(length)) if buffer[..length].starts_with(&[0, 3, 0, 1]) => break,
             Ok(Ok(length)) => return Err(anyhow!("not DATA 1: {:?}", &buffer[..length])),
-            Ok(Err(_)) => tokio::time::sleep(REPEAT_AFTER).await,
+            Ok(Err(_)) => tokio::time::sleep(RETRANSMIT_AFTER).await,
             Err(_) => {}
         }
     }
@@ -153,7 +155,7 @@ async fn fetch(address: SocketAddr, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A read with a quorum, on a connection of its own.
+/// A linearizable read on a new connection.
 async fn get(address: SocketAddr, key: &str) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(address).await.context("connecting")?;
     let request =

@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::report::plot_distribution;
 use crate::results::failover::{Fault, Service, Trial};
 
-/// One trial in a line.
+/// Formats one trial as a line of text.
 pub(crate) fn summary(trial: &Trial) -> String {
     let part = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     format!(
-        "{:4} {:16} {:16} without an answer {:6.0} ms (election {}, publication {}, kube-proxy {}), {} of {} failed",
+        "{:4} {:16} {:16} downtime {:6.0} ms (election {}, publication {}, kube-proxy {}), {} of {} failed",
         trial.service.name(),
         trial.fault.name(),
         if trial.operator { "" } else { "no operator" },
@@ -48,6 +48,6 @@ pub(crate) fn plot(results: &Path, service: Service, trials: &[Trial]) -> anyhow
         return Ok(());
     }
     let file = format!("failover-{}.svg", service.name().to_lowercase());
-    let title = format!("{}: the Service without an answer", service.name());
+    let title = format!("{}: Service downtime", service.name());
     plot_distribution(&results.join(file), &title, &series)
 }

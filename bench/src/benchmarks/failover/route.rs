@@ -1,4 +1,4 @@
-//! Measures when a member began to lead, and when the API server told everybody.
+//! Measures when a member became leader, and when the API server published the new EndpointSlice.
 
 use std::io::BufReader;
 use std::process::{Child, Stdio};
@@ -15,7 +15,7 @@ use e2e::kv::load::lock;
 use operator_api::Role;
 use serde_json::Value;
 
-/// Watches the slice that leads to a resource's leader, with one kubectl that stays.
+/// Watches the EndpointSlice of a resource's leader with a long-running kubectl.
 #[derive(Debug)]
 pub(crate) struct Route {
     seen: Arc<Mutex<Vec<(Instant, String)>>>,
@@ -24,7 +24,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Starts, and waits until the slice was seen once.
+    /// Starts the watch and waits for its first event.
     pub(crate) fn watch(resource: &Resource<'_>) -> anyhow::Result<Self> {
         let field = format!("metadata.name={}", resource.slice());
         let arguments = [
@@ -67,7 +67,7 @@ impl Route {
         Ok(route)
     }
 
-    /// When the route first led to another pod than the one with this UID, after `since`.
+    /// The first time after `since` at which the slice pointed to a pod other than the one with this UID.
     #[must_use]
     pub(crate) fn moved(&self, since: Instant, uid: &str) -> Option<Instant> {
         let seen = lock(&self.seen);
@@ -87,10 +87,10 @@ impl Drop for Route {
     }
 }
 
-/// The pause between two looks at a member.
-const LOOK_PAUSE: Duration = Duration::from_millis(5);
+/// Interval for polling a member.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Asks members again and again whether they lead.
+/// Polls members to find out when one becomes leader.
 #[derive(Debug)]
 pub(crate) struct Election {
     won: Arc<Mutex<Option<Instant>>>,
@@ -99,7 +99,7 @@ pub(crate) struct Election {
 }
 
 impl Election {
-    /// Starts to ask these admin ports, one thread each.
+    /// Starts polling these admin ports, one thread each.
     #[must_use]
     pub(crate) fn watch(members: Vec<String>) -> Self {
         let (won, stop) = (Arc::new(Mutex::new(None)), Arc::new(AtomicBool::new(false)));
@@ -116,7 +116,7 @@ impl Election {
                         lock(&won).get_or_insert_with(now);
                         return;
                     }
-                    std::thread::sleep(LOOK_PAUSE);
+                    std::thread::sleep(POLL_INTERVAL);
                 }
             })
         });
@@ -124,7 +124,7 @@ impl Election {
         Self { won, stop, threads }
     }
 
-    /// When a member first said that it leads and serves.
+    /// When a member first reported that it is the serving leader.
     #[must_use]
     pub(crate) fn won(&self) -> Option<Instant> {
         *lock(&self.won)

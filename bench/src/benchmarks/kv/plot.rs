@@ -1,4 +1,4 @@
-//! Requests that were answered in each second, over time.
+//! Plots responses per second over time.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use plotters::prelude::{
     SeriesLabelPosition, WHITE,
 };
 
-/// A line of a figure: its name, and a count for each second.
+/// One curve of a plot: its name, and a count for each second.
 pub(crate) type Series = (String, Vec<u64>);
 
 /// Draws the figures one below the other, each under its title.
@@ -38,7 +38,7 @@ fn draw(path: &Path, figures: &[(String, Vec<Series>)]) -> Result<(), Box<dyn st
         chart
             .configure_mesh()
             .x_desc("seconds")
-            .y_desc("answered in this second")
+            .y_desc("responses per second")
             .draw()?;
         for (index, (name, counts)) in series.iter().enumerate() {
             let color = Palette99::pick(index).to_rgba();

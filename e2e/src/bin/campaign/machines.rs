@@ -18,8 +18,8 @@ use rand::{RngExt, SeedableRng};
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// How many groups are founded.
-    #[arg(long, default_value_t = 100)]
-    foundings: u32,
+    #[arg(long, alias = "foundings", default_value_t = 100)]
+    bootstraps: u32,
     /// How often the leader is lost in each way.
     #[arg(long, default_value_t = 50)]
     losses: u32,
@@ -62,10 +62,10 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         let seed = arguments.seed.unwrap_or_else(rand::random);
         println!("seed {seed}");
         let mut random = StdRng::seed_from_u64(seed);
-        for founding in 1..=arguments.foundings {
+        for founding in 1..=arguments.bootstraps {
             found(&mut machines, &line, &mut random).with_context(|| format!("founding {founding}"))?;
         }
-        println!("{} foundings made one group each", arguments.foundings);
+        println!("{} foundings made one group each", arguments.bootstraps);
         machines.begin_anew()?;
         ALL.iter().try_for_each(|number| machines.start(*number, &line))?;
         lose(&mut machines, &line, arguments.losses)?;

@@ -1,7 +1,7 @@
-//! A node whose pods run nothing: thousands of members that are well, for what they cost an operator.
+//! A fake Kubernetes node whose pods run no containers, to put thousands of healthy members in front of an operator.
 //!
-//! The pods are real objects of a real API server. This takes the place of their kubelet, and answers for every member on the
-//! admin port: each is one of a group that was founded already, and whose first member leads.
+//! The pods are real objects on a real API server. This module acts as their kubelet and serves every member's admin
+//! port. Each member reports a bootstrapped group whose first member is the leader.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
@@ -21,30 +21,31 @@ use tokio::sync::Semaphore;
 /// Name of the node, and the only value of its label [`LABEL`].
 const NODE: &str = "stand-in";
 
-/// Pods that are to run there select the node by this label. They need no toleration: no test beside a benchmark could come here.
+/// Node selector label for pods that are to run on the fake node. The node has no taint, because no test runs during a
+/// benchmark.
 const LABEL: &str = "quorate.dev/stand-in";
 
-/// The pods' addresses: all of this network are this machine's own.
+/// The pod network. All its addresses are routed to this machine.
 const NETWORK: &str = "10.66.0.0/16";
 
-/// Pods that the node takes.
+/// The node's pod capacity.
 const PODS_MAX: u32 = 20_000;
 
-/// Requests to the API server at a time.
+/// Maximum number of concurrent requests to the API server.
 const REQUESTS_MAX: usize = 32;
 
-/// The node counts as lost when its lease is older than 40 s.
+/// Renewal interval of the node lease. Kubernetes considers the node lost when its lease is older than 40 s.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 
-/// The node. Dropping it removes it; its pods must be gone by then.
+/// The fake node. Dropping it removes the node; its pods must be gone by then.
 #[derive(Debug)]
-pub(crate) struct StandIns<'a> {
+pub(crate) struct FakeNode<'a> {
     cluster: &'a Cluster,
-    // Ends all tasks.
+    // Dropping the runtime stops all tasks.
     _runtime: Runtime,
 }
 
-impl<'a> StandIns<'a> {
+impl<'a> FakeNode<'a> {
     /// Adds the node to a cluster.
     pub(crate) fn start(cluster: &'a Cluster) -> anyhow::Result<Self> {
         ip("replace")?;
@@ -80,14 +81,14 @@ impl<'a> StandIns<'a> {
         })
     }
 
-    /// What pods have to select to get there.
+    /// The `nodeSelector` that schedules a pod on the fake node.
     #[must_use]
     pub(crate) fn selector() -> Value {
         json!({LABEL: NODE})
     }
 }
 
-impl Drop for StandIns<'_> {
+impl Drop for FakeNode<'_> {
     fn drop(&mut self) {
         let gone = self.cluster.kubectl(&["delete", "node", NODE, "--wait=false"]);
         for error in [gone.map(drop), ip("del")].into_iter().filter_map(Result::err) {
@@ -96,14 +97,14 @@ impl Drop for StandIns<'_> {
     }
 }
 
-/// Adds or removes the pods' addresses, in the network that this process is in: that of the cluster's own machine.
+/// Adds or removes the pod addresses in this process's network namespace, which is that of the cluster's host.
 fn ip(verb: &str) -> anyhow::Result<()> {
     let mut command = Command::new("ip");
     command.args(["route", verb, "local", NETWORK, "dev", "lo"]);
     run(command, None).map(drop)
 }
 
-/// Does for the pods what a kubelet would.
+/// Acts as the kubelet of the fake node.
 struct Kubelet {
     api: Proxy,
     /// The pods' names and services, in the order of their addresses.
@@ -118,17 +119,17 @@ struct Member {
 }
 
 impl Kubelet {
-    /// Tells that the node is ready, and what it has.
+    /// Reports the node's readiness and capacity to the API server.
     async fn report(&self) -> anyhow::Result<()> {
-        let room = json!({"cpu": "10000", "memory": "100Ti", "ephemeral-storage": "100Ti", "pods": PODS_MAX.to_string()});
+        let buffers = json!({"cpu": "10000", "memory": "100Ti", "ephemeral-storage": "100Ti", "pods": PODS_MAX.to_string()});
         let ready = json!({"type": "Ready", "status": "True", "reason": "StandIn", "message": "its pods run nothing"});
-        let status = json!({"status": {"capacity": room, "allocatable": room, "conditions": [ready]}});
+        let status = json!({"status": {"capacity": buffers, "allocatable": buffers, "conditions": [ready]}});
         let path = format!("/api/v1/nodes/{NODE}/status");
         self.api.send(Method::PATCH, &path, &status).await?;
         let lease =
             json!({"metadata": {"name": NODE}, "spec": {"holderIdentity": NODE, "leaseDurationSeconds": 40}});
         let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-        // It may be there already.
+        // The lease may already exist.
         self.api.send(Method::POST, leases, &lease).await.ok();
         Ok(())
     }
@@ -138,7 +139,7 @@ impl Kubelet {
         let mut number: u32 = 0;
         loop {
             number = number.wrapping_add(1);
-            // The node's controller looks whether the time is another one, not which.
+            // The node controller only checks that the renewal time changes, not its value.
             let time = format!("2026-01-01T00:00:00.{:06}Z", number % 1_000_000);
             let renewed = self
                 .api
@@ -151,7 +152,7 @@ impl Kubelet {
         }
     }
 
-    /// Starts the pods that are bound to the node, and ends those that are deleted.
+    /// Marks the pods that are bound to the node as running, and removes those that are being deleted.
     #[expect(
         clippy::disallowed_methods,
         reason = "they end with the runtime, which `StandIns` owns"
@@ -243,11 +244,11 @@ impl Kubelet {
         }
     }
 
-    /// Answers every request with the member's status.
+    /// Responds to every request with the member's status.
     async fn serve(&self, stream: TcpStream) -> anyhow::Result<()> {
         let member = self
             .at(stream.local_addr()?.ip())
-            .context("nobody has this address")?;
+            .context("no member has this address")?;
         let body = status(&member).to_string();
         let answer = format!(
             "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -257,7 +258,7 @@ impl Kubelet {
         let mut line = String::new();
         loop {
             line.clear();
-            ensure!(stream.read_line(&mut line).await? > 0, "the caller is gone");
+            ensure!(stream.read_line(&mut line).await? > 0, "the client disconnected");
             if line == "\r\n" {
                 stream.write_all(answer.as_bytes()).await?;
             }
@@ -282,7 +283,7 @@ fn running(address: Ipv4Addr, pod: &Value) -> Value {
     }})
 }
 
-/// What a member of a sound group of three says.
+/// The status of a member of a healthy group of three.
 fn status(member: &Member) -> Value {
     let (group, ordinal) = member.pod.rsplit_once('-').unwrap_or((&member.pod, "0"));
     let leads = ordinal == "0";

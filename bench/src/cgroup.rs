@@ -1,4 +1,4 @@
-//! The processor time of a server with all that it starts, also of processes that nobody waits for when they end.
+//! CPU accounting for a server and all its child processes, including children that are never reaped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,31 +8,31 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-/// A control group of the kernel's, which counts. Dropping it removes it, once its processes have ended.
+/// A cgroup that counts CPU time. Dropping it removes the cgroup, provided that its processes have exited.
 #[derive(Debug)]
-pub(crate) struct Account {
+pub(crate) struct Cgroup {
     place: PathBuf,
 }
 
-impl Account {
-    /// An empty account.
+impl Cgroup {
+    /// Creates an empty cgroup.
     ///
     /// # Errors
-    /// When the kernel's control groups are not mounted, or not ours to use.
+    /// When cgroups are not mounted or not writable.
     pub(crate) fn open() -> anyhow::Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let mounted = ["/sys/fs/cgroup/cpuacct", "/sys/fs/cgroup"].map(Path::new);
         let root = mounted
             .into_iter()
             .find(|root| root.join("cgroup.procs").exists());
-        let root = root.context("no control groups are mounted at /sys/fs/cgroup")?;
+        let root = root.context("no cgroups are mounted at /sys/fs/cgroup")?;
         let (ours, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let place = root.join(format!("quorate-{ours}-{number}"));
         fs::create_dir(&place).with_context(|| format!("making {}", place.display()))?;
         Ok(Self { place })
     }
 
-    /// A command that starts the program in this account.
+    /// Returns a command that runs `program` inside this cgroup.
     #[must_use]
     pub(crate) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("sh");
@@ -41,23 +41,24 @@ impl Account {
         command
     }
 
-    /// The processor time used so far.
+    /// The CPU time used so far.
     ///
     /// # Errors
-    /// When the kernel does not say it.
-    pub(crate) fn processor_time(&self) -> anyhow::Result<Duration> {
+    /// When the kernel does not report it.
+    pub(crate) fn cpu_time(&self) -> anyhow::Result<Duration> {
         if let Ok(nanoseconds) = fs::read_to_string(self.place.join("cpuacct.usage")) {
             return Ok(Duration::from_nanos(nanoseconds.trim().parse()?));
         }
-        let told = fs::read_to_string(self.place.join("cpu.stat")).context("reading what was used")?;
-        let Some(microseconds) = told.lines().find_map(|line| line.strip_prefix("usage_usec ")) else {
-            bail!("the kernel does not count: {told}");
+        let output =
+            fs::read_to_string(self.place.join("cpu.stat")).context("reading the cgroup's CPU usage")?;
+        let Some(microseconds) = output.lines().find_map(|line| line.strip_prefix("usage_usec ")) else {
+            bail!("the cgroup reports no CPU usage: {output}");
         };
         Ok(Duration::from_micros(microseconds.parse()?))
     }
 }
 
-impl Drop for Account {
+impl Drop for Cgroup {
     fn drop(&mut self) {
         fs::remove_dir(&self.place).ok();
     }
