@@ -49,7 +49,7 @@ fn bytes(path: &Path) -> anyhow::Result<Vec<u8>> {
         "the configuration file {} has {length} bytes, more than {CONFIG_BYTES_MAX}: is it the right file?",
         path.display()
     );
-    replication::read_text(path).with_context(|| format!("reading the configuration file {}", path.display()))
+    base::read_text(path).with_context(|| format!("reading the configuration file {}", path.display()))
 }
 
 /// The value of an environment variable of this process.

@@ -15,10 +15,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
 use anyhow::{Context, ensure};
+use base::atomic::{FileMode, Fsync, StagedFile};
+use base::printable;
 use futures::StreamExt;
 use operator_api::admin::{FileInfo, NameExplained};
 use operator_api::config::ServiceKind;
-use replication::printable;
 use tokio_util::io::ReaderStream;
 
 use crate::table;
@@ -213,16 +214,10 @@ async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Resu
             .with_context(writing)?;
         return get(leader, name, Box::new(device)).await;
     }
-    let mut aside = file.as_os_str().to_owned();
-    aside.push(format!(".{}.part", std::process::id()));
-    let aside = PathBuf::from(aside);
-    let target = fs::File::create(&aside).with_context(writing)?;
-    let outcome = get(leader, name, Box::new(target)).await;
-    if outcome.is_err() {
-        fs::remove_file(&aside).ok();
-        return outcome;
-    }
-    fs::rename(&aside, file).with_context(writing)
+    let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
+    let (staged, out) = StagedFile::create(temporary, FileMode::Default).with_context(writing)?;
+    get(leader, name, Box::new(out)).await?;
+    staged.commit(file, Fsync::No).with_context(writing)
 }
 
 /// A file that is being received.

@@ -12,13 +12,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use base::atomic::Fsync;
+use base::small_file;
 use operator_api::ServiceKind;
 use rustix::fs::OFlags;
 use rustix::process::{Pid, test_kill_process};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::small_file::{self, Flush};
 
 /// What `<dir>/group.json` holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ pub(crate) fn read_token(path: &Path) -> anyhow::Result<String> {
 
 /// The token that a file with these bytes holds.
 fn token_in(path: &Path, bytes: Vec<u8>) -> anyhow::Result<String> {
-    let bytes = replication::unmarked(bytes);
+    let bytes = base::strip_bom(bytes);
     let text = String::from_utf8_lossy(&bytes);
     let token = text.trim();
     ensure!(!token.is_empty(), "the token file {} is empty", path.display());
@@ -302,7 +302,7 @@ fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
     let writing = || format!("writing {}", path.display());
     let mut bytes = serde_json::to_vec_pretty(value).with_context(writing)?;
     bytes.push(b'\n');
-    small_file::replace(path, &bytes, Flush::No).with_context(writing)
+    small_file::replace(path, &bytes, Fsync::No).with_context(writing)
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
                     async move { client.hub_order(&order).await }
                 })
                 .await?;
-            format!("{}\n", replication::printable(&done.done))
+            format!("{}\n", base::printable(&done.done))
         }
     };
     std::io::stdout().write_all(text.as_bytes())?;

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use admin_client::AdminClient;
 use anyhow::{Context, ensure};
+use base::printable;
 use futures::future::join_all;
 use kv_client::{Answer, Client, Options, Terms};
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
-use replication::printable;
 
 use crate::group;
 use crate::table::last_column;

@@ -17,7 +17,6 @@ mod neighbours;
 mod recover;
 mod run;
 mod services;
-mod small_file;
 mod status;
 mod table;
 mod target;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use replication::{Node, blocking};
+use base::blocking;
+use replication::Node;
 
 use crate::telemetry::resident_bytes;
 

@@ -1,6 +1,6 @@
 //! Plain tables for the terminal.
 
-use replication::printable;
+use base::printable;
 
 /// Rows of cells as text: columns are as wide as their widest cell, two spaces apart.
 pub(crate) fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLUMNS]]) -> String {

@@ -5,6 +5,7 @@ mod round;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use base::error_chain;
 use futures::StreamExt;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::jiff::Timestamp;
@@ -21,7 +22,6 @@ use operator_api::resources::{
 use crate::api_server::WATCH_SECONDS;
 use crate::apply::{Apply, post};
 use crate::build::scheduled_backup;
-use crate::chain::chain;
 use crate::controller::Shared;
 use crate::names::MANAGED_BY;
 use crate::plan::Observed;
@@ -175,7 +175,7 @@ async fn wait_for_definition(api: &Api<QuorateBackup>) {
     while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
         if !said {
             tracing::warn!(
-                error = chain(&error),
+                error = error_chain(&error),
                 "there are no backups: install the custom resource definition quoratebackups.quorate.dev"
             );
             said = true;
@@ -194,7 +194,7 @@ async fn reconcile(backup: Arc<QuorateBackup>, context: Arc<Context>) -> kube::R
         let name = backup.name_any();
         tracing::warn!(
             name,
-            error = chain(error),
+            error = error_chain(error),
             "looking after a backup failed; it is tried again"
         );
     }

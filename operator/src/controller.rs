@@ -8,6 +8,7 @@ mod watches;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::error_chain;
 use futures::StreamExt;
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::{Api, Client, ResourceExt};
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::apply::Apply;
 use crate::backups::Backups;
-use crate::chain::chain;
 use crate::kinds::Group;
 use crate::members::Members;
 use crate::memory::Memories;
@@ -94,7 +94,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         .for_each(|ended| {
             // `reconcile` logs its own errors. Only errors of the queue are logged here.
             if let Err(error @ kube::runtime::controller::Error::QueueError(_)) = &ended {
-                tracing::warn!(kind = %K::kind(&()), error = chain(error), "a watch broke, and is taken up again");
+                tracing::warn!(kind = %K::kind(&()), error = error_chain(error), "a watch broke, and is taken up again");
             }
             std::future::ready(())
         });
@@ -165,7 +165,7 @@ async fn complain<K: Group>(
     error: Apply,
 ) -> RoundFailed {
     let is_conflict = error.is_conflict();
-    let complaint = chain(&error);
+    let complaint = error_chain(&error);
     if !is_conflict {
         memory.failures = memory.failures.saturating_add(1);
         if memory.complaint != complaint {

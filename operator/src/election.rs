@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
+use base::error_chain;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, Client};
 use tokio::time::Instant;
-
-use crate::chain::chain;
 
 /// A candidate for the Lease.
 pub(crate) struct Candidate {
@@ -58,7 +57,7 @@ impl Candidate {
                 Ok(false) => {}
                 Err(error) => tracing::warn!(
                     lease = self.name,
-                    error = chain(&error),
+                    error = error_chain(&error),
                     "the lease cannot be taken yet"
                 ),
             }
@@ -85,7 +84,7 @@ impl Candidate {
                 Ok(Err(error)) if Instant::now() < deadline => {
                     tracing::warn!(
                         lease = self.name,
-                        error = chain(&error),
+                        error = error_chain(&error),
                         "the lease was not renewed"
                     );
                 }
@@ -116,7 +115,7 @@ impl Candidate {
         if let Err(error) = self.api.replace(&self.name, &PostParams::default(), &lease).await {
             tracing::warn!(
                 lease = self.name,
-                error = chain(&error),
+                error = error_chain(&error),
                 "the lease was not given back"
             );
         }

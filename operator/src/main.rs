@@ -5,7 +5,6 @@ mod apply;
 mod backups;
 mod build;
 mod certificates;
-mod chain;
 mod controller;
 mod crds;
 mod election;

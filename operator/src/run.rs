@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use base::error_chain;
 use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::runtime::events::Reporter;
@@ -20,7 +21,6 @@ use tracing_subscriber::{fmt, registry};
 use crate::api_server::{connect, connect_for_watches};
 use crate::backups::{self, Backups};
 use crate::build::pod_monitor_resource;
-use crate::chain::chain;
 use crate::controller::{self, Recorders, Shared};
 use crate::election::Candidate;
 use crate::ip_family::IpFamily;
@@ -268,7 +268,7 @@ async fn reach(client: &Client, namespaces: &[String], kind: &Kind) {
         let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await else {
             return;
         };
-        let error = chain(&error);
+        let error = error_chain(&error);
         if said != error {
             tracing::warn!(
                 kind = kind.kind,

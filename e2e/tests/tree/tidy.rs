@@ -53,6 +53,7 @@ const IN_MEMBERS: &[&str] = &[
     "admin-client",
     "outbound",
     "address",
+    "base",
     "front",
     "gossip",
     "heap",
@@ -69,10 +70,11 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let services = ServiceKind::ALL.map(ServiceKind::name);
     let mut arrows = BTreeMap::from([
         ("operator", BTreeSet::from(["operator-api"])),
+        ("base", BTreeSet::new()),
         ("operator-api", BTreeSet::new()),
         ("quorate-kubectl", BTreeSet::from(["operator-api"])),
         ("admin-client", BTreeSet::from(["operator-api"])),
-        ("outbound", BTreeSet::from(["replication"])),
+        ("outbound", BTreeSet::new()),
         ("wal", BTreeSet::new()),
         ("replication", BTreeSet::from(["wal"])),
         // Stands in for a crate that openraft uses.
@@ -129,6 +131,10 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         "replication",
     ];
     arrows.insert("kv", BTreeSet::from(below));
+    // Every crate may use `base`.
+    for (_, allowed) in arrows.iter_mut().filter(|(name, _)| **name != "base") {
+        allowed.insert("base");
+    }
     arrows
 }
 

@@ -1,11 +1,11 @@
 //! The thread that holds the addresses. They have one of their own for two reasons: a busy service must not
 //! delay a renewal, and a change can block for long, since Linux makes one change to the network at a time.
 
-use std::error::Error;
 use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use base::error_chain;
 use ipnet::IpNet;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -161,11 +161,15 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
             followed.announce();
             followed.probe();
         }
-        let untaken = obstacles.first().map(with_causes);
+        let untaken = obstacles.first().map(|obstacle| error_chain(obstacle));
         self.untaken = untaken.map(|why| format!("the leader cannot take its virtual IP: {why}"));
         let held = self.followed.iter().filter_map(|followed| followed.held.as_ref());
         let unannounced = held.clone().filter_map(|held| held.unannounced.as_ref());
-        let all: Vec<_> = obstacles.iter().chain(unannounced).map(with_causes).collect();
+        let all: Vec<_> = obstacles
+            .iter()
+            .chain(unannounced)
+            .map(|obstacle| error_chain(obstacle))
+            .collect();
         for new in all.iter().filter(|obstacle| !self.known.contains(obstacle)) {
             warn!(
                 error = new,
@@ -184,7 +188,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         }
         if let Err(obstacle) = remove(self.addresses.networks()) {
             warn!(
-                error = with_causes(&obstacle),
+                error = error_chain(&obstacle),
                 "addresses of the group are not removed; the kernel does it within two seconds"
             );
         }
@@ -293,10 +297,4 @@ fn remove(addresses: &[IpNet]) -> Result<(), Obstacle> {
 #[expect(clippy::disallowed_methods, reason = "this is the driver")]
 fn now() -> Instant {
     Instant::now()
-}
-
-/// An obstacle in one line, with what caused it.
-fn with_causes(obstacle: &Obstacle) -> String {
-    let causes = std::iter::successors(obstacle.source(), |cause| (*cause).source());
-    causes.fold(obstacle.to_string(), |text, cause| format!("{text}: {cause}"))
 }

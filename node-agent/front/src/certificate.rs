@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use replication::{Followed, certificate_refused, certificates, private_key};
+use base::Reloadable;
+use base::pem::{certificate_refused, certificates, private_key};
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
@@ -14,7 +15,7 @@ use yasna::{ASN1Result, BERReader};
 /// connections use changed files; open connections go on. Files that cannot be used change nothing. Clones
 /// share the certificate.
 #[derive(Debug, Clone)]
-pub struct Certificate(Followed<Usable>);
+pub struct Certificate(Reloadable<Usable>);
 
 struct Usable {
     config: Arc<ServerConfig>,
@@ -49,12 +50,12 @@ impl Certificate {
             let authorities = contents.get(2).map(Vec::as_slice);
             usable(&contents[0], &contents[1], authorities, &protocols)
         };
-        Followed::open("certificate", files, parse).map(Self)
+        Reloadable::open("certificate", files, parse).map(Self)
     }
 
-    /// Reads the files again when they change; see [`Followed::follow`].
+    /// Reads the files again when they change; see [`Reloadable::watch`].
     pub fn follow<R: Fn(Option<&str>) + Send>(&self, report: R) -> impl Future<Output = ()> + Send + use<R> {
-        self.0.follow(report)
+        self.0.watch(report)
     }
 
     /// The settings for a new connection.

@@ -4,7 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use replication::{Health, Leadership, Lease, NodeId, Replica, State, port_refused};
+use base::port_refused;
+use replication::{Health, Leadership, Lease, NodeId, Replica, State};
 use tokio::sync::watch;
 use tracing::info;
 

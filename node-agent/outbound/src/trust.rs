@@ -5,11 +5,10 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -60,14 +59,9 @@ pub fn read_roots(file: &Path) -> anyhow::Result<RootCertStore> {
 }
 
 fn read(file: &Path) -> anyhow::Result<(RootCertStore, Vec<CertificateDer<'static>>)> {
-    let text = replication::read_text(file).with_context(|| format!("reading {}", file.display()))?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let certificates = certificates.with_context(|| format!("in {}", file.display()))?;
-    ensure!(
-        !certificates.is_empty(),
-        "{} holds no certificate",
-        file.display()
-    );
+    let text = base::read_text(file).with_context(|| format!("reading {}", file.display()))?;
+    let certificates =
+        base::pem::certificates(&text, "CA").map_err(|error| anyhow!("{}: {error}", file.display()))?;
     let mut roots = RootCertStore::empty();
     for certificate in &certificates {
         roots

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::blocking;
 use tokio::time::timeout;
 use tracing::info;
 use uuid::Uuid;
@@ -15,7 +16,6 @@ use crate::identity::{Identity, Stored};
 use crate::lineage::in_lineage_of;
 use crate::member::Member;
 use crate::membership::become_member;
-use crate::platform::blocking;
 use crate::raft::snapshot::View;
 use crate::raft::state_machine::Machine;
 use crate::{Frozen, MembershipError, NodeId};

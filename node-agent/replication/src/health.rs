@@ -2,14 +2,9 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::{info, warn};
-
-/// Ports below this one need a capability (unless `net.ipv4.ip_unprivileged_port_start` was changed).
-const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 
 /// The present faults of a service, one for each of its parts. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -89,27 +84,6 @@ impl Health {
     }
 }
 
-/// Says why a port could not be opened and what to do about it. `protocol` is `TCP` or `UDP`.
-#[must_use]
-pub fn port_refused(protocol: &str, address: SocketAddr, error: &io::Error) -> String {
-    let (ip, port) = (address.ip(), address.port());
-    match error.kind() {
-        io::ErrorKind::AddrInUse => format!(
-            "{protocol} port {port} on {ip} is taken by another program: `ss -{}lpn 'sport = :{port}'` shows which",
-            if protocol == "UDP" { 'u' } else { 't' }
-        ),
-        io::ErrorKind::PermissionDenied if port < UNPRIVILEGED_PORT_MIN => format!(
-            "{protocol} port {port} cannot be opened: {error}. A port below {UNPRIVILEGED_PORT_MIN} needs the capability \
-             CAP_NET_BIND_SERVICE; `setcap cap_net_bind_service=+ep PROGRAM`, systemd's \
-             `AmbientCapabilities=CAP_NET_BIND_SERVICE` or a container's `capabilities.add: [NET_BIND_SERVICE]` gives it"
-        ),
-        io::ErrorKind::AddrNotAvailable => {
-            format!("{protocol} port {port} cannot be opened: this machine does not have the address {ip}")
-        }
-        _ => format!("{protocol} port {port} on {ip} cannot be opened: {error}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,16 +100,5 @@ mod tests {
         health.well("client port");
         assert!(!health.is_down());
         assert_eq!(health.alarm().unwrap(), "the source boot is gone");
-    }
-
-    #[test]
-    fn refused_port_names_what_is_missing() {
-        let refused = |port, kind: io::ErrorKind| {
-            port_refused("UDP", SocketAddr::from(([0, 0, 0, 0], port)), &kind.into())
-        };
-        assert!(refused(69, io::ErrorKind::PermissionDenied).contains("CAP_NET_BIND_SERVICE"));
-        assert!(!refused(6969, io::ErrorKind::PermissionDenied).contains("CAP_NET_BIND_SERVICE"));
-        assert!(refused(69, io::ErrorKind::AddrInUse).contains("taken by another program"));
-        assert!(refused(69, io::ErrorKind::AddrNotAvailable).contains("does not have the address 0.0.0.0"));
     }
 }

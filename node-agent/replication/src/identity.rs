@@ -2,15 +2,17 @@
 //! together with it.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use base::atomic::{self, FileMode, Fsync};
+use base::is_disk_full;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::bootstrap::Founding;
 use crate::recovery::Pending;
-use crate::{Durability, NodeId, is_disk_full};
+use crate::{Durability, NodeId};
 
 /// A member's place in a group. A node id is never used twice: an empty disk gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,12 +236,9 @@ impl DataDir {
     }
 
     fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
-        let aside = self.path.join(format!("{name}.tmp"));
-        let mut file = File::create(&aside)?;
-        file.write_all(&serde_json::to_vec(value)?)?;
-        file.sync_all()?;
-        fs::rename(&aside, self.path.join(name))?;
-        File::open(&self.path)?.sync_all()
+        let (target, temporary) = (self.path.join(name), self.path.join(format!("{name}.tmp")));
+        let bytes = serde_json::to_vec(value)?;
+        atomic::write(&target, temporary, &bytes, FileMode::Default, Fsync::Yes)
     }
 }
 
@@ -311,9 +310,12 @@ mod tests {
             clean: false,
         };
         data.write("boot.json", &running).unwrap();
-        std::os::unix::fs::symlink("/dev/full", directory.path().join("boot.json.tmp")).unwrap();
+        let fill_disk =
+            || std::os::unix::fs::symlink("/dev/full", directory.path().join("boot.json.tmp")).unwrap();
+        fill_disk();
         assert!(is_disk_full(&data.mark(Durability::Relaxed, false).unwrap_err()));
         assert!(data.log_may_be_short().unwrap());
+        fill_disk();
         data.mark(Durability::Relaxed, true).unwrap();
         assert!(!data.log_may_be_short().unwrap());
     }

@@ -8,11 +8,10 @@
 mod backup;
 mod bootstrap;
 mod catch_up;
-mod certificate;
 mod checked;
 mod clock;
 mod compaction;
-mod followed;
+mod compat;
 mod founding;
 mod freshness;
 mod guests;
@@ -37,7 +36,6 @@ mod status;
 mod succession;
 #[cfg(test)]
 mod tests;
-mod text;
 mod timers;
 mod tls;
 mod trust;
@@ -63,16 +61,15 @@ pub use backup::{
     TakenBackup,
 };
 pub use bootstrap::Seeds;
-pub use certificate::{certificate_refused, certificates, private_key};
 pub use checked::{Frozen, STATE_BYTES_MAX, StateBytes};
-pub use followed::Followed;
+#[doc(hidden)]
+pub use compat::*;
 pub use guests::Guest;
-pub use health::{Health, port_refused};
+pub use health::Health;
 pub use identity::Identity;
 pub use line::{Host, Line};
 pub use lineage::{same_lineage, successor_id};
 pub use node::Node;
-pub use platform::blocking;
 pub use raft::capabilities::LOG_FORMAT;
 pub use raft::leadership::Lease;
 pub use recent::{RecentEntry, Words};
@@ -81,9 +78,8 @@ pub use replica::Replica;
 // The simulated machine has the same items as the real one, and takes its place.
 #[cfg(simulation)]
 use simulation as platform;
-pub use space::{is_disk_full, no_space_for_first_start};
+pub use space::no_space_for_first_start;
 pub use succession::Succession;
-pub use text::{printable, read_text, unmarked};
 pub use wal::Durability;
 
 /// A member's Raft node id: a small positive integer, never reused in its group.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use base::port_refused;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::Fatal;
@@ -48,7 +49,7 @@ use crate::timers::{Timers, config, timers};
 use crate::tls::Certificates;
 use crate::trust::{check_service, start_error};
 use crate::unfinished::finish_changes;
-use crate::{Answerer, Health, Leadership, NodeId, NodeOptions, StartError, Told, port_refused};
+use crate::{Answerer, Health, Leadership, NodeId, NodeOptions, StartError, Told};
 
 /// Messages outside the log that wait for this member's service; further ones are dropped.
 const TOLD_QUEUE_MAX: usize = 4096;

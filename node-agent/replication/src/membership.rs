@@ -6,6 +6,7 @@ use std::future::Future;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use base::blocking;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
@@ -16,7 +17,6 @@ use wal::Wal;
 use crate::identity::{Identity, Stored};
 use crate::line::is_cache;
 use crate::member::{Member, Running};
-use crate::platform::blocking;
 use crate::raft::codec;
 use crate::raft::log_store::stored;
 use crate::raft::snapshot::{SnapshotFile, View};

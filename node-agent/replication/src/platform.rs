@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::blocking;
 pub(crate) use openraft::impls::TokioRuntime as AsyncRuntime;
 pub(crate) use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -101,12 +102,4 @@ impl Drop for RaftRuntime {
             runtime.shutdown_background();
         }
     }
-}
-
-/// Runs work that blocks, on the disk for example, on a thread where it delays nobody.
-///
-/// # Errors
-/// When `run` panics, or the process ends.
-pub async fn blocking<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(run).await.map_err(io::Error::other)
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 
+use base::blocking;
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use wal::Wal;
 
 use crate::NodeId;
 use crate::member::Member;
-use crate::platform::blocking;
 use crate::raft::codec;
 use crate::raft::state_machine::Machine;
 use crate::raft::types::Membership;

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use base::blocking;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
@@ -139,14 +141,6 @@ impl RaftRuntime {
     pub(crate) fn handle(&self) -> Handle {
         Handle::current()
     }
-}
-
-/// Runs the work in place: with threads, a run could not be repeated.
-///
-/// # Errors
-/// None.
-pub async fn blocking<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    Ok(run())
 }
 
 /// The simulation's clock plus `skew_ms`, in milliseconds since the Unix epoch.

@@ -3,7 +3,6 @@
 //! Raft ends when its log refuses an entry, and a restarted member would be sent the same entry again. So entries are
 //! admitted here, by their size, before Raft sees them.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,15 +25,6 @@ const FIRST_START_BYTES: u64 = 1 << 20;
 const ENTRY_OVERHEAD_BYTES: u64 = 256;
 /// Upper bound for one member in a membership entry: a name and two DNS names with ports.
 const NODE_BYTES: u64 = 640;
-
-/// Whether an error says that the disk, or the user's quota on it, is full.
-#[must_use]
-pub fn is_disk_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
-}
 
 /// Says why a member cannot start for the first time in `data_dir`, which need not exist yet. Returns `None` if there is
 /// enough space, or if the directory has a member's data, which opens on a full disk.

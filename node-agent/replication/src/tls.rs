@@ -5,6 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
+use base::Reloadable;
+use base::pem::{certificate_refused, certificates, private_key};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::ServerName;
 use rustls::server::WebPkiClientVerifier;
@@ -14,12 +16,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{info, warn};
 
 use crate::platform::TcpStream;
-use crate::{Followed, PeerTls, StartError, certificate_refused, certificates, private_key};
+use crate::{PeerTls, StartError};
 
 /// A member's certificate and the authorities that it trusts. They follow their files.
 #[derive(Clone)]
 pub(crate) struct Certificates {
-    followed: Followed<Arc<Usable>>,
+    followed: Reloadable<Arc<Usable>>,
     /// Whether peers without certificates are let in and called, too.
     pub(crate) are_optional: bool,
 }
@@ -47,8 +49,8 @@ impl Certificates {
             files.key_file.clone(),
         ];
         let parse = move |contents: &[Vec<u8>]| usable(contents, &name).map(Arc::new);
-        let followed = Followed::open("certificates between members", paths, parse).map_err(failed)?;
-        let follow = followed.follow(|alarm| match alarm {
+        let followed = Reloadable::open("certificates between members", paths, parse).map_err(failed)?;
+        let follow = followed.watch(|alarm| match alarm {
             None => info!("new connections between members use changed certificates"),
             Some(alarm) => warn!(alarm, "this member needs help"),
         });
@@ -99,7 +101,7 @@ fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, St
     let (authorities, chain, key) = (&contents[0], &contents[1], &contents[2]);
     let digest = digest(authorities, chain);
     let mut trusted = RootCertStore::empty();
-    for authority in certificates(authorities, "authorities")? {
+    for authority in certificates(authorities, "CA")? {
         trusted
             .add(authority)
             .map_err(|error| format!("an authority cannot be used: {error}"))?;

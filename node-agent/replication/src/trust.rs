@@ -4,14 +4,14 @@
 
 use std::io;
 
+use base::{blocking, is_disk_full};
 use tracing::{info, warn};
 use wal::Wal;
 
 use crate::identity::{DataDir, Stored};
 use crate::member::Member;
-use crate::platform::blocking;
 use crate::raft::snapshot::SnapshotFile;
-use crate::{Durability, NodeId, StartError, is_disk_full};
+use crate::{Durability, NodeId, StartError};
 
 /// Makes a [`StartError`] of an I/O error; `what` says what was being done.
 pub(crate) fn start_error(what: &str) -> impl Fn(io::Error) -> StartError + '_ {

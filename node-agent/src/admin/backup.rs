@@ -13,6 +13,7 @@ use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use base::atomic::{FileMode, Fsync, StagedFile};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use replication::{STATE_BYTES_MAX, TakenBackup};
@@ -130,29 +131,24 @@ impl Admin {
         if self.control.status().node_id.is_some() {
             return refuse("this member is in a group already: a backup is for a new one");
         }
-        let aside = file.with_added_extension("partial");
-        let kept = match write(&aside, body).await {
-            Ok(()) => self.check_and_move(&aside, file).await,
-            Err(refusal) => Err(refusal),
-        };
-        if kept.is_err() {
-            tokio::fs::remove_file(&aside).await.ok();
-        }
-        kept
+        let staged = stage(file, body).await?;
+        self.check_and_commit(staged, file).await
     }
 
-    async fn check_and_move(&self, aside: &Path, file: &Path) -> Result<(), Refusal> {
-        let (aside, file, service) = (aside.to_owned(), file.to_owned(), self.service.name());
+    async fn check_and_commit(&self, staged: StagedFile, file: &Path) -> Result<(), Refusal> {
+        let (file, service) = (file.to_owned(), self.service.name());
         let read = self.read_backup;
         let checked = tokio::task::spawn_blocking(move || {
             let invalid = |error: replication::BackupError| {
                 Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
             };
             // It is read once more when the group is founded. Then the time counts.
-            read(&aside, 0)
+            read(staged.path(), 0)
                 .and_then(|backup| backup.header.check_service(service))
                 .map_err(invalid)?;
-            std::fs::rename(&aside, &file).map_err(|error| unwritten(&file, &error))
+            staged
+                .commit(&file, Fsync::IfSupported)
+                .map_err(|error| unwritten(&file, &error))
         });
         checked
             .await
@@ -179,12 +175,13 @@ impl Admin {
     }
 }
 
-async fn write(aside: &Path, body: &mut ByteStream) -> Result<(), Refusal> {
-    let mut options = tokio::fs::OpenOptions::new();
-    // Only the owner may read the file: a backup has everybody's secrets.
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let failed = |error: io::Error| unwritten(aside, &error);
-    let mut out = options.open(aside).await.map_err(failed)?;
+/// Writes the request's body to a temporary file beside `file`, and fsyncs it.
+async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, Refusal> {
+    let temporary = file.with_added_extension("partial");
+    let failed = |error: io::Error| unwritten(&temporary, &error);
+    // A backup contains secrets.
+    let (staged, out) = StagedFile::create(temporary.clone(), FileMode::OwnerOnly).map_err(failed)?;
+    let mut out = tokio::fs::File::from_std(out);
     let mut bytes = 0;
     while let Some(piece) = body.next().await {
         let piece = piece
@@ -200,7 +197,8 @@ async fn write(aside: &Path, body: &mut ByteStream) -> Result<(), Refusal> {
     }
     // Only `flush` reports that the last write failed.
     out.flush().await.map_err(failed)?;
-    out.sync_all().await.map_err(failed)
+    out.sync_all().await.map_err(failed)?;
+    Ok(staged)
 }
 
 fn unwritten(file: &Path, error: &io::Error) -> Refusal {

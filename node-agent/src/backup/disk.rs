@@ -1,9 +1,10 @@
 //! Files that survive a power cut, and that have their name only when they are complete.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use base::atomic::{FileMode, Fsync, StagedFile, parent, sync_parent};
 use futures::TryStreamExt;
 use tokio::io::AsyncWriteExt;
 
@@ -11,33 +12,26 @@ use super::pieces::Pieces;
 
 /// Writes a file, and the directories that lead to it. Only its owner may read it, because a backup holds secrets.
 pub(super) async fn write_file(file: &Path, mut pieces: Pieces) -> io::Result<()> {
-    let dir = directory_of(file);
+    let dir = parent(file);
     create_dirs(dir)?;
     // Two writers of one file must not share the temporary one.
-    let partial = Partial(file.with_added_extension(format!("{:08x}{PARTIAL}", rand::random::<u32>())));
-    let mut options = tokio::fs::OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let mut out = options.open(&partial.0).await?;
+    let temporary = file.with_added_extension(format!("{:08x}{PARTIAL}", rand::random::<u32>()));
+    let (staged, out) = StagedFile::create_new(temporary, FileMode::OwnerOnly)?;
+    let mut out = tokio::fs::File::from_std(out);
     while let Some(piece) = pieces.try_next().await? {
         out.write_all(&piece).await?;
     }
     // Tokio writes in the background. Only `flush` reports that the last write failed; `sync_all` does not.
     out.flush().await?;
     out.sync_all().await?;
-    rename(&partial.0, file)
-}
-
-/// Renames a file within its directory, durably.
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    sync_dir(directory_of(to))
+    staged.commit(file, Fsync::IfSupported)
 }
 
 /// Removes a file durably. A file that does not exist counts as removed.
 pub(super) fn remove_file(file: &Path) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| sync_dir(directory_of(file))),
+        removed => removed.and_then(|()| sync_parent(file, Fsync::IfSupported)),
     }
 }
 
@@ -64,21 +58,7 @@ pub(super) fn remove_partials(dir: &Path, is_ours: impl Fn(&str) -> bool) {
 
 /// Removes what killed writers of `file` left.
 pub(super) fn remove_partials_of(file: &Path) {
-    remove_partials(directory_of(file), |name| file.file_name() == Some(name.as_ref()));
-}
-
-/// A temporary file. It is removed also when the write is cancelled.
-struct Partial(PathBuf);
-
-impl Drop for Partial {
-    fn drop(&mut self) {
-        fs::remove_file(&self.0).ok();
-    }
-}
-
-fn directory_of(file: &Path) -> &Path {
-    let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty());
-    parent.unwrap_or(Path::new("."))
+    remove_partials(parent(file), |name| file.file_name() == Some(name.as_ref()));
 }
 
 fn create_dirs(dir: &Path) -> io::Result<()> {
@@ -87,20 +67,7 @@ fn create_dirs(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     missing
         .into_iter()
-        .try_for_each(|dir| sync_dir(directory_of(dir)))
-}
-
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    // Some network and FUSE file systems cannot sync a directory, and a drop folder cannot be opened.
-    let impossible = [
-        ErrorKind::InvalidInput,
-        ErrorKind::Unsupported,
-        ErrorKind::PermissionDenied,
-    ];
-    match File::open(dir).and_then(|dir| dir.sync_all()) {
-        Err(error) if impossible.contains(&error.kind()) => Ok(()),
-        synced => synced,
-    }
+        .try_for_each(|dir| sync_parent(dir, Fsync::IfSupported))
 }
 
 /// How the names of temporary files end.
@@ -121,7 +88,7 @@ mod tests {
         let broken = of("new".into()).chain(stream::iter([Err(io::Error::other("broke off"))]));
         write_file(&file, broken.boxed()).await.unwrap_err();
         assert_eq!(fs::read(&file).unwrap(), b"old");
-        assert_eq!(list(directory_of(&file)).unwrap(), ["kv.backup"]);
+        assert_eq!(list(parent(&file)).unwrap(), ["kv.backup"]);
     }
 
     #[test]

@@ -100,7 +100,7 @@ impl Key {
     /// Reads a file with one key on each line, of at least [`KEY_CHARS_MIN`] characters. Blank lines are skipped.
     pub(super) fn read_all(file: &Path) -> anyhow::Result<Vec<Self>> {
         let about = || format!("the archive's key file {}", file.display());
-        let bytes = replication::read_text(file).with_context(about)?;
+        let bytes = base::read_text(file).with_context(about)?;
         Self::parse_all(&String::from_utf8_lossy(&bytes)).with_context(about)
     }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
+use base::atomic::{Fsync, StagedFile};
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use operator_api::config::ArchivedBackup;
@@ -46,12 +47,9 @@ pub(crate) async fn withdraw(
         chosen => chosen?,
     }
     let name = matching.newest()?;
-    let aside = file.with_added_extension("fetched");
-    let fetched = fetch(&archive, name, &aside, purpose).await;
-    let fetched = fetched.and_then(|()| Ok(disk::rename(&aside, file)?));
-    if fetched.is_err() {
-        std::fs::remove_file(&aside).ok();
-    }
+    let staged = StagedFile::at(file.with_added_extension("fetched"));
+    let fetched = fetch(&archive, name, staged.path(), purpose).await;
+    let fetched = fetched.and_then(|()| Ok(staged.commit(file, Fsync::IfSupported)?));
     fetched.with_context(|| format!("fetching the backup {name}"))?;
     Ok(Some(name.to_string()))
 }

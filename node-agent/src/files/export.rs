@@ -5,6 +5,7 @@ use std::path::{Component, Path};
 
 use admin_client::leader::Leader;
 use anyhow::{Context, ensure};
+use base::atomic::{FileMode, Fsync, StagedFile};
 use operator_api::admin::FileInfo;
 
 use super::{FILTERED, get_into_file};
@@ -49,29 +50,22 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
 }
 
 async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> anyhow::Result<()> {
-    let aside = |end: &str| target.with_extension(format!("tar.{}.{end}", std::process::id()));
-    let (archive, one) = (aside("part"), aside("file"));
-    let written = async {
-        let writing = || format!("writing {}", archive.display());
-        let mut builder = tar::Builder::new(fs::File::create(&archive).with_context(writing)?);
-        for file in files {
-            get_into_file(leader, &file.path, &one).await?;
-            builder
-                .append_path_with_name(&one, inside(&file.path)?)
-                .with_context(writing)?;
-        }
+    let temporary = |end: &str| target.with_extension(format!("tar.{}.{end}", std::process::id()));
+    let writing = || format!("writing {}", target.display());
+    let (archive, out) = StagedFile::create(temporary("part"), FileMode::Default).with_context(writing)?;
+    let download = StagedFile::at(temporary("file"));
+    let mut builder = tar::Builder::new(out);
+    for file in files {
+        get_into_file(leader, &file.path, download.path()).await?;
         builder
-            .into_inner()
-            .and_then(|file| file.sync_all())
-            .with_context(writing)
-    };
-    let outcome = written.await;
-    fs::remove_file(&one).ok();
-    if outcome.is_err() {
-        fs::remove_file(&archive).ok();
-        return outcome;
+            .append_path_with_name(download.path(), inside(&file.path)?)
+            .with_context(writing)?;
     }
-    fs::rename(&archive, target).with_context(|| format!("writing {}", target.display()))
+    builder
+        .into_inner()
+        .and_then(|out| out.sync_all())
+        .with_context(writing)?;
+    archive.commit(target, Fsync::IfSupported).with_context(writing)
 }
 
 /// The name as a path that cannot lead out of its directory, whatever the member says.

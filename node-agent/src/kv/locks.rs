@@ -104,7 +104,7 @@ pub(super) async fn listen(client: &Client, name: &str, json: bool) -> anyhow::R
         let line = leader.map(|row| {
             let key = row.key.as_deref().unwrap_or_default();
             [
-                replication::printable(key).as_bytes(),
+                base::printable(key).as_bytes(),
                 b"\t",
                 &crate::table::last_column(&row.bytes()),
             ]

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use base::printable;
 use kv_client::{Error, Subscription, Watch};
-use replication::printable;
 
 use crate::table::last_column;
 

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, bail};
+use base::atomic::Fsync;
+use base::small_file;
 use operator_api::config::ServiceKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::group::{GroupDescription, MemberAddress};
-use crate::small_file::{self, Flush};
 
 /// The directory, locked by this process.
 #[derive(Debug)]
@@ -142,7 +143,7 @@ pub(super) fn write_durably<T: Serialize>(path: &Path, value: &T) -> anyhow::Res
 
 /// Writes a line of text so that it survives a power failure.
 fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    small_file::replace(path, &[bytes, b"\n"].concat(), Flush::Yes)
+    small_file::replace(path, &[bytes, b"\n"].concat(), Fsync::Yes)
         .with_context(|| format!("writing {}", path.display()))
 }
 

@@ -92,7 +92,7 @@ pub(crate) fn check_free(members: &[MemberPlace]) -> anyhow::Result<()> {
 
 /// Turns the failure to bind a port into an error that names the option for another address.
 fn explain(error: &Error, protocol: &str, address: SocketAddr, option: &str) -> anyhow::Error {
-    let reason = replication::port_refused(protocol, address, error);
+    let reason = base::port_refused(protocol, address, error);
     anyhow!("{reason}; or choose another one with {option}")
 }
 

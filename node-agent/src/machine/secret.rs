@@ -9,6 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use base::atomic::Fsync;
+use base::small_file;
 use operator_api::config::PeerTls;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
@@ -16,8 +18,6 @@ use rcgen::{
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
-
-use crate::small_file::{self, Flush};
 
 /// The group's secret, ready to make keys from (HKDF, RFC 5869).
 pub(super) struct Secret(Prk);
@@ -79,8 +79,8 @@ impl KeyType for Length {
 impl Secret {
     /// Reads the secret: the text of the file, without white space around it.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        let text = replication::read_text(path)
-            .with_context(|| format!("reading the secret file {}", path.display()))?;
+        let text =
+            base::read_text(path).with_context(|| format!("reading the secret file {}", path.display()))?;
         let secret = text.trim_ascii();
         ensure!(
             secret.len() >= SECRET_BYTES_MIN,
@@ -153,7 +153,7 @@ fn without_end(mut certificate: CertificateParams) -> CertificateParams {
 /// Writes a line into a file that only this user can read.
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-    made.and_then(|()| small_file::replace(path, format!("{text}\n").as_bytes(), Flush::Yes))
+    made.and_then(|()| small_file::replace(path, format!("{text}\n").as_bytes(), Fsync::Yes))
         .with_context(|| format!("writing {}", path.display()))
 }
 

@@ -146,7 +146,7 @@ fn proxies(networks: &[String]) -> anyhow::Result<Vec<BanTarget>> {
 }
 
 fn read_key(file: &Path) -> anyhow::Result<PasswordKey> {
-    let text = replication::read_text(file).with_context(|| format!("reading {}", file.display()))?;
+    let text = base::read_text(file).with_context(|| format!("reading {}", file.display()))?;
     let bytes = hex::decode(text.trim_ascii()).ok();
     let key = bytes.and_then(|bytes| bytes.try_into().ok());
     key.map(PasswordKey).ok_or_else(|| {

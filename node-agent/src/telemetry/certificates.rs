@@ -4,11 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base::pem::certificates;
+use base::{blocking, read_text};
 use jiff::Timestamp;
 use operator_api::AgentConfig;
 use operator_api::certificate::Life;
 use prometheus::{IntGaugeVec, Opts, Registry};
-use replication::{Health, blocking, certificates, read_text};
+use replication::Health;
 
 use super::register;
 

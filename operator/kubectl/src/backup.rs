@@ -1,10 +1,9 @@
 //! `kubectl quorate backup`: downloads a group's state from one of its members into a file. Does I/O.
 
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
+use base::atomic::{self, FileMode, Fsync};
 use bytes::Bytes;
 use kube::Client;
 use operator_api::membership::recovery::Quorum;
@@ -74,16 +73,10 @@ fn givers(group: &Group) -> Vec<String> {
 /// Verifies a backup and writes it to `file` atomically. Returns its size.
 fn write(file: &Path, bytes: &Bytes) -> anyhow::Result<usize> {
     check(bytes)?;
-    let mut aside = file.as_os_str().to_owned();
-    aside.push(".partial");
-    let failed = || format!("writing {}", file.display());
-    let mut options = std::fs::OpenOptions::new();
-    // Only the owner may read the file, because a backup can contain secrets.
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut out = options.open(&aside).with_context(failed)?;
-    out.write_all(bytes).with_context(failed)?;
-    out.sync_all().with_context(failed)?;
-    std::fs::rename(&aside, file).with_context(failed)?;
+    let temporary = file.with_added_extension("partial");
+    // A backup contains secrets.
+    atomic::write(file, temporary, bytes, FileMode::OwnerOnly, Fsync::IfSupported)
+        .with_context(|| format!("writing {}", file.display()))?;
     Ok(bytes.len())
 }
 

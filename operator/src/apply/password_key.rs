@@ -1,6 +1,7 @@
 //! The key that encrypts a hub's passwords on its members' disks. Retained volumes are useless without it, so a copy is
 //! kept in a Secret that has no owner and outlives the resource. Does I/O.
 
+use base::error_chain;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams};
@@ -10,7 +11,6 @@ use serde_json::json;
 use super::{Apply, create};
 use crate::build;
 use crate::certificates::token;
-use crate::chain::chain;
 use crate::names::{MANAGER, PASSWORD_KEY};
 use crate::observe::NotOurs;
 use crate::validate::Validated;
@@ -39,7 +39,7 @@ pub(super) async fn keep(client: &Client, group: &Validated) {
         tracing::warn!(
             namespace = group.names.namespace,
             name = group.names.resource,
-            error = chain(&error),
+            error = error_chain(&error),
             "the copy of the key for the hub's passwords, which outlives the resource, could not be made or checked"
         );
     }

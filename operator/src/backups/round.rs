@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::error_chain;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -17,7 +18,6 @@ use operator_api::resources::{BackupState, BackupStatus, InitializationState, Qu
 use super::{Context, RETRY_AFTER};
 use crate::apply::post;
 use crate::build::backup_job;
-use crate::chain::chain;
 use crate::kinds::Group;
 use crate::names::{CONFIG_ANNOTATION, MANAGER};
 use crate::observe::{self, is_owned};
@@ -269,7 +269,7 @@ impl Round<'_> {
         let about = self.backup.object_ref(&());
         if let Err(error) = self.context.shared.recorders.publish(&event, &about).await {
             tracing::debug!(
-                error = chain(&error),
+                error = error_chain(&error),
                 reason = event.reason,
                 "an event was not published"
             );

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use base::error_chain;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -17,7 +18,6 @@ mod obstacles;
 use super::Context;
 use crate::apply::{self, Apply, Hands};
 use crate::build::{self, Surroundings};
-use crate::chain::chain;
 use crate::kinds::Group;
 use crate::memory::{Memory, lasting};
 use crate::observe::{self, GroupSecret};
@@ -84,7 +84,7 @@ pub(super) async fn round<K: Group>(
         .as_ref()
         .err()
         .filter(|error| !error.is_conflict())
-        .map(|error| chain(error));
+        .map(|error| error_chain(error));
     let former = former(resource, memory);
     let (shared, recorded) = (&context.shared, former.as_ref());
     let backups = shared
@@ -248,7 +248,7 @@ pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &E
     let about = resource.object_ref(&());
     if let Err(error) = context.shared.recorders.publish(event, &about).await {
         tracing::debug!(
-            error = chain(&error),
+            error = error_chain(&error),
             reason = event.reason,
             "an event was not published"
         );

@@ -1,11 +1,11 @@
 //! openraft's calls to other members, over gRPC. Every call has a deadline.
 
-use std::error::Error as _;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::blocking;
 use futures::{Stream, StreamExt as _, TryFutureExt as _, stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -21,7 +21,6 @@ use tracing::warn;
 use wal::Wal;
 
 use crate::NodeId;
-use crate::platform::blocking;
 use crate::raft::capabilities::Capabilities;
 use crate::raft::peers::{Client, Lane, Peers};
 use crate::raft::pipeline::{APPEND_STALL, NoAnswer, Requests};
@@ -193,16 +192,7 @@ fn parts(
 
 /// What went wrong with a call, with all causes: tonic's own message for a connection that failed names none.
 pub(crate) fn reason(status: &Status) -> String {
-    let mut reason = status.message().to_owned();
-    let mut cause = status.source();
-    while let Some(error) = cause {
-        let text = error.to_string();
-        if !reason.contains(&text) {
-            reason = format!("{reason}: {text}");
-        }
-        cause = error.source();
-    }
-    reason
+    base::append_causes(status.message().to_owned(), status)
 }
 
 /// Waits for a call while `moved` shows progress; none when it stalls. `patience` makes a future that ends

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::ready;
 
+use base::blocking;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use openraft::Instant as _;
@@ -20,7 +21,6 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::bootstrap::note_foreign_call;
 use crate::member::{Member, Running};
 use crate::membership::promote;
-use crate::platform::blocking;
 use crate::quarantine::Cause;
 use crate::raft::elections::caught_up;
 use crate::raft::peers::{FROM, GROUP, TO};

@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base::atomic::{FileMode, Fsync, StagedFile};
+use base::is_disk_full;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tracing::info;
@@ -21,7 +23,7 @@ use tracing::info;
 use crate::checked::{Check, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, Steady};
 use crate::raft::codec;
 use crate::raft::types::{LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership};
-use crate::{Frozen, NodeId, is_disk_full};
+use crate::{Frozen, NodeId};
 
 const MAGIC: &[u8; 8] = b"QRSNAP01";
 const PREFIX_BYTES: usize = 16;
@@ -56,19 +58,9 @@ pub(crate) struct SnapshotData {
     pub(crate) state: StateBytes,
     file: Arc<File>,
     /// The file's name until the snapshot is in its place.
-    aside: Arc<Mutex<Option<Aside>>>,
+    staged: Arc<Mutex<Option<StagedFile>>>,
     /// Its decoded state, if somebody has decoded it before it is installed.
     ready: Arc<Mutex<Option<TakeOver>>>,
-}
-
-/// A file without its final name. It is removed when it is dropped.
-struct Aside(PathBuf);
-
-impl Drop for Aside {
-    fn drop(&mut self) {
-        // Best effort: it is gone if it has its final name by now, and the next start removes what is left.
-        let _ = fs::remove_file(&self.0);
-    }
 }
 
 fn to_tuple(id: &LogId) -> (u64, NodeId, u64) {
@@ -115,7 +107,7 @@ impl View {
 
 impl SnapshotData {
     /// Takes a file whose bytes have all passed `check`. An error says what is wrong with them.
-    fn new(file: File, check: &Check, aside: Option<Aside>) -> io::Result<Self> {
+    fn new(file: File, check: &Check, staged: Option<StagedFile>) -> io::Result<Self> {
         if !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
@@ -135,7 +127,7 @@ impl SnapshotData {
             clock_ms: header.clock_ms,
             state: StateBytes::in_file(file.clone(), state_at),
             file,
-            aside: Arc::new(Mutex::new(aside)),
+            staged: Arc::new(Mutex::new(staged)),
             ready: Arc::default(),
         })
     }
@@ -168,8 +160,8 @@ impl SnapshotData {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    fn take_aside(&self) -> Option<Aside> {
-        self.aside.lock().unwrap_or_else(PoisonError::into_inner).take()
+    fn take_staged(&self) -> Option<StagedFile> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
@@ -202,7 +194,7 @@ fn last_index(head: &[u8]) -> Option<u64> {
 /// A snapshot that another member sends.
 pub(crate) struct Arriving {
     file: Steady,
-    aside: Aside,
+    staged: StagedFile,
     check: Check,
 }
 
@@ -220,7 +212,7 @@ impl Arriving {
 
     /// Syncs the file. An error says what is wrong with the snapshot.
     pub(crate) fn end(self) -> io::Result<SnapshotData> {
-        SnapshotData::new(self.file.end()?, &self.check, Some(self.aside))
+        SnapshotData::new(self.file.end()?, &self.check, Some(self.staged))
     }
 }
 
@@ -247,26 +239,19 @@ impl SnapshotFile {
     }
 
     /// Creates an empty file beside the snapshot.
-    fn create(&self) -> io::Result<(File, Aside)> {
+    fn create(&self) -> io::Result<(StagedFile, File)> {
         /// Several snapshots may be written at a time: this member's own, and those that old and new leaders send.
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let path = self.directory.join(format!("{ASIDE}{number}.tmp"));
-        let mut options = File::options();
-        let file = options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&path)?;
-        Ok((file, Aside(path)))
+        let path = self.directory.join(format!("{STAGED_PREFIX}{number}.tmp"));
+        StagedFile::create(path, FileMode::Default)
     }
 
     /// Removes what a former run has left unfinished. Nobody may write a snapshot meanwhile.
     pub(crate) fn clear(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(ASIDE) {
+            if entry.file_name().to_string_lossy().starts_with(STAGED_PREFIX) {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -291,10 +276,10 @@ impl SnapshotFile {
 
     /// Begins to receive a snapshot.
     pub(crate) fn receive(&self) -> io::Result<Arriving> {
-        let (file, aside) = self.create()?;
+        let (staged, file) = self.create()?;
         Ok(Arriving {
             file: Steady::new(file),
-            aside,
+            staged,
             check: Check::default(),
         })
     }
@@ -302,7 +287,7 @@ impl SnapshotFile {
     /// Stores a snapshot, unless the present one is newer.
     pub(crate) fn write(&self, view: &View) -> io::Result<SnapshotData> {
         let written = self
-            .write_aside(view)
+            .write_staged(view)
             .and_then(|data| self.place(&data).map(|()| data));
         let is_full = written.as_ref().is_err_and(is_disk_full);
         self.lacks_space.store(is_full, Ordering::Relaxed);
@@ -314,8 +299,8 @@ impl SnapshotFile {
         self.lacks_space.load(Ordering::Relaxed)
     }
 
-    fn write_aside(&self, view: &View) -> io::Result<SnapshotData> {
-        let (file, aside) = self.create()?;
+    fn write_staged(&self, view: &View) -> io::Result<SnapshotData> {
+        let (staged, file) = self.create()?;
         let header = view.header();
         let content = Content {
             mark: MAGIC,
@@ -328,7 +313,7 @@ impl SnapshotFile {
             clock_ms: view.clock_ms,
             state: StateBytes::in_file(file.clone(), (PREFIX_BYTES + header.len()) as u64),
             file,
-            aside: Arc::new(Mutex::new(Some(aside))),
+            staged: Arc::new(Mutex::new(Some(staged))),
             ready: Arc::default(),
         })
     }
@@ -342,23 +327,24 @@ impl SnapshotFile {
             info!("a snapshot is dropped: there is a newer one by now");
             return Ok(());
         }
-        match data.take_aside() {
-            Some(aside) => self.rename(&aside),
+        match data.take_staged() {
+            Some(staged) => staged.commit(&self.path(), Fsync::Yes),
             // At start openraft installs the snapshot that was just read.
             None if Some(data.last_index()) == present => Ok(()),
             None => {
-                let (mut file, aside) = self.create()?;
+                let (staged, mut file) = self.create()?;
                 io::copy(&mut StateBytes::in_file(data.file.clone(), 0).open(), &mut file)?;
                 file.sync_all()?;
-                self.rename(&aside)
+                staged.commit(&self.path(), Fsync::Yes)
             }
         }
     }
 
     /// Stores a snapshot in the place of any other. A failure leaves the old one.
     pub(crate) fn replace(&self, view: &View) -> io::Result<()> {
-        let data = self.write_aside(view)?;
-        data.take_aside().map_or(Ok(()), |aside| self.rename(&aside))
+        let data = self.write_staged(view)?;
+        data.take_staged()
+            .map_or(Ok(()), |staged| staged.commit(&self.path(), Fsync::Yes))
     }
 
     /// The last log index of the current snapshot, by its header alone; none without one.
@@ -371,16 +357,10 @@ impl SnapshotFile {
         };
         Ok(last_index(&head))
     }
-
-    /// Gives a file that is synced the snapshot's name, and syncs the directory.
-    fn rename(&self, aside: &Aside) -> io::Result<()> {
-        fs::rename(&aside.0, self.path())?;
-        File::open(&self.directory)?.sync_all()
-    }
 }
 
 /// How the names of files begin that are to become snapshots. Former versions wrote `snapshot.tmp`.
-const ASIDE: &str = "snapshot.";
+const STAGED_PREFIX: &str = "snapshot.";
 
 #[cfg(test)]
 mod tests {

@@ -5,17 +5,17 @@ use std::mem;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Duration;
 
+use base::{blocking, is_disk_full};
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::clock::Clock;
-use crate::platform::blocking;
 use crate::raft::codec;
 use crate::raft::snapshot::{SnapshotData, SnapshotFile, TakeOver, View};
 use crate::raft::types::{EntryPayload, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::{Frozen, LogTime, RestoreError, State, StateBytes, Words, is_disk_full};
+use crate::{Frozen, LogTime, RestoreError, State, StateBytes, Words};
 
 /// How long the builder waits before it retries a snapshot for which there was no space. The pause doubles up to the
 /// maximum, because each attempt fills the disk for a moment.

@@ -8,12 +8,14 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use base::atomic::{self, Fsync};
+use base::blocking;
 use tracing::warn;
 use wal::Wal;
 
 use super::{Pending, recovered_id};
 use crate::identity::{DataDir, Identity, Stored};
-use crate::platform::{Platform, blocking};
+use crate::platform::Platform;
 use crate::raft::codec;
 use crate::raft::snapshot::{SnapshotFile, View};
 use crate::raft::state_machine::{Applied, Machine};
@@ -102,8 +104,7 @@ fn recover<S: State>(
     for name in MEMBER_FILES {
         if staged.join(name).exists() {
             remove(&data.path().join(name))?;
-            fs::rename(staged.join(name), data.path().join(name))?;
-            sync(data.path())?;
+            atomic::rename(&staged.join(name), &data.path().join(name), Fsync::Yes)?;
         }
     }
     remove(&staged)?;
@@ -187,8 +188,7 @@ pub(crate) fn set_aside(data: &DataDir, old: Identity) -> io::Result<Option<Stri
         let skipped = [SET_ASIDE_DIR, PARTIAL_DIR, "recovery.json", "lost+found"];
         copy_tree(data.path(), &partial, &skipped)?;
         fs::create_dir_all(&all)?;
-        fs::rename(&partial, &kept)?;
-        sync(&all)?;
+        atomic::rename(&partial, &kept, Fsync::Yes)?;
         sync(data.path())?;
     }
     data.give_up()?;

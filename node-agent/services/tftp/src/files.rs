@@ -30,6 +30,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use base::error_chain;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use replication::{Leadership, ProposeError, Replica};
@@ -472,7 +473,7 @@ impl<G: Group> FilesOf<G> {
         let mut writer: BlobWriter = writer.map_err(stored)?;
         let mut bytes = std::pin::pin!(bytes);
         while let Some(piece) = bytes.next().await {
-            let piece = piece.map_err(|error| PutError::Receive(with_causes(&*error.into())))?;
+            let piece = piece.map_err(|error| PutError::Receive(error_chain(&*error.into())))?;
             writer.write(piece).await.map_err(stored)?;
         }
         let received = writer.size();
@@ -510,10 +511,4 @@ impl<G: Group> Drop for Pin<G> {
 /// Locks a mutex even after a panic elsewhere: our maps stay usable, since each change to them is one call.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// An error in one line, with what caused it.
-pub(crate) fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

@@ -136,7 +136,7 @@ impl Service for Tftp {
         let naming = context.options.naming.clone();
         beside.spawn(async move { match naming.maker.stop_idle_workers().await {} });
         if let Some(map_file) = &context.options.naming.map_file {
-            beside.spawn(map_file.follow(naming::log_change));
+            beside.spawn(map_file.watch(naming::log_change));
         }
         let port = LeaderPort::udp(context.options.listen, context.replica.clone());
         let kept = KeptPort::new(&context.options, port.port());

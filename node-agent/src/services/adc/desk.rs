@@ -232,8 +232,7 @@ pub(super) async fn follow_users_file(
 /// When anything in the file is wrong. Users who are missing from it get removed, so it counts only as a
 /// whole.
 pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
-    let bytes =
-        replication::read_text(file).with_context(|| format!("usersFile {}: reading it", file.display()))?;
+    let bytes = base::read_text(file).with_context(|| format!("usersFile {}: reading it", file.display()))?;
     // The error names a line, and never shows a password.
     let listed: Vec<Listed> = serde_json::from_slice(&bytes).map_err(|error| {
         let (file, line) = (file.display(), error.line());

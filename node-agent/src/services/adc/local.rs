@@ -86,7 +86,7 @@ pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
 
 /// Reads the hub's options from a file. Returns `listen`, if it is there, apart from the others.
 fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Value)> {
-    let mut options: Value = serde_json::from_slice(&replication::read_text(file)?)?;
+    let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
     let fields = options.as_object_mut().context("it must hold an object")?;
     let listen = fields.remove("listen").map(serde_json::from_value);
     let listen: Option<SocketAddr> = listen.transpose().context("field listen")?;

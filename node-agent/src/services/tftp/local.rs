@@ -121,7 +121,7 @@ pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceCo
 
 /// Reads options from a file, and checks them.
 fn read(file: &Path) -> anyhow::Result<Map<String, Value>> {
-    let mut options: Value = serde_json::from_slice(&replication::read_text(file)?)?;
+    let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
     make_absolute(
         &mut options,
         &["/mapFile", "/http/tls/certFile", "/http/tls/keyFile"],

@@ -4,8 +4,8 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context, anyhow};
+use base::Reloadable;
 use operator_api::config::{NameRule, Template, TftpConfig};
-use replication::Followed;
 use tftp::Naming;
 use tftp::names::map_file::MapFile;
 use tftp::names::{Action, Names, Terms};
@@ -13,7 +13,7 @@ use tftp::path::FilePath;
 
 pub(super) fn naming(tftp: &TftpConfig) -> anyhow::Result<Naming> {
     let map_file = tftp.map_file.as_ref().map(|file| {
-        Followed::open("map file", vec![file.clone()], |contents| {
+        Reloadable::open("map file", vec![file.clone()], |contents| {
             MapFile::parse(str::from_utf8(&contents[0]).map_err(|error| error.to_string())?)
         })
     });

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use base::error_chain;
 use operator_api::membership::Initialization;
 use tokio::time::Instant;
 
 use super::{former, now, report};
 use crate::apply::{self, Apply};
-use crate::chain::chain;
 use crate::controller::Context;
 use crate::kinds::Group;
 use crate::memory::{Memory, lasting};
@@ -39,7 +39,7 @@ pub(super) async fn begin<K: Group>(
             let has_status = former(resource, memory).is_some();
             let response = obstacles::without_secret(error.failure(), has_status);
             if let Some(reason) = response.reason {
-                block(resource, context, memory, (reason, &chain(&error))).await?;
+                block(resource, context, memory, (reason, &error_chain(&error))).await?;
             }
             return response.again_after.map(Begin::Blocked).ok_or(error);
         }
@@ -110,7 +110,7 @@ pub(super) async fn notice_refusal(
         Err(error) => tracing::debug!(
             namespace = group.names.namespace,
             name = group.names.resource,
-            error = chain(&error),
+            error = error_chain(&error),
             "the events of the StatefulSet cannot be read"
         ),
     }

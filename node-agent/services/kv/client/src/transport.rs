@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use base::{error_chain, pem, read_text};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -14,8 +15,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kv_api::http::Call;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::answer::Answer;
@@ -145,7 +145,9 @@ impl Transport {
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
             .collect()
             .await;
-        let body = body.map_err(|error| Sent::InDoubt(chain(&*error)))?.to_bytes();
+        let body = body
+            .map_err(|error| Sent::InDoubt(error_chain(&*error)))?
+            .to_bytes();
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
@@ -167,7 +169,7 @@ impl Transport {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
         self.http.request(request).await.map_err(|error| {
-            let words = chain(&error);
+            let words = error_chain(&error);
             if error.is_connect() {
                 Sent::NotReached(words)
             } else {
@@ -185,7 +187,7 @@ pub(crate) async fn answer(response: Response<Incoming>) -> Sent {
         .await
     {
         Ok(body) => body.to_bytes(),
-        Err(error) => return Sent::InDoubt(chain(&*error)),
+        Err(error) => return Sent::InDoubt(error_chain(&*error)),
     };
     match (status, serde_json::from_slice::<Answer>(&body)) {
         (200 | 202 | 504, Ok(answer)) if answer.error.is_none() => Sent::Answer(answer),
@@ -214,13 +216,6 @@ pub(crate) async fn answer(response: Response<Incoming>) -> Sent {
     }
 }
 
-/// An error with its causes.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    let words: Vec<_> = causes.map(ToString::to_string).collect();
-    words.join(": ")
-}
-
 fn connector(options: &Options, own: Option<(&Path, &Path)>) -> Result<HttpsConnector<HttpConnector>, Error> {
     let provider = rustls::crypto::ring::default_provider();
     let tls = ClientConfig::builder_with_provider(provider.into())
@@ -231,9 +226,8 @@ fn connector(options: &Options, own: Option<(&Path, &Path)>) -> Result<HttpsConn
         None => tls.with_no_client_auth(),
         Some((cert_file, key_file)) => {
             let wrong = |file: &Path, error: String| Error::Options(format!("{}: {error}", file.display()));
-            let chain = certificates(cert_file)?;
-            let key = PrivateKeyDer::from_pem_slice(&pem(key_file)?)
-                .map_err(|_| wrong(key_file, "it holds no private key in PEM".to_owned()))?;
+            let chain = read_pem(cert_file, |text| pem::certificates(text, "certificate"))?;
+            let key = read_pem(key_file, pem::private_key)?;
             tls.with_client_auth_cert(chain, key)
                 .map_err(|error| wrong(cert_file, error.to_string()))?
         }
@@ -260,7 +254,7 @@ fn connector(options: &Options, own: Option<(&Path, &Path)>) -> Result<HttpsConn
 fn roots(options: &Options) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     if let Some(file) = &options.ca_file {
-        for certificate in certificates(file)? {
+        for certificate in read_pem(file, |text| pem::certificates(text, "CA"))? {
             roots
                 .add(certificate)
                 .map_err(|error| Error::Options(format!("{}: {error}", file.display())))?;
@@ -276,26 +270,11 @@ fn roots(options: &Options) -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-/// The certificates of a PEM file, at least one.
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let wrong = |error: String| Error::Options(format!("{}: {error}", file.display()));
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem(file)?).collect();
-    let certificates = certificates.map_err(|error| wrong(error.to_string()))?;
-    if certificates.is_empty() {
-        return Err(wrong("it holds no certificate".to_owned()));
-    }
-    Ok(certificates)
-}
-
-/// The text of a PEM file.
-fn pem(file: &Path) -> Result<Vec<u8>, Error> {
-    let text = std::fs::read(file);
-    let mut text = text.map_err(|error| Error::Options(format!("{}: {error}", file.display())))?;
-    // Editors on Windows put a byte-order mark before the first line, which is none of PEM then.
-    if text.starts_with(b"\xef\xbb\xbf") {
-        text.drain(..3);
-    }
-    Ok(text)
+/// Reads and parses a PEM file. An error names the file.
+fn read_pem<T>(file: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, Error> {
+    let text = read_text(file).map_err(|error| error.to_string());
+    text.and_then(|text| parse(&text))
+        .map_err(|error| Error::Options(format!("{}: {error}", file.display())))
 }
 
 #[cfg(test)]

@@ -256,5 +256,5 @@ async fn client_shows_its_certificate_to_a_store_that_asks_for_one() {
     assert!(refused.is_err(), "{refused:?}");
     let swapped = Client::with_certificate(options, &file("key.pem"), &file("cert.pem"));
     let swapped = swapped.err().unwrap().to_string();
-    assert!(swapped.contains("it holds no certificate"), "{swapped}");
+    assert!(swapped.contains("file holds no certificate"), "{swapped}");
 }

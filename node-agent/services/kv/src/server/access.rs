@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Poll;
 
+use base::Reloadable;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use front::Certificate;
@@ -14,7 +15,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use replication::{Followed, NodeId, ServeError};
+use replication::{NodeId, ServeError};
 use rustls::ServerConfig;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::watch;
@@ -48,7 +49,7 @@ pub struct AccessFiles {
 /// The tokens and the certificate that are in force at the moment.
 #[derive(Clone)]
 pub(super) struct Access {
-    tokens: Option<Followed<Tokens>>,
+    tokens: Option<Reloadable<Tokens>>,
     certificate: Option<Certificate>,
     copied: Option<CopiedTokens>,
     /// Begins the header in which a request carries the name of its client's certificate. It is random and never leaves
@@ -66,7 +67,7 @@ impl Access {
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
         let tokens = files.tokens.as_ref().map(|file| {
-            Followed::open("tokens", vec![file.clone()], |contents| {
+            Reloadable::open("tokens", vec![file.clone()], |contents| {
                 Tokens::parse(&contents[0])
             })
         });
@@ -79,7 +80,7 @@ impl Access {
         let changed = watch::channel(()).0;
         if let Some(tokens) = &tokens {
             let changed = changed.clone();
-            tasks.spawn(tokens.follow(move |alarm| {
+            tasks.spawn(tokens.watch(move |alarm| {
                 changed.send_replace(());
                 log_change(alarm);
             }));
@@ -261,7 +262,7 @@ impl Access {
 
     /// Why a changed file is not used, or an edge cache lacks its group's tokens; none if all is in order.
     pub(super) fn alarm(&self) -> Option<String> {
-        let tokens = self.tokens.as_ref().and_then(Followed::alarm);
+        let tokens = self.tokens.as_ref().and_then(Reloadable::alarm);
         let own = tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm));
         own.or_else(|| self.copied.as_ref()?.alarm())
     }

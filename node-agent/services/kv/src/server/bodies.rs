@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use base::strip_bom;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING};
 use hyper::{Method, Request, StatusCode};
 use kv_api::Refusal;
-use replication::unmarked;
 use tokio::time::{Instant, timeout_at};
 
 use super::budget::{Budget, Cutoff, FREE_BODY_BYTES, Hold, Taken};
@@ -20,11 +20,11 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a body that is too large is read and thrown away.
 const SURPLUS_BYTES_MAX: usize = 4 << 20;
 
-/// A JSON body without the byte-order mark that Windows' editors put before it (see [`unmarked`]).
+/// A JSON body without the byte-order mark that Windows' editors put before it (see [`strip_bom`]).
 pub(super) fn without_mark(json: Bytes) -> Bytes {
     match json[..] {
         // No JSON begins with one of these bytes.
-        [0xEF | 0xFE | 0xFF, ..] => unmarked(json.to_vec()).into(),
+        [0xEF | 0xFE | 0xFF, ..] => strip_bom(json.to_vec()).into(),
         _ => json,
     }
 }

@@ -2,14 +2,14 @@
 //! down. It has digests, and no token. An edge cache without a copy serves nothing by itself.
 
 use std::convert::Infallible;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
-use replication::{AskError, Replica, blocking};
+use base::atomic::{self, FileMode, Fsync};
+use base::blocking;
+use replication::{AskError, Replica};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -211,17 +211,11 @@ impl CopiedTokens {
 
 /// Replaces a file atomically and durably. Only its owner may read it.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = path.with_extension("new");
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&aside)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&aside, path)?;
-    path.parent()
-        .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+    atomic::write(
+        path,
+        path.with_extension("new"),
+        bytes,
+        FileMode::OwnerOnly,
+        Fsync::Yes,
+    )
 }

@@ -9,8 +9,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base::blocking;
 use kv_api::{OutboxWrite, Value};
-use replication::{NodeId, Replica, blocking};
+use replication::{NodeId, Replica};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};

@@ -19,6 +19,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::error_chain;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -29,7 +30,7 @@ use uuid::Uuid;
 
 use super::list::{self, List, Part};
 use super::peer::{Answer, Request, decode_answer, decode_listed, encode_request};
-use super::{FilesOf, Group, lock, with_causes};
+use super::{FilesOf, Group, lock};
 use crate::content::{BlobWriter, ContentError};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, NewFile};
@@ -457,7 +458,7 @@ impl<G: Group, L: Line> Cache<G, L> {
             .store
             .forget_unfinished(|content| !has_list || lacking.contains_key(content));
         if let Err(error) = unfinished {
-            tracing::warn!(error = with_causes(&error), "content that nobody wants stays");
+            tracing::warn!(error = error_chain(&error), "content that nobody wants stays");
         }
         let (entered, removed) = (enter.len(), remove.len());
         if let Err(error) = files.enter(enter, remove).await {
@@ -494,7 +495,7 @@ impl<G: Group, L: Line> Cache<G, L> {
                     sleep(RETRY_AFTER).await;
                 }
                 Err(Broken::Disk(error)) => {
-                    tracing::warn!(%content, error = with_causes(&error), "content cannot be kept here");
+                    tracing::warn!(%content, error = error_chain(&error), "content cannot be kept here");
                     sleep(DISK_RETRY_AFTER).await;
                 }
             }

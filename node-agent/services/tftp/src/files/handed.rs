@@ -4,6 +4,7 @@ use std::error::Error;
 use std::pin::pin;
 use std::time::Duration;
 
+use base::error_chain;
 use bytes::Bytes;
 use futures::Stream;
 use replication::{Leadership, NodeId, ProposeError};
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::peer::{Answer, Request, encode_request, next_answer};
-use super::{FilesOf, Group, Promised, PutError, PutTerms, with_causes};
+use super::{FilesOf, Group, Promised, PutError, PutTerms};
 use crate::content::ContentError;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion};
@@ -82,7 +83,7 @@ impl From<PutError> for Declined {
             PutError::Propose(ProposeError::NotLeader { .. }) => return Self::no_leader(),
             PutError::Store(_) | PutError::NoQuorum { .. } | PutError::Propose(_) => Why::Failed,
         };
-        Self::new(why, with_causes(&error))
+        Self::new(why, error_chain(&error))
     }
 }
 
@@ -175,7 +176,7 @@ impl<G: Group> FilesOf<G> {
         }
         // The member that asks has sent the bytes before. They may have been lost on this disk since.
         if let Err(error) = self.obtain(file.content, Some(file.size), None).await {
-            return Answer::Declined(Declined::new(Why::Failed, with_causes(&error)));
+            return Answer::Declined(Declined::new(Why::Failed, error_chain(&error)));
         }
         match self.enter_handed(file).await {
             Ok(version) => Answer::Entered(version),

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use base::error_chain;
 use futures::{StreamExt, stream};
 use replication::{Leadership, Shutdown};
 use tokio::time::sleep;
 
-use super::{FilesOf, Group, Inner, lock, with_causes};
+use super::{FilesOf, Group, Inner, lock};
 use crate::content::{BlobKey, ContentError};
 use crate::state::{ContentHash, TftpState};
 
@@ -130,7 +131,7 @@ impl<G: Group> FilesOf<G> {
             let pause = retries
                 .get(&content)
                 .map_or(RETRY_FIRST, |retry| (retry.pause * 2).min(RETRY_MAX));
-            tracing::warn!(%content, error = with_causes(&error), again_in = ?pause, "content could not be fetched");
+            tracing::warn!(%content, error = error_chain(&error), again_in = ?pause, "content could not be fetched");
             retries.insert(
                 content,
                 Retry {
@@ -154,7 +155,7 @@ impl<G: Group> FilesOf<G> {
                     // What is missing is being fetched; it is converted when it is here.
                     Ok(_) | Err(ContentError::Missing(_)) => {}
                     Err(error) => {
-                        tracing::warn!(%content, error = with_causes(&error), "content could not be converted to netascii")
+                        tracing::warn!(%content, error = error_chain(&error), "content could not be converted to netascii")
                     }
                 }
             }
@@ -223,7 +224,7 @@ impl<G: Group> FilesOf<G> {
                 Ok(()) => tracing::debug!(?key, "content that no file uses deleted"),
                 Err(error) => tracing::warn!(
                     ?key,
-                    error = with_causes(&error),
+                    error = error_chain(&error),
                     "content that no file uses could not be deleted"
                 ),
             }
@@ -249,7 +250,7 @@ impl<G: Group> FilesOf<G> {
                 Ok(true) => {}
                 Ok(false) => self.discard_rotten(content),
                 Err(error) => {
-                    tracing::error!(%content, error = with_causes(&error), "content cannot be read")
+                    tracing::error!(%content, error = error_chain(&error), "content cannot be read")
                 }
             }
             sleep(Duration::from_millis(
@@ -262,7 +263,7 @@ impl<G: Group> FilesOf<G> {
     fn discard_rotten(&self, content: ContentHash) {
         tracing::error!(%content, "content on disk is not what was stored: deleted here, to be fetched from a peer");
         if let Err(error) = self.inner.store.remove(&BlobKey::Raw(content)) {
-            tracing::error!(%content, error = with_causes(&error), "damaged content could not be deleted");
+            tracing::error!(%content, error = error_chain(&error), "damaged content could not be deleted");
         }
         self.inner.lost.notify_one();
     }

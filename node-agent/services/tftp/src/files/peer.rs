@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::error_chain;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use replication::{Answerer, AskError, Leadership, NodeId, ReplyStream};
@@ -249,7 +250,7 @@ impl<G: Group> FilesOf<G> {
             match files.obtain(content, Some(size), Some(source)).await {
                 Ok(()) => Answer::Held,
                 Err(error) => Answer::Failed {
-                    reason: super::with_causes(&error),
+                    reason: error_chain(&error),
                 },
             }
         })

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use base::error_chain;
 use bytes::Bytes;
 use futures::StreamExt;
 use replication::{Keeper, State};
@@ -9,7 +10,6 @@ use tokio::fs::File;
 use tokio::runtime::Handle;
 use tokio_util::io::ReaderStream;
 
-use super::with_causes;
 use crate::content::ContentStore;
 use crate::state::{ContentHash, TftpState};
 
@@ -33,7 +33,7 @@ impl Restored {
             return Ok(());
         }
         let path = self.dir.join(hash.to_string());
-        let failed = |error: &dyn std::error::Error| format!("{}: {}", path.display(), with_causes(error));
+        let failed = |error: &dyn std::error::Error| format!("{}: {}", path.display(), error_chain(error));
         let file = File::open(&path).await.map_err(|error| {
             format!(
                 "the content of its files must be beside it ({}); `quorate-agent restore --archive` brings both",

@@ -43,7 +43,7 @@ pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>, is_c
 }
 
 fn escape(text: &str) -> String {
-    replication::printable(text)
+    base::printable(text)
         .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('"', "&quot;")

@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use base::error_chain;
 use bytes::{Buf, Bytes, BytesMut};
 use front::{Certificate, ConnectionLimit, Connections, Listener, Port, Serve};
 use futures::FutureExt as _;
@@ -193,7 +194,7 @@ impl Web {
             Ok(file) => (request.answer(&file.version), Some(Source::File(file))),
             Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
-                warn!(%path, error = crate::files::with_causes(&error), "content cannot be read");
+                warn!(%path, error = error_chain(&error), "content cannot be read");
                 let text = "the file cannot be read now: try again later";
                 (Answer::text(Status::Unavailable, text), None)
             }

@@ -10,13 +10,14 @@ use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base::error_chain;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::memory::ResponseMemory;
-use crate::files::{Files, GetError, OpenFile, with_causes};
+use crate::files::{Files, GetError, OpenFile};
 use crate::names::Terms;
 use crate::path::FilePath;
 use render::Job;
@@ -150,7 +151,7 @@ impl Maker {
 async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, NotMade> {
     let file = files.open(path).await.map_err(|error| match error {
         GetError::NotFound(path) => NotMade::Failed(format!("there is no file {path}")),
-        error @ GetError::Fetch(_) => NotMade::Failed(with_causes(&error)),
+        error @ GetError::Fetch(_) => NotMade::Failed(error_chain(&error)),
     })?;
     let size = file.version.size;
     if size > SOURCE_BYTES_MAX {

@@ -6,8 +6,8 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::IpAddr;
 
+use base::Reloadable;
 use bytes::Bytes;
-use replication::Followed;
 use tracing::{info, warn};
 
 use super::Uploads;
@@ -24,7 +24,7 @@ use crate::state::TftpState;
 #[derive(Debug, Default)]
 pub struct Naming {
     /// The rules of a file as tftpd-hpa has it. They come before the others, and see names as clients sent them.
-    pub map_file: Option<Followed<MapFile>>,
+    pub map_file: Option<Reloadable<MapFile>>,
     /// The rules.
     pub names: Names,
     /// Whether a name that no file has also leads to a file whose name differs in letter case only. Of several, the first
@@ -41,7 +41,7 @@ pub struct Naming {
 impl Naming {
     /// These rules.
     #[must_use]
-    pub fn new(map_file: Option<Followed<MapFile>>, names: Names, ignores_case: bool) -> Self {
+    pub fn new(map_file: Option<Reloadable<MapFile>>, names: Names, ignores_case: bool) -> Self {
         Self {
             map_file,
             names,
@@ -389,7 +389,7 @@ mod tests {
     fn map_file_comes_first_and_sees_names_as_sent() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "r ^/tftpboot/ /\na ^private\n").unwrap();
-        let map_file = Followed::open("map file", vec![file.path().to_owned()], |contents| {
+        let map_file = Reloadable::open("map file", vec![file.path().to_owned()], |contents| {
             MapFile::parse(&String::from_utf8_lossy(&contents[0]))
         });
         let naming = Naming::new(Some(map_file.unwrap()), Names::default(), false);

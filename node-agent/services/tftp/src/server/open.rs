@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use base::error_chain;
 use replication::ProposeError;
 use tracing::warn;
 
-use crate::files::{Made, with_causes};
+use crate::files::Made;
 use crate::names::map_file::Asked;
 use crate::names::{Named, Terms};
 use crate::packet::{self, ErrorCode, Mode, Request};
@@ -301,5 +302,5 @@ async fn make_file(
         .await;
     let bytes = bytes.map_err(|error| not_made(error.to_string()))?;
     let kept = files.keep(bytes).await;
-    kept.map(Some).map_err(|error| not_made(with_causes(&error)))
+    kept.map(Some).map_err(|error| not_made(error_chain(&error)))
 }

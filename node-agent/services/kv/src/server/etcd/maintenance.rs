@@ -5,6 +5,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::blocking;
 use bytes::Bytes;
 use etcd_api::Error;
 use etcd_api::etcdserverpb::alarm_request::AlarmAction;
@@ -18,7 +19,7 @@ use etcd_api::etcdserverpb::{
 use etcd_snapshot::{KeyValue, Lease, SnapshotFile};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use replication::{Leadership, MembershipError, blocking};
+use replication::{Leadership, MembershipError};
 use tonic::{Request, Response, Status};
 
 use super::calls::{Caller, Calls, shown};

@@ -4,7 +4,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use replication::is_disk_full;
+use base::atomic::{self, FileMode, Fsync, StagedFile};
+use base::is_disk_full;
 use tracing::error;
 
 use crate::outbox::{self, Recovered, Stored};
@@ -84,21 +85,16 @@ impl Disk {
 
     /// Begins the file anew: writes it beside the old one, syncs it, renames it, and syncs the directory.
     pub(super) fn begin(&mut self, records: &[Stored]) -> Result<(), Broken> {
-        let aside = self.path.with_extension("new");
         let bytes = outbox::encode(records, true);
-        let write = || {
-            let mut options = OpenOptions::new();
-            let mut file = options.write(true).create(true).truncate(true).open(&aside)?;
+        let replace = || {
+            let (staged, mut file) = StagedFile::create(self.path.with_extension("new"), FileMode::Default)?;
             file.write_all(&bytes)?;
             file.sync_all()?;
+            staged.commit(&self.path, Fsync::No)?;
             Ok(file)
         };
-        let file = write().map_err(Broken::Once)?;
-        fs::rename(&aside, &self.path).map_err(Broken::Once)?;
-        if let Some(directory) = self.path.parent() {
-            let synced = File::open(directory).and_then(|directory| directory.sync_all());
-            synced.map_err(Broken::ForGood)?;
-        }
+        let file = replace().map_err(Broken::Once)?;
+        atomic::sync_parent(&self.path, Fsync::Yes).map_err(Broken::ForGood)?;
         self.file = file;
         self.needs_rewrite = false;
         self.length = bytes.len() as u64;
@@ -141,7 +137,7 @@ mod tests {
         let (mut disk, recovered) = Disk::open(&path).unwrap();
         assert_eq!(recovered.last, 7);
         assert!(disk.wants_rewrite() && disk.append(&[Stored::Last(8)]).is_err());
-        fs::remove_file(path.with_extension("new")).unwrap();
+        assert!(!path.with_extension("new").exists());
         disk.begin(&[Stored::Last(8)]).unwrap();
         disk.append(&[Stored::Last(9)]).unwrap();
         assert_eq!(Disk::open(&path).unwrap().1.last, 9);

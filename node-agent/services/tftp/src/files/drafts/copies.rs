@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::error_chain;
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, stream};
@@ -339,7 +340,7 @@ impl<G: Group> FilesOf<G> {
         };
         draft.has_room().await;
         if let Some(Err(error)) = &*draft.stored.borrow() {
-            let reason = super::super::with_causes(error);
+            let reason = error_chain(error);
             return Answer::Unable { reason };
         }
         draft.add(offset, bytes, is_whole);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::error_chain;
 use futures::FutureExt as _;
 use tracing::{info, warn};
 
@@ -318,7 +319,7 @@ impl Leader {
             Progress::Put(Err(error)) => {
                 let path = running.draft.opening.path.clone();
                 self.give_up(key);
-                warn!(peer = %key.peer(), file = %path, error = %crate::files::with_causes(&error), "upload not stored");
+                warn!(peer = %key.peer(), file = %path, error = %error_chain(&error), "upload not stored");
                 self.context.options.metrics.uploaded("not_stored");
                 let refusal = not_stored(&error);
                 return self.send_error(key, refusal.code, &refusal.message);

@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use base::error_chain;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufStream};
 use tokio::net::UnixStream;
@@ -13,7 +14,7 @@ use tokio::process::Child;
 use tokio::time::timeout;
 
 use super::render::{self, CPU_SECONDS_MAX, HEAP_BYTES_MAX, Job, Reply};
-use crate::files::{OpenFile, with_causes};
+use crate::files::OpenFile;
 use crate::template::OUTPUT_BYTES_MAX;
 
 /// How long a job may take on the clock, for a worker that is paused or gets no CPU time.
@@ -43,7 +44,7 @@ pub(super) enum Death {
     Memory,
     #[error("its worker ended with {0}")]
     Exit(ExitStatus),
-    #[error("{}", with_causes(.0))]
+    #[error("{}", error_chain(.0))]
     Io(io::Error),
 }
 

@@ -12,9 +12,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let all = CertificateDer::pem_reader_iter(Cursor::new(pem))
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| format!("the file of the {what} is no PEM: {error}"))?;
+        .map_err(|error| format!("the {what} file is not valid PEM: {error}"))?;
     if all.is_empty() {
-        return Err(format!("the file of the {what} holds no certificate"));
+        return Err(format!("the {what} file holds no certificate"));
     }
     Ok(all)
 }
@@ -25,7 +25,7 @@ pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static
 /// When there is none.
 pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     PrivateKeyDer::from_pem_reader(Cursor::new(pem))
-        .map_err(|_| "the file of the key holds no private key in PEM".to_owned())
+        .map_err(|_| "the key file holds no private key in PEM".to_owned())
 }
 
 /// Says in a sentence why rustls refused a certificate chain and its key.

@@ -6,30 +6,29 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use crate::platform::blocking;
-use crate::read_text;
+use crate::{blocking, read_text};
 
 /// How often the files are checked for changes. A kubelet takes up to a minute to bring a changed Secret.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Largest size of each file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Makes a value of the files' contents, which have the order of the files.
 type Parse<T> = dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync;
 
-/// The parsed contents of some files. They follow the files' changes while [`Followed::follow`] runs. If
+/// The parsed contents of some files. They follow the files' changes while [`Reloadable::watch`] runs. If
 /// changed files cannot be used, the former value stays in force. Clones share the value.
-pub struct Followed<T>(Arc<Files<T>>);
+pub struct Reloadable<T>(Arc<Files<T>>);
 
 struct Files<T> {
     /// What the files hold, for messages.
     what: &'static str,
     paths: Vec<PathBuf>,
     parse: Box<Parse<T>>,
-    present: RwLock<Present<T>>,
+    loaded: RwLock<Loaded<T>>,
 }
 
-struct Present<T> {
+struct Loaded<T> {
     value: T,
     /// The contents that `value` was made of.
     contents: Vec<Vec<u8>>,
@@ -37,19 +36,19 @@ struct Present<T> {
     alarm: Option<String>,
 }
 
-impl<T> Clone for Followed<T> {
+impl<T> Clone for Reloadable<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> fmt::Debug for Followed<T> {
+impl<T> fmt::Debug for Reloadable<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Followed({})", self.0.names())
+        write!(f, "Reloadable({})", self.0.names())
     }
 }
 
-impl<T: Send + Sync + 'static> Followed<T> {
+impl<T: Send + Sync + 'static> Reloadable<T> {
     /// Reads the files. `what` names their contents in messages, such as `certificate`. Files that people
     /// wrote with an editor of Windows are understood; see [`read_text`]. Each may have 1 MiB.
     ///
@@ -67,7 +66,7 @@ impl<T: Send + Sync + 'static> Followed<T> {
             what,
             paths,
             parse: Box::new(parse),
-            present: RwLock::new(Present {
+            loaded: RwLock::new(Loaded {
                 value,
                 contents,
                 alarm: None,
@@ -77,36 +76,45 @@ impl<T: Send + Sync + 'static> Followed<T> {
 
     /// Looks at the value that is in force. A lock is held meanwhile, so `read` must be short.
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
-        self.0.present(|present| read(&present.value))
+        self.0.loaded(|loaded| read(&loaded.value))
     }
 
     /// Why the files as they are now are not used; none while they are.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
-        self.0.present(|present| present.alarm.clone())
+        self.0.loaded(|loaded| loaded.alarm.clone())
     }
 
-    /// Checks the files once a second, and calls `report` when something is new: with [`Followed::alarm`],
+    /// Checks the files once a second, and calls `report` when something is new: with [`Reloadable::alarm`],
     /// thus with none when the files are used as they are now. Ends when all clones are gone. One call is
     /// enough for all of them.
+    pub fn watch<R: Fn(Option<&str>) + Send>(
+        &self,
+        report: R,
+    ) -> impl Future<Output = ()> + Send + use<T, R> {
+        poll(Arc::downgrade(&self.0), report)
+    }
+
+    /// The former name of [`Reloadable::watch`].
+    #[doc(hidden)]
     pub fn follow<R: Fn(Option<&str>) + Send>(
         &self,
         report: R,
     ) -> impl Future<Output = ()> + Send + use<T, R> {
-        follow(Arc::downgrade(&self.0), report)
+        self.watch(report)
     }
 }
 
-async fn follow<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {
+async fn poll<T>(files: Weak<Files<T>>, report: impl Fn(Option<&str>)) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(files) = files.upgrade() else {
             return;
         };
         let paths = files.paths.clone();
         let contents = blocking(move || read_all(&paths)).await;
-        if files.take_in(contents.unwrap_or_else(|error| Err(error.to_string()))) {
-            let alarm = files.present(|present| present.alarm.clone());
+        if files.reload(contents.unwrap_or_else(|error| Err(error.to_string()))) {
+            let alarm = files.loaded(|loaded| loaded.alarm.clone());
             report(alarm.as_deref());
         }
     }
@@ -117,22 +125,22 @@ impl<T> Files<T> {
         names_of(&self.paths)
     }
 
-    fn present<R>(&self, read: impl FnOnce(&Present<T>) -> R) -> R {
-        read(&self.present.read().unwrap_or_else(PoisonError::into_inner))
+    fn loaded<R>(&self, read: impl FnOnce(&Loaded<T>) -> R) -> R {
+        read(&self.loaded.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Uses what the files hold now, if it can be used. Returns whether the value or the alarm is another one.
-    fn take_in(&self, contents: Result<Vec<Vec<u8>>, String>) -> bool {
+    fn reload(&self, contents: Result<Vec<Vec<u8>>, String>) -> bool {
         let parsed = match contents {
-            Ok(same) if self.present(|present| present.contents == same) => Ok(None),
+            Ok(same) if self.loaded(|loaded| loaded.contents == same) => Ok(None),
             Ok(new) => (self.parse)(&new).map(|value| Some((value, new))),
             Err(error) => Err(error),
         };
-        let mut present = self.present.write().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.write().unwrap_or_else(PoisonError::into_inner);
         let alarm = match parsed {
             Ok(None) => None,
             Ok(Some((value, contents))) => {
-                *present = Present {
+                *loaded = Loaded {
                     value,
                     contents,
                     alarm: None,
@@ -145,8 +153,8 @@ impl<T> Files<T> {
                 self.names()
             )),
         };
-        let is_new = present.alarm != alarm;
-        present.alarm = alarm;
+        let is_new = loaded.alarm != alarm;
+        loaded.alarm = alarm;
         is_new
     }
 }
@@ -180,11 +188,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_changed_file_counts_and_a_bad_one_leaves_what_was_there() {
+    async fn changed_file_is_reloaded_and_an_invalid_one_keeps_the_old_value() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("number");
         let open = || {
-            Followed::open("number", vec![path.clone()], |contents| {
+            Reloadable::open("number", vec![path.clone()], |contents| {
                 let text = String::from_utf8_lossy(&contents[0]);
                 text.parse::<u32>().map_err(|error| error.to_string())
             })
@@ -196,8 +204,8 @@ mod tests {
         );
         fs::write(&path, "1").unwrap();
         let number = open().unwrap();
-        let (told, mut reports) = mpsc::unbounded_channel();
-        let following = number.follow(move |alarm| told.send(alarm.map(str::to_owned)).unwrap());
+        let (sender, mut reports) = mpsc::unbounded_channel();
+        let watching = number.watch(move |alarm| sender.send(alarm.map(str::to_owned)).unwrap());
         let checks = async {
             for (text, value, is_used) in [("2", 2, true), ("x", 2, false), ("3", 3, true)] {
                 let new = path.with_extension("new");
@@ -213,6 +221,6 @@ mod tests {
             }
             drop(number);
         };
-        tokio::join!(following, checks);
+        tokio::join!(watching, checks);
     }
 }

@@ -3,19 +3,19 @@
 use std::path::Path;
 use std::{fs, io};
 
-/// Reads a file that a person wrote; see [`unmarked`].
+/// Reads a file that a person wrote; see [`strip_bom`].
 ///
 /// # Errors
 /// When it cannot be read.
 pub fn read_text(path: &Path) -> io::Result<Vec<u8>> {
-    fs::read(path).map(unmarked)
+    fs::read(path).map(strip_bom)
 }
 
 /// Converts text to UTF-8 without a byte-order mark (U+FEFF). Windows' editors begin files with such a mark,
 /// and save as UTF-16 what they call Unicode; neither JSON nor PEM allows either. Bytes without a mark are
 /// left as they are.
 #[must_use]
-pub fn unmarked(mut bytes: Vec<u8>) -> Vec<u8> {
+pub fn strip_bom(mut bytes: Vec<u8>) -> Vec<u8> {
     let decode = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks(2);
         // Half a character at the end becomes U+FFFD, which whoever reads the text refuses.
@@ -71,7 +71,7 @@ mod tests {
             wide(u16::to_le_bytes),
             wide(u16::to_be_bytes),
         ] {
-            assert_eq!(String::from_utf8(unmarked(saved)).unwrap(), text);
+            assert_eq!(String::from_utf8(strip_bom(saved)).unwrap(), text);
         }
     }
 
@@ -84,8 +84,8 @@ mod tests {
             b"-----BEGIN\xe4",
             b"a\xef\xbb\xbf",
         ] {
-            assert_eq!(unmarked(bytes.to_vec()), bytes);
+            assert_eq!(strip_bom(bytes.to_vec()), bytes);
         }
-        assert_eq!(unmarked(b"\xff\xfea".to_vec()), "\u{fffd}".as_bytes());
+        assert_eq!(strip_bom(b"\xff\xfea".to_vec()), "\u{fffd}".as_bytes());
     }
 }

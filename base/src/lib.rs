@@ -1,0 +1,29 @@
+//! Building blocks that the agent, the operator and the kubectl plugin share: atomic file writes, file reloading, PEM
+//! parsing, text decoding and error chains.
+//!
+//! This crate depends on no other crate of Quorate, and knows nothing of Raft, of the services or of Kubernetes.
+
+pub mod atomic;
+mod error;
+pub mod pem;
+mod reload;
+pub mod small_file;
+mod text;
+
+use std::io;
+
+pub use error::{append_causes, error_chain, is_disk_full, port_refused};
+pub use reload::Reloadable;
+pub use text::{printable, read_text, strip_bom};
+
+/// Runs blocking work, such as disk I/O, on Tokio's blocking thread pool. With `--cfg simulation` it runs on the calling
+/// thread instead, which keeps the simulation deterministic.
+///
+/// # Errors
+/// When `run` panics, or the runtime shuts down.
+pub async fn blocking<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    if cfg!(simulation) {
+        return Ok(run());
+    }
+    tokio::task::spawn_blocking(run).await.map_err(io::Error::other)
+}
