@@ -1,9 +1,8 @@
-//! ADC hubs under test: three kinds of clients, uhub as their other hub, and a swarm of thousands of users.
+//! Test tools for ADC hubs: three clients, uhub as a reference hub, and a swarm of thousands of users.
 //!
-//! [`Ncdc`] and [`Eiskalt`] are stock programs as people run them, without a screen. [`Air`] is our own
-//! client: it greets, waits and counts as AirDC++ does, which no Debian package holds. [`meeting`] is what
-//! the three do together on any hub. [`swarm`] drives thousands of users in one thread and looks no deeper
-//! into their lines than it must.
+//! [`Ncdc`] and [`Eiskalt`] run stock clients headless. [`Air`] imitates the handshake, delays and flood limits of
+//! AirDC++, which Debian does not package. [`meeting`] runs a scenario with all three on any hub. [`swarm`] drives
+//! thousands of users from one thread, with minimal parsing.
 
 pub mod air;
 pub mod churn;
@@ -25,7 +24,7 @@ pub use ncdc::Ncdc;
 pub use swarm::Swarm;
 pub use uhub::Uhub;
 
-/// The options of a hub of ours that limits as little as uhub's configuration here.
+/// Hub options that lift Quorate's limits, to match the configuration of [`Uhub`].
 #[must_use]
 pub fn unlimited(threads: u16) -> serde_json::Value {
     let rate = serde_json::json!({"burst": 1_000_000, "intervalMilliseconds": 0});

@@ -1,4 +1,4 @@
-//! One user of an ADC hub, line by line: for tests of what the hub itself does.
+//! A line-level ADC client, for tests of the hub's own behaviour.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
@@ -12,7 +12,7 @@ use tiger::{Digest, Tiger};
 
 use crate::clock::{self, PATIENCE};
 
-/// Who a user is; the same one has the same CID wherever it connects.
+/// The identity of a user. It yields the same CID on every connection.
 #[derive(Debug, Clone)]
 pub struct AdcIdentity {
     /// Nick, with plain spaces; they are escaped when it is sent.
@@ -21,14 +21,14 @@ pub struct AdcIdentity {
     pub pid: String,
     /// CID, the hash of the PID, in base32. The hub checks one against the other.
     pub cid: String,
-    /// The address of this machine that it connects from.
+    /// The local address that the user connects from.
     pub address: Ipv4Addr,
     /// Password of a registered user.
     pub password: Option<String>,
 }
 
 impl AdcIdentity {
-    /// A user of that name; its secret is the name, hashed. It connects from 127.0.0.1.
+    /// A user with this nick, whose PID is the hash of the nick. It connects from 127.0.0.1.
     #[must_use]
     pub fn new(nick: &str) -> Self {
         let pid = Tiger::digest(nick);
@@ -56,23 +56,23 @@ impl AdcIdentity {
     }
 }
 
-/// A connection to a hub, and what it said so far.
+/// A connection to a hub, and the lines received so far.
 #[derive(Debug)]
 pub struct AdcUser {
     stream: TcpStream,
     lines: BufReader<TcpStream>,
-    /// Beginning of a line whose end had not come when a read timed out.
+    /// The partial line that was pending when a read timed out.
     begun: String,
-    /// The SID that the hub gave this user; empty before.
+    /// The SID that the hub assigned; empty until then.
     pub sid: String,
     /// Fields of each user's `INF` as the hub sent them, by SID.
     pub users: BTreeMap<String, String>,
-    /// Every line that came, but for empty ones.
+    /// Every non-empty line received.
     pub seen: Vec<String>,
 }
 
 impl AdcUser {
-    /// Connects to a hub of this machine, and says nothing.
+    /// Connects to a local hub without sending anything.
     pub fn connect(port: u16, address: Ipv4Addr) -> anyhow::Result<Self> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
         socket
@@ -96,7 +96,7 @@ impl AdcUser {
         })
     }
 
-    /// Connects to a hub of this machine and logs in; an error when the hub refuses.
+    /// Connects to a local hub and logs in. Fails if the hub rejects the user.
     pub fn log_in(port: u16, who: &AdcIdentity) -> anyhow::Result<Self> {
         Self::connect(port, who.address)?
             .enter(who)
@@ -119,7 +119,7 @@ impl AdcUser {
         Ok(self)
     }
 
-    /// Says `HSUP`, and waits for the SID.
+    /// Sends `HSUP` and waits for the SID.
     pub fn greet(&mut self) -> anyhow::Result<()> {
         self.send("HSUP ADBASE ADTIGR")?;
         self.expect("its SID", |line| line.starts_with("ISID "))?;
@@ -161,7 +161,7 @@ impl AdcUser {
             .with_context(|| format!("sending {line}"))
     }
 
-    /// Says something to all.
+    /// Sends a chat message to all users.
     pub fn say(&mut self, text: &str) -> anyhow::Result<()> {
         let (sid, text) = (self.sid.clone(), text.replace(' ', "\\s"));
         self.send(&format!("BMSG {sid} {text}"))
@@ -172,7 +172,7 @@ impl AdcUser {
         self.expect_within(PATIENCE, what, wanted)
     }
 
-    /// Waits for a line, not longer than `patience` for each one that comes before it.
+    /// Waits for a matching line. `patience` is the timeout for each line that is read.
     pub fn expect_within(
         &mut self,
         patience: Duration,
@@ -188,7 +188,7 @@ impl AdcUser {
         }
     }
 
-    /// The next line that is not empty; none when none comes in time. An end of the connection is an error.
+    /// The next non-empty line, or `None` on timeout. A closed connection is an error.
     pub fn next_line(&mut self, patience: Duration) -> anyhow::Result<Option<String>> {
         let begun = clock::now();
         loop {
@@ -216,7 +216,7 @@ impl AdcUser {
         }
     }
 
-    /// Everything that comes until nothing has come for `quiet`, or the connection ends.
+    /// Collects lines until none has arrived for `quiet`, or the connection closes.
     pub fn lines_until_quiet(&mut self, quiet: Duration) -> Vec<String> {
         let mut lines = Vec::new();
         while let Ok(Some(line)) = self.next_line(quiet) {
@@ -225,7 +225,7 @@ impl AdcUser {
         lines
     }
 
-    /// The SID of the user with that nick, as this one was told.
+    /// The SID of the user with that nick, according to this connection's user list.
     #[must_use]
     pub fn sid_of(&self, nick: &str) -> Option<&str> {
         let field = format!("NI{nick}");

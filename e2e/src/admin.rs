@@ -1,4 +1,4 @@
-//! A member's admin port, as the tests read it.
+//! A client for a member's admin port.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 
 use crate::clock::PATIENCE;
 
-/// How long an answer may take. A paused member takes the connection and never answers.
+/// Request timeout. A paused member accepts the connection and never responds.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 /// An HTTP client for admin ports.
@@ -18,7 +18,7 @@ pub struct Admin {
     client: reqwest::Client,
 }
 
-/// An answer: its status code, its content type and its body.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Reply {
     /// The HTTP status.
@@ -39,7 +39,7 @@ impl Admin {
         let client = reqwest::Client::builder()
             .timeout(ANSWER_WITHIN)
             .no_proxy()
-            // A member closes quiet connections, perhaps in the moment of the next request.
+            // Do not reuse connections: a member may close an idle one just as the next request is sent.
             .pool_max_idle_per_host(0)
             .build()
             .context("making an HTTP client")?;
@@ -63,15 +63,14 @@ impl Admin {
         self.send(self.client.request(method, url).header("accept", accept))
     }
 
-    /// `POST path` with a token, at an address with its port. Waits up
-    /// to [`PATIENCE`], since a change may take long.
+    /// `POST path` with a token, to a `host:port` address. Waits up to [`PATIENCE`], since a change may be slow.
     pub fn change(&self, address: &str, path: &str, token: &str, body: &str) -> anyhow::Result<Reply> {
         let request = self.client.post(format!("http://{address}{path}"));
         let request = request.header("content-type", "application/json");
         self.send(request.bearer_auth(token).body(body.to_owned()).timeout(PATIENCE))
     }
 
-    /// `GET path` with a token, at an address with its port.
+    /// `GET path` with a token, from a `host:port` address.
     pub fn get_as(&self, address: &str, path: &str, token: &str) -> anyhow::Result<Reply> {
         let request = self.client.get(format!("http://{address}{path}"));
         self.send(request.header("accept", "application/json").bearer_auth(token))
@@ -109,7 +108,7 @@ impl Admin {
         self.status_at(&format!("127.0.0.1:{port}"))
     }
 
-    /// `GET /v1/status` at an address with its port.
+    /// `GET /v1/status` from a `host:port` address.
     pub fn status_at(&self, address: &str) -> anyhow::Result<MemberStatus> {
         let url = format!("http://{address}/v1/status");
         let reply = self.send(self.client.get(url).header("accept", "application/json"))?;

@@ -1,4 +1,4 @@
-//! Stock TFTP clients, as people run them.
+//! Runs stock TFTP clients.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::program::stock;
 
 const HOST: &str = "127.0.0.1";
 
-/// A client program and the options it is asked to use.
+/// A TFTP client and the options that it requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Client {
     /// tftp-hpa: no options, 512-byte blocks.
@@ -22,27 +22,27 @@ pub enum Client {
     TftpHpaNetascii,
     /// curl: `tsize`, `blksize`, `timeout`.
     Curl {
-        /// The block size it asks for.
+        /// The requested block size.
         block_size: u32,
     },
     /// atftp without options: 512-byte blocks.
     Atftp,
     /// atftp with `blksize` and `windowsize`.
     AtftpOptions {
-        /// The block size it asks for.
+        /// The requested block size.
         block_size: u32,
-        /// The window it asks for.
+        /// The requested window size.
         window: u32,
     },
     /// busybox, which asks for `blksize` unless it is 512.
     Busybox {
-        /// The block size it asks for.
+        /// The requested block size.
         block_size: u32,
     },
 }
 
 impl Client {
-    /// The clients the promises are tested with, one of each kind.
+    /// The default set of clients for tests, one of each kind.
     pub const USUAL: [Self; 5] = [
         Self::TftpHpa,
         Self::Curl { block_size: 512 },
@@ -71,7 +71,7 @@ impl Client {
         }
     }
 
-    /// The block size of the transfer, for reckoning with blocks.
+    /// The block size of the transfer.
     #[must_use]
     pub fn block_size(self) -> usize {
         match self {
@@ -114,8 +114,8 @@ impl Client {
             .with_context(|| format!("{} downloading {remote}", self.name()))
     }
 
-    /// Uploads `local` as `remote` to the server on `port` of loopback, and waits for the client's end.
-    /// Returns what it printed: some clients end well also when the server refused.
+    /// Uploads `local` as `remote` to the server on `port` of loopback, and waits for the client to exit. Returns its
+    /// output, because some clients exit with 0 even if the server rejected the upload.
     pub fn upload(self, port: u16, local: &Path, remote: &str, within: Duration) -> anyhow::Result<String> {
         let mut process = self.start_upload(port, local, remote)?;
         process.wait(within)?;
@@ -230,7 +230,7 @@ impl Download {
         std::fs::metadata(&self.local).map_or(0, |metadata| metadata.len())
     }
 
-    /// Waits for the client's successful end and compares the file.
+    /// Waits for the client to exit successfully, and compares the file with `expected`.
     pub fn ends_identical(&mut self, expected: &[u8], within: Duration) -> anyhow::Result<()> {
         self.process.succeed(within)?;
         ensure_identical(&self.local, expected).with_context(|| self.process.output())

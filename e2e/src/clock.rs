@@ -1,27 +1,27 @@
-//! Time, for tests: one clock and one way to wait.
+//! The tests' clock, and polling with a deadline.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// How long any state may take before a test calls it a failure. Generous: machines are shared, and a test
-/// that ends well never waits this long.
+/// Default timeout when a test waits for a state. It is generous because machines are shared; a passing test never
+/// waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The shortest pause between two looks at a state.
+/// Minimum polling interval.
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
-/// The shortest one for states that come slowly.
+/// Minimum polling interval for states that change slowly.
 const SLOW_POLL_PAUSE: Duration = Duration::from_millis(200);
 
-/// The longest one, unless a look itself takes longer.
+/// Maximum polling interval, unless the probe itself takes longer.
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// A pause is so many times as long as the look before it: who waits leaves the processor to what it waits for. One
-/// call of kubectl takes a tenth of a second of it.
+/// Each pause is this many times as long as the preceding probe, which leaves the CPU to the system under test. One
+/// kubectl call takes 0.1 s of CPU time.
 const PAUSE_PER_LOOK: u32 = 4;
 
-/// How many different reasons the error of a wait names.
+/// Maximum number of distinct probe errors that a timeout reports.
 const REASONS_MAX: usize = 5;
 
 /// The current instant.
@@ -34,10 +34,10 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Looks again and again until `probe` finds what it looks for, at most for `within`.
+/// Polls `probe` until it succeeds, for at most `within`.
 ///
-/// The probe's error says what it saw instead; the last different ones are part of this function's error, each with
-/// how often it came: where tries fail in several ways, the last one alone may be the harmless one.
+/// On timeout the error lists the probe's most recent distinct errors with their counts, because the very last one may
+/// be the harmless one.
 pub fn eventually<T>(
     what: &str,
     within: Duration,
@@ -46,7 +46,8 @@ pub fn eventually<T>(
     poll(what, within, POLL_PAUSE, probe)
 }
 
-/// Like [`eventually`], with at most five looks a second: for states that take seconds to come, and then stay.
+/// Like [`eventually`], but polls at most five times a second. Use it for states that take seconds to reach and then
+/// persist.
 pub fn eventually_slowly<T>(
     what: &str,
     within: Duration,
@@ -86,7 +87,7 @@ fn poll<T>(
     }
 }
 
-/// Counts a reason and puts it last; the one that was not seen for longest makes room.
+/// Counts an error and moves it to the end, evicting the least recently seen one if the list is full.
 fn note(reasons: &mut Vec<(String, usize)>, reason: String) {
     let known = reasons.iter().position(|(known, _)| *known == reason);
     let times = known.map_or(0, |index| reasons.remove(index).1);

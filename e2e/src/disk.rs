@@ -1,5 +1,5 @@
-//! Disks of a test's own, mounted on members' directories: small ones that can be filled, and ones that fail
-//! when told to. Mounting needs root.
+//! File systems that tests mount on members' directories: small ones that can be filled, and ones that fail on demand.
+//! Mounting needs root.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 
 use crate::data::MIB;
 
-/// Room for two segments of the log beside each other, spare ones, and the files of the tests.
+/// Enough for two WAL segments, the spare segments, and the tests' files.
 const SMALL: &str = "size=64m";
 /// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`: every later write and sync fails with EIO.
 const SHUTDOWN: &str =
@@ -39,18 +39,18 @@ impl Disk {
         Ok(Self(dir.to_owned()))
     }
 
-    /// Whether it is mounted on this member's directory.
+    /// Whether the disk is mounted on this member's directory.
     #[must_use]
     pub fn is_of(&self, member: &str) -> bool {
         self.0.ends_with(member)
     }
 
-    /// Lets every later write and sync fail.
+    /// Makes every later write and fsync fail.
     pub fn fail(&self) -> anyhow::Result<()> {
         run("perl", &["-e", SHUTDOWN, text(&self.0)?])
     }
 
-    /// Takes all the space that is left.
+    /// Fills all remaining space.
     pub fn fill(&self) -> anyhow::Result<()> {
         let mut balloon = File::create(self.balloon()).context("creating the file that fills the disk")?;
         for piece in [vec![1; MIB], vec![1; 512]] {

@@ -1,4 +1,4 @@
-//! Stores that speak etcd's API, and the programs of others that speak it to them.
+//! Starts stores that serve etcd's API, and locates third-party tools that use it.
 
 mod running;
 
@@ -11,17 +11,17 @@ use clap::ValueEnum;
 use crate::program::source_root;
 pub use running::RunningStore;
 
-/// A store that speaks etcd's API.
+/// A store that serves etcd's API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Store {
-    /// The one that says what is right.
+    /// etcd itself, the reference for correct behaviour.
     Etcd,
-    /// A group of ours.
+    /// A Quorate key-value group.
     Quorate,
 }
 
 impl Store {
-    /// The store that tests judge: ours, or etcd itself if `QUORATE_JUDGED_STORE` is `etcd`.
+    /// The store under test: Quorate, or etcd itself if `QUORATE_JUDGED_STORE` is `etcd`.
     #[must_use]
     pub fn judged() -> Self {
         match std::env::var_os("QUORATE_JUDGED_STORE") {
@@ -30,7 +30,7 @@ impl Store {
         }
     }
 
-    /// What command lines call it.
+    /// The store's name on command lines and in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

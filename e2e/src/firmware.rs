@@ -1,7 +1,7 @@
-//! Machines that boot a small Linux from a group by real firmware, in QEMU, on a switch of their own.
+//! QEMU machines that network-boot a small Linux from a group with real firmware, on an isolated switch.
 //!
-//! The machine's cable is recorded, and Linux says what it got: so a test sees what arrived, and when, without
-//! help from the firmware. Everything is emulated, so that the test runs where no hardware virtualisation is.
+//! The machine's traffic is captured, and Linux reports what it received, so a test sees what arrived and when without
+//! help from the firmware. QEMU emulates the CPU, so the tests need no hardware virtualisation.
 
 mod cable;
 mod linux;
@@ -29,9 +29,9 @@ pub const SERVER: &str = "10.99.7.1";
 pub const FIRST_MACHINE: &str = "10.99.7.20";
 /// The switch's IPv6 network, in which nothing is served.
 const NETWORK: &str = "fd00:7::";
-/// Linux runs after 8 to 20 s, emulated on an idle machine.
+/// Boot timeout. On an idle host, the emulated Linux runs after 8 to 20 s.
 const BOOT_WITHIN: Duration = Duration::from_secs(240);
-/// Where Debian's packages put what is booted.
+/// Where Debian's packages install the boot loaders.
 const GRUB_MODULES: &str = "/usr/lib/grub/i386-pc";
 const GRUB_FOR_UEFI: &str = "/usr/lib/grub/x86_64-efi/monolithic/grubnetx64.efi";
 const IPXE_FOR_UEFI: &str = "/usr/lib/ipxe/snponly.efi";
@@ -41,7 +41,7 @@ const PXELINUX_MODULE: &str = "/usr/lib/syslinux/modules/bios/ldlinux.c32";
 /// What a machine boots with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Firmware {
-    /// iPXE, the program in QEMU's network cards.
+    /// iPXE, the option ROM of QEMU's network cards.
     Ipxe,
     /// PXELINUX, started by the network card.
     Pxelinux,
@@ -64,7 +64,7 @@ impl Firmware {
         }
     }
 
-    /// The file that tells the boot loader which kernel to load, and that has its command line.
+    /// The boot loader's configuration file, which names the kernel and its command line.
     #[must_use]
     pub const fn configuration(self) -> &'static str {
         match self {
@@ -121,7 +121,7 @@ impl Firmware {
         };
         match self {
             Self::Ipxe => ipxe(""),
-            // A connection ends with the member that serves it, and iPXE does not ask again by itself.
+            // A connection breaks when its member fails, and iPXE does not retry by itself.
             Self::UefiHttp => ipxe(" || goto again"),
             Self::Pxelinux => format!("DEFAULT {KERNEL} initrd={INITRAMFS} {words}\n"),
             Self::Grub | Self::Uefi => format!("linux /{KERNEL} {words}\ninitrd /{INITRAMFS}\nboot\n"),
@@ -129,7 +129,7 @@ impl Firmware {
     }
 }
 
-/// A switch that machines are on, and a DHCP server that names the file `boot`.
+/// A bridge for the machines, with a DHCP server that announces the boot file `boot`.
 #[derive(Debug)]
 pub struct Switch {
     bridge: &'static str,
@@ -137,8 +137,8 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Sets it up in the network namespace of this process, which must be one of the test's own. The server is this
-    /// machine itself.
+    /// Creates the switch in this process's network namespace, which must be isolated. The boot server is the local
+    /// host.
     pub fn start(scratch: &Path) -> anyhow::Result<Self> {
         ip("link add switch type bridge")?;
         ip(&format!("addr add {SERVER}/24 dev switch"))?;
@@ -146,12 +146,12 @@ impl Switch {
         Self::with_dhcp("switch", &format!("{FIRST_MACHINE},10.99.7.99"), SERVER, scratch)
     }
 
-    /// The one that joins the nodes of `e2e/cluster`. Machines boot from `server`, an address there.
+    /// Uses the bridge between the nodes of `e2e/cluster`. Machines boot from the address `server` on it.
     pub fn of_nodes(server: &str, scratch: &Path) -> anyhow::Result<Self> {
         Self::with_dhcp("lab0", "10.99.0.150,10.99.0.199", server, scratch)
     }
 
-    /// The one that joins [`crate::machines::Machines`]. Further machines boot from `server`, an address there.
+    /// Uses the bridge between [`crate::machines::Machines`]. Further machines boot from the address `server` on it.
     pub fn of_machines(server: &str, scratch: &Path) -> anyhow::Result<Self> {
         Self::with_dhcp("lan", "10.0.0.150,10.0.0.199", server, scratch)
     }
@@ -160,7 +160,7 @@ impl Switch {
         let mut dhcp = ends_with_us(&stock("dnsmasq", "dnsmasq-base")?);
         dhcp.args("--no-daemon --log-facility=- --conf-file=/dev/null --port=0".split(' '));
         dhcp.args("--dhcp-authoritative --dhcp-sequential-ip --no-ping".split(' '));
-        // iPXE waits 13 s for an IPv6 router, and 3 s for a second DHCP server, unless it hears that there is none.
+        // iPXE waits 13 s for an IPv6 router and 3 s for a second DHCP server, unless it is told that there is none.
         ip(&format!("addr replace {NETWORK}1/64 dev {bridge} nodad"))?;
         dhcp.args(["--enable-ra", &format!("--ra-param={bridge},high,0,0")])
             .arg(format!("--dhcp-range={NETWORK},ra-only"))
@@ -168,14 +168,14 @@ impl Switch {
         dhcp.arg(format!("--interface={bridge}"))
             .arg(format!("--dhcp-range={range}"))
             .arg(format!("--dhcp-boot=boot,,{server}"));
-        // UEFI's HTTP client says what it is, and wants to hear the same (UEFI specification, 24.7.3). It boots programs
-        // that it knows by the end of their names.
+        // UEFI's HTTP client sends its vendor class and expects it echoed (UEFI specification, 24.7.3). It recognises
+        // boot images by their file extension.
         dhcp.args([
             "--dhcp-vendorclass=set:http,HTTPClient",
             "--dhcp-option-force=tag:http,60,HTTPClient",
         ])
         .arg(format!("--dhcp-boot=tag:http,http://{server}:69/boot.efi"));
-        // What that client has started is iPXE, which says so, too (option 175).
+        // That client starts iPXE, which identifies itself with option 175.
         dhcp.args([
             "--dhcp-match=set:ipxe,175",
             "--dhcp-match=set:uefi,option:client-arch,7",
@@ -188,13 +188,13 @@ impl Switch {
         })
     }
 
-    /// Switches a machine on that boots what [`Firmware::fill`] has put into `root`.
+    /// Powers on a machine that boots the files that [`Firmware::fill`] put into `root`.
     pub fn boot(&self, firmware: Firmware, root: &Path, scratch: &Path) -> anyhow::Result<Machine> {
         Machine::start(self.bridge, firmware, root, scratch)
     }
 }
 
-/// A command that ends with this process, also when this one is killed.
+/// Returns a command whose process dies with this one, even if this one is killed.
 fn ends_with_us(program: &Path) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).arg(program);
@@ -218,7 +218,7 @@ impl Machine {
         let (console, cable) = (place.join("console"), place.join("cable"));
         let mut machine = ends_with_us(&stock("qemu-system-x86_64", "qemu-system-x86")?);
         machine.args("-accel tcg -nodefaults -display none -no-reboot -m 512".split(' '));
-        // Without `vnet_hdr` the record has frames as they are on a cable.
+        // Without `vnet_hdr`, the capture contains plain Ethernet frames.
         let card = "-netdev tap,id=net,ifname=guest,script=no,downscript=no,vnet_hdr=off";
         machine.args(card.split(' '));
         machine
@@ -234,16 +234,17 @@ impl Machine {
                 "if=pflash,format=raw,file={},index=1",
                 variables.display()
             ));
-            // Without the card's own boot program, which is iPXE.
+            // Disable the card's option ROM, which is iPXE.
             machine.args(["-device", "virtio-net-pci,netdev=net,bootindex=0,romfile="]);
         } else {
             machine.args(["-M", "pc,graphics=off"]);
             machine.args(["-device", "virtio-net-pci,netdev=net,bootindex=0"]);
         }
         if firmware == Firmware::UefiHttp {
-            // It numbers its first TCP segments at random (RFC 6528), and opens no connection without a source of randomness.
+            // UEFI randomises its initial TCP sequence numbers (RFC 6528), and opens no connection without an entropy
+            // source.
             machine.args(["-device", "virtio-rng-pci"]);
-            // It would try its other clients first.
+            // Otherwise UEFI would try PXE first.
             for client in ["IPv4PXESupport", "IPv6PXESupport"] {
                 machine.args(["-fw_cfg", &format!("name=opt/org.tianocore/{client},string=no")]);
             }
@@ -260,12 +261,13 @@ impl Machine {
         })
     }
 
-    /// Waits until half of one of the firmware's large files has come.
+    /// Waits until half of one of the firmware's large files has arrived.
     pub fn has_half(&mut self, name: &str) -> anyhow::Result<()> {
         self.has(name, Download::has_half).map(drop)
     }
 
-    /// Waits until one of the firmware's large files has come whole. Gives the longest pause between two of its blocks.
+    /// Waits until one of the firmware's large files has arrived completely. Returns the longest pause between two of
+    /// its blocks.
     pub fn has_all(&mut self, name: &str) -> anyhow::Result<Duration> {
         self.has(name, Download::is_whole)
     }
@@ -282,8 +284,8 @@ impl Machine {
         })
     }
 
-    /// Waits until Linux runs, with `words` on its command line, and checks that all large files came whole. Gives the
-    /// longest pause of a download.
+    /// Waits until Linux runs with `words` on its command line, and checks that all large files arrived intact. Returns
+    /// the longest pause of any download.
     pub fn runs_linux(&mut self, words: &str) -> anyhow::Result<Duration> {
         let findings = eventually("Linux runs", BOOT_WITHIN, || {
             self.alive()?;
@@ -313,7 +315,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The end of what the console said.
+    /// The tail of the console output.
     fn said(&self) -> anyhow::Result<String> {
         let mut said = Vec::new();
         match File::open(&self.console) {

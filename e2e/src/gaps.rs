@@ -1,14 +1,13 @@
-//! What a conversation looked like from the client's side: progress, silences, repeats.
+//! Tracks a TFTP transfer from the client's point of view: progress, stalls and retransmissions.
 
 use std::time::{Duration, Instant};
 
 use crate::wire::{Packet, unwrap_block};
 
-/// Silences shorter than this are not worth keeping: they are the machine's scheduling.
+/// Shorter stalls are scheduling noise and are not recorded.
 const SILENCE_KEPT: Duration = Duration::from_millis(2);
 
-/// How soon a client answers a packet. The client that repeats
-/// itself soonest, busybox, waits longer than this.
+/// A client reacts to a packet within this time. The shortest retransmission timeout, busybox's, is longer.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(40);
 
 /// One client's transfer as a proxy saw it.
@@ -16,19 +15,18 @@ const ANSWERED_WITHIN: Duration = Duration::from_millis(40);
 pub struct Conversation {
     /// When the first request passed.
     pub started: Instant,
-    /// When the last DATA passed that the client did not have yet.
+    /// When the last new DATA block passed.
     pub progress_at: Instant,
     /// Blocks that reached the client, in order.
     pub blocks: u64,
-    /// The silences between two steps of progress, longer than a few
-    /// milliseconds: when each ended and its length.
+    /// Stalls of more than a few milliseconds between new blocks: the end and the length of each.
     pub silences: Vec<(Instant, Duration)>,
-    /// Packets the client sent twice with nothing from the server in between: its retransmission time-outs.
+    /// Number of retransmission timeouts of the client: packets sent twice with nothing from the server in between.
     pub client_time_outs: u32,
-    /// Number of DATA packets with a block that the client had been sent before.
+    /// Number of DATA packets that the server retransmitted.
     pub server_repeats: u32,
-    /// How far behind the newest block the oldest repeated DATA was. A server that resends what is
-    /// outstanding stays within its window; one that was deposed long ago and still speaks does not.
+    /// The largest distance between a retransmitted DATA block and the newest block. A correct server stays within its
+    /// window; a long-deposed leader that still sends does not.
     pub farthest_repeat: u64,
     /// ERROR packets from the server.
     pub errors: Vec<(u16, String)>,
@@ -38,9 +36,8 @@ pub struct Conversation {
     excuse: Option<Excuse>,
 }
 
-/// Packets of the server that brought nothing new. A client may answer each by repeating its own last packet,
-/// which is no time-out. (A server that answers such repeats sends everything twice from then on: RFC 1123
-/// section 4.2.3.1.)
+/// Duplicate packets from the server. A client may react to each by resending its last packet, which does not count as
+/// a timeout. (A server that reacts to those in turn sends everything twice from then on: RFC 1123 section 4.2.3.1.)
 #[derive(Debug, Clone, Copy)]
 struct Excuse {
     blocks: u64,
@@ -69,8 +66,7 @@ impl Conversation {
 
     /// Notes a datagram from the client.
     pub fn from_client(&mut self, now: Instant, datagram: &[u8]) {
-        // Some clients leave repeated DATA unanswered: what they
-        // repeat long after it is a time-out all the same.
+        // Some clients ignore duplicate DATA, so a retransmission long after it still counts as a timeout.
         let answers = self
             .unanswered
             .is_some_and(|spoken| spoken + ANSWERED_WITHIN >= now);
@@ -106,7 +102,7 @@ impl Conversation {
         }
     }
 
-    /// The longest time without progress that ended after `since`; zero when there was none worth keeping.
+    /// The longest stall that ended after `since`, or zero if none was recorded.
     #[must_use]
     pub fn longest_silence_since(&self, since: Instant) -> Duration {
         let ended_later = self.silences.iter().filter(|(ended, _)| *ended >= since);
@@ -125,7 +121,8 @@ impl Conversation {
         });
     }
 
-    /// Whether a repeat of the client's last packet answers a repeat of the server's; each excuses one.
+    /// Whether the client's retransmission is a reaction to a duplicate from the server. Each duplicate accounts for
+    /// one.
     fn is_excused(&mut self, now: Instant) -> bool {
         let valid = |excuse: &&mut Excuse| excuse.count > 0 && excuse.until >= now;
         let Some(excuse) = self.excuse.as_mut().filter(valid) else {
@@ -144,7 +141,7 @@ impl Conversation {
     }
 }
 
-/// Sums the conversation up in one line, for the message of a failed test.
+/// Summarises the transfer in one line, for the message of a failed test.
 impl std::fmt::Display for Conversation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
@@ -196,8 +193,8 @@ mod tests {
         seen.from_client(at(1), b"ack 1");
         seen.from_client(at(101), b"ack 1");
         assert_eq!(seen.client_time_outs, 1);
-        // The server repeats DATA 1: the client's second and third
-        // ACK are answers, although they leave together.
+        // The server retransmits DATA 1, so the client's second and third ACK are reactions, although they are sent
+        // together.
         seen.from_server(at(102), &data(1));
         seen.from_server(at(102), &data(1));
         seen.from_client(at(103), b"ack 1");

@@ -1,4 +1,4 @@
-//! A group of real agents on loopback, started as people start it: `quorate-agent local`.
+//! A group of real agent processes on loopback, started with `quorate-agent local`.
 
 mod faults;
 mod fixed_ports;
@@ -35,7 +35,7 @@ const ADC_MEMBER_PORTS: u16 = match ServiceKind::Adc.local_member_port_offset() 
     None => 0,
 };
 
-/// What a group is started with.
+/// Options for starting a group.
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
     /// Number of members.
@@ -58,7 +58,8 @@ pub struct GroupOptions {
     pub first_port: Option<u16>,
     /// Where clients reach the leader; by default a free port of loopback.
     pub listen: Option<SocketAddr>,
-    /// The members' time-outs, as the benchmark `elections` names them. Only an agent that was built for it obeys.
+    /// Election timeouts, in the syntax of the `elections` benchmark. Only an agent that was built for that benchmark
+    /// uses them.
     pub time_outs: Option<String>,
 }
 
@@ -80,7 +81,7 @@ impl Default for GroupOptions {
     }
 }
 
-/// A running group. Dropping it stops all its processes, and first shows their logs when the test is failing.
+/// A running group. Dropping it stops all its processes, after printing their logs if the test is failing.
 #[derive(Debug)]
 pub struct Group {
     options: GroupOptions,
@@ -116,11 +117,11 @@ impl Group {
         fs::create_dir(temp.path().join("run")).context("making the run directory")?;
         // One range for all ports, since two might overlap. It has room for members that join later.
         let members = options.replicas.max(REPLICAS_MAX);
-        // Ports for clients that come before those of the members.
+        // Number of client ports, which precede the members' own ports.
         let client_ports = match options.service.local_member_port_offset() {
-            // The only one comes last: members of archived groups remember their peers' ports.
+            // The single client port comes last, because the members of archived groups have stored their peers' ports.
             None => 0,
-            // The leader's port, and behind it one for each member.
+            // The leader's port, followed by one for each member.
             Some(offset) => offset + REPLICAS_MAX,
         };
         let (first, fixed_ports) = match options.first_port {
@@ -144,14 +145,14 @@ impl Group {
         })
     }
 
-    /// Starts the processes (again, with the data they have) and waits until all members are ready.
+    /// Starts or restarts the processes on their existing data, and waits until all members are ready.
     pub fn launch(&mut self) -> anyhow::Result<()> {
         self.launch_only()?;
         self.all_ready()?;
         Ok(())
     }
 
-    /// Starts the processes and waits for nothing.
+    /// Starts the processes without waiting for them.
     pub fn launch_only(&mut self) -> anyhow::Result<()> {
         let service = self.options.service;
         let mut command = match self.options.restore_encrypted.take() {
@@ -175,7 +176,7 @@ impl Group {
         } else {
             command.args([&format!("--{service}-port"), &port.to_string()]);
         }
-        // Both options take the port of the first TFTP member; `local` adds a distance for other services.
+        // Both options take the port of the first TFTP member; `local` adds an offset for other services.
         let admin_port = self.admin_port + ServiceKind::Tftp.local_admin_port() - service.local_admin_port();
         let peer_port = self.peer_port + ServiceKind::Tftp.local_peer_port() - service.local_peer_port();
         command.args(["--admin-port", &admin_port.to_string()]);
@@ -205,7 +206,7 @@ impl Group {
         Ok(())
     }
 
-    /// Lets the TFTP listener be on IPv6's loopback from the next start on.
+    /// Binds the TFTP listener to the IPv6 loopback address from the next start on.
     pub fn listen_on_ipv6(&mut self) {
         self.ipv6 = true;
     }
@@ -216,7 +217,7 @@ impl Group {
         self.client_port
     }
 
-    /// The ports at which key-value clients reach the members, whoever leads.
+    /// The key-value port of each member, leader or not.
     #[must_use]
     pub fn kv_member_ports(&self) -> Vec<u16> {
         let offset = ServiceKind::Kv.local_member_port_offset().unwrap_or(0);
@@ -224,7 +225,7 @@ impl Group {
         (first..first + self.options.replicas).collect()
     }
 
-    /// The ports at which ADC clients reach the members, whoever leads.
+    /// The ADC port of each member, leader or not.
     #[must_use]
     pub fn adc_member_ports(&self) -> Vec<u16> {
         let first = self.client_port + ADC_MEMBER_PORTS;
@@ -249,7 +250,7 @@ impl Group {
         self.admin_port + index
     }
 
-    /// The port on which the member number `index` meets the other members.
+    /// The peer port of the member number `index`.
     #[must_use]
     pub fn peer_port(&self, index: u16) -> u16 {
         self.peer_port + index
@@ -304,7 +305,7 @@ impl Group {
         self.supervisor.take().context("the group is stopped")
     }
 
-    /// The status of every member, in order; `None` for a member that does not answer.
+    /// The status of every member, in order; `None` for a member that does not respond.
     #[must_use]
     pub fn statuses(&self) -> Vec<Option<MemberStatus>> {
         (0..self.options.replicas)
@@ -324,7 +325,7 @@ impl Group {
         eventually("all members are ready and one serves", PATIENCE, || {
             let supervisor = self.supervisor()?;
             if !supervisor.is_alive() {
-                // Nothing will become ready any more: no need to wait for it.
+                // The supervisor has exited, so waiting longer is pointless.
                 return Ok(Err(anyhow!(
                     "quorate-agent local has ended: {}",
                     supervisor.output()
@@ -334,7 +335,7 @@ impl Group {
         })?
     }
 
-    /// The serving leader of a group whose members are all up, vote and are ready; else what is missing.
+    /// Returns the serving leader if all members are up, voting and ready. Otherwise the error says what is missing.
     fn ready_now(&self) -> anyhow::Result<MemberStatus> {
         let statuses = self.statuses();
         let replicas = usize::from(self.options.replicas);
@@ -355,14 +356,15 @@ impl Group {
         serving(statuses).context("no member serves")
     }
 
-    /// Runs `quorate-agent ARGS --dir DIR` to its end.
+    /// Runs `quorate-agent ARGS --dir DIR` to completion.
     pub fn command(&self, arguments: &[&str]) -> anyhow::Result<Output> {
         self.agent_command(arguments)?
             .output()
             .with_context(|| format!("running quorate-agent {arguments:?}"))
     }
 
-    /// Runs `quorate-agent ARGS --dir DIR`; anything but success is an error that carries its words.
+    /// Runs `quorate-agent ARGS --dir DIR` and returns its output. A failure is an error that includes the command's
+    /// message.
     pub fn succeed(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let output = self.command(arguments)?;
         let error = String::from_utf8_lossy(&output.stderr);
@@ -413,7 +415,7 @@ impl Group {
             .with_context(|| format!("reading the list of files: {}", reply.body))
     }
 
-    /// Hands leadership to another member, as an operator would.
+    /// Transfers leadership to another member.
     pub fn transfer(&self) -> anyhow::Result<()> {
         let service = self.options.service.to_string();
         self.succeed(&["members", "--service", &service, "transfer"])?;
@@ -435,7 +437,7 @@ impl Group {
         Ok(())
     }
 
-    /// Kills the supervisor, and waits until the members have followed it.
+    /// Kills the supervisor, and waits until the members have exited too.
     pub fn kill_supervisor(&mut self) -> anyhow::Result<()> {
         drop(self.supervisor.take());
         let dir = self.dir();
@@ -455,7 +457,7 @@ impl Group {
 
     fn agent_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new(agent()?);
-        // Running groups are announced here. A group that the user runs must not be touched.
+        // Use a private registry of running groups, so that the test cannot touch a group that the user runs.
         command
             .args(arguments)
             .arg("--dir")
@@ -489,7 +491,7 @@ impl Drop for Group {
         if std::thread::panicking() {
             self.show_logs();
         }
-        // A paused process acts on SIGCONT and SIGKILL only, so it must continue before it can end properly.
+        // A paused process only reacts to SIGCONT and SIGKILL, so resume it to let it shut down cleanly.
         for pid in all_running_on(&self.dir()) {
             signal(pid, Signal::CONT).ok();
         }
@@ -518,7 +520,7 @@ pub fn detail(status: &MemberStatus) -> anyhow::Result<&MemberDetail> {
         .with_context(|| format!("{} tells no details", status.name))
 }
 
-/// The member that leads and serves, the one of the highest term if several say so.
+/// The serving leader. If several members claim that role, the one with the highest term.
 fn serving(statuses: Vec<Option<MemberStatus>>) -> Option<MemberStatus> {
     let serves = |status: &MemberStatus| {
         status.role == Role::Leader && status.detail.as_ref().is_some_and(|detail| detail.serving)

@@ -1,8 +1,8 @@
-//! A real Kubernetes, for tests: a [`Cluster`], a namespace for each test ([`Space`]), clients in pods
-//! ([`ClientPod`]) and what may go wrong ([`faults`]).
+//! Test tools for a real Kubernetes: a [`Cluster`], a namespace for each test ([`Space`]), clients in pods
+//! ([`ClientPod`]) and fault injection ([`faults`]).
 //!
-//! `e2e/run kubernetes` brings the cluster up and runs the tests of `e2e/tests/kubernetes` beside it, on the network
-//! that joins its nodes, where clients outside the pod network are.
+//! `e2e/run kubernetes` starts the cluster and runs the tests of `e2e/tests/kubernetes` on the node network, where they
+//! act as clients outside the pod network.
 
 use std::time::Duration;
 
@@ -39,6 +39,6 @@ pub use space::Space;
 pub use tftp::{TftpCluster, UnderWay};
 pub use traffic::Traffic;
 
-/// How long any state of the cluster may take before a test calls it a failure. Generous: pods start slowly
-/// on a machine that does other things as well, and a test that ends well never waits this long.
+/// Default timeout when a test waits for a state of the cluster. It is generous because pods start slowly on a busy
+/// machine; a passing test never waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(180);

@@ -1,5 +1,5 @@
-//! The key-value service as its clients see it: requests over HTTP, a load that writes down everything it
-//! sees while members are killed, and the checks of what it saw.
+//! Test tools for the key-value service: an HTTP client, a load that records its history while members are killed, and
+//! the checks of that history.
 
 pub mod campaign;
 mod etcd;

@@ -1,11 +1,11 @@
-//! How long many requests took.
+//! Latency histograms.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Counts of durations, exact to three digits and to a microsecond.
+/// A histogram of durations, accurate to three digits and to a microsecond.
 #[derive(Debug, Clone)]
 pub struct Latencies(Histogram<u64>);
 
@@ -15,11 +15,11 @@ pub struct Latencies(Histogram<u64>);
 pub struct Spread {
     /// The median.
     pub p50: f64,
-    /// 99 of 100 take at most so long.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 999 of 1,000 take at most so long.
+    /// The 99.9th percentile.
     pub p999: f64,
-    /// The longest.
+    /// The maximum.
     pub max: f64,
 }
 
@@ -38,13 +38,13 @@ impl Latencies {
             .expect("nothing here takes a hundred thousand years");
     }
 
-    /// How many were counted.
+    /// Number of recorded durations.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.0.len()
     }
 
-    /// The milliseconds within which `part` (0 to 1) of the durations lie; 0 without any.
+    /// The percentile at `part` (0 to 1) in milliseconds, or 0 if nothing was recorded.
     #[must_use]
     pub fn percentile_ms(&self, part: f64) -> f64 {
         self.0.value_at_quantile(part) as f64 / 1e3

@@ -1,9 +1,8 @@
-//! Quorate's promises to its users, tested on real processes with real clients: the pieces the tests and the
-//! benchmarks share.
+//! The harness that the end-to-end tests and the benchmarks share. It runs real processes and real clients.
 //!
-//! Start with [`Group`] (three real agents on loopback), [`Client`] (stock TFTP clients), [`Proxy`] (a UDP
-//! link that watches and disturbs), [`kv::campaign`] (a key-value group under faults), [`adc::Meeting`]
-//! (three clients on a hub) and [`eventually`], the only place that waits for a state.
+//! Start with [`Group`] (three agents on loopback), [`Client`] (stock TFTP clients), [`Proxy`] (a UDP proxy that
+//! observes and disturbs traffic), [`kv::campaign`] (a key-value group under faults), [`adc::Meeting`] (three clients
+//! on a hub) and [`eventually`], the only way that tests wait for a state.
 
 pub mod adc;
 pub mod adc_user;
@@ -40,10 +39,10 @@ pub use clock::eventually;
 pub use group::{Group, GroupOptions};
 pub use proxy::{Link, Proxy};
 
-/// The number in an environment variable that makes a test longer, or `default` if it is not set.
+/// Reads a number that scales a test from an environment variable, or returns `default` if it is not set.
 ///
 /// # Errors
-/// When the variable holds something else.
+/// When the variable is not a valid number.
 #[expect(
     clippy::disallowed_methods,
     reason = "a test driver: the environment enters here"

@@ -1,8 +1,8 @@
-//! A bad line between a machine and the others: packets take their time, some are lost, and it can be cut. What passes is
-//! counted.
+//! An emulated WAN link between one machine and the others. It delays and drops packets, can be taken down, and counts
+//! its traffic.
 //!
-//! A thread carries the Ethernet frames between two interfaces, since not every kernel can do this by itself
-//! (tc-netem(8)). TCP and everything else is the kernels' own.
+//! A thread copies Ethernet frames between two interfaces, because not every kernel has tc-netem(8). TCP and all other
+//! protocols are the kernel's own.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -20,29 +20,29 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::clock::now;
 
-/// How bad a line is, in each direction.
+/// Loss and delay of a link, in each direction.
 #[derive(Debug, Clone, Copy)]
 pub struct Quality {
-    /// The part of packets that is lost, 0 to 1.
+    /// Fraction of packets that is lost, 0 to 1.
     pub loss: f64,
-    /// How long a packet travels.
+    /// One-way delay.
     pub delay: Duration,
     /// Seed of the random numbers that decide which packets are lost.
     pub seed: u64,
 }
 
-/// Bytes of IP packets, headers included.
+/// Traffic counters, in bytes of IP packets including headers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Passed {
-    /// Sent to the machine, lost ones included.
+    /// Bytes sent to the machine, including lost packets.
     pub to_machine: u64,
-    /// Of these, what arrived there.
+    /// Bytes that reached the machine.
     pub arrived: u64,
-    /// Sent by the machine, lost ones included.
+    /// Bytes sent by the machine, including lost packets.
     pub from_machine: u64,
 }
 
-/// A running line. Dropping it stops it.
+/// A running WAN link. Dropping it stops it.
 #[derive(Debug)]
 pub struct BadLine {
     shared: Arc<Shared>,
@@ -61,13 +61,13 @@ struct Shared {
 /// Length of the header of an Ethernet frame.
 const HEADER: usize = 14;
 
-/// Frames that travel in one direction at a time; further ones are lost.
+/// Maximum number of frames in flight per direction; further ones are dropped.
 const TRAVELLING_MAX: usize = 20_000;
 
-/// Larger frames would come only from a kernel that leaves the cutting to a network card.
+/// Larger frames occur only with segmentation offload.
 const FRAME_BYTES_MAX: usize = 65_536;
 
-/// The longest sleep before the line looks whether it should stop.
+/// Maximum time between checks of the stop flag.
 const WAKE_UP: Duration = Duration::from_millis(50);
 
 impl BadLine {
@@ -95,12 +95,12 @@ impl BadLine {
         })
     }
 
-    /// Cuts the line, or repairs it.
+    /// Takes the link down, or brings it back up.
     pub fn cut(&self, is_cut: bool) {
         self.shared.is_cut.store(is_cut, Ordering::Relaxed);
     }
 
-    /// What has passed since the start.
+    /// The traffic since the start.
     #[must_use]
     pub fn passed(&self) -> Passed {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
@@ -122,7 +122,7 @@ impl Drop for BadLine {
     }
 }
 
-/// The line's own thread. The first end is that of the machine.
+/// The state of the link's thread. The first end faces the machine.
 struct Carrier {
     ends: [OwnedFd; 2],
     /// Frames on their way to each end, with the time of their arrival.
@@ -133,7 +133,7 @@ struct Carrier {
 }
 
 impl Carrier {
-    /// Waits for something to do and does it.
+    /// Waits for the next event and handles it.
     fn turn(&mut self) {
         let due = self
             .travelling
@@ -146,7 +146,7 @@ impl Carrier {
             tv_nsec: i64::from(wait.subsec_nanos()),
         };
         let mut ends = [0, 1].map(|end| PollFd::new(&self.ends[end], PollFlags::IN));
-        // An interrupted wait is a short wait.
+        // An interrupted poll only shortens the wait.
         poll(&mut ends, Some(&wait)).ok();
         let mut frame = vec![0; FRAME_BYTES_MAX];
         for from in [0, 1] {
@@ -174,7 +174,7 @@ impl Carrier {
     }
 
     fn deliver(&self, to: usize, frame: &[u8]) {
-        // A frame that an interface refuses is a lost one: a line knows no errors.
+        // A frame that the interface rejects counts as lost.
         let sent = send(self.ends[to].as_raw_fd(), frame, MsgFlags::MSG_DONTWAIT);
         if to == 0 && sent.is_ok() {
             self.shared
@@ -188,7 +188,7 @@ fn packet_bytes(frame: &[u8]) -> u64 {
     frame.len().saturating_sub(HEADER) as u64
 }
 
-/// A socket for all frames that come in at an interface, and for sending there (packet(7)).
+/// Opens a raw socket that receives and sends all frames of an interface (packet(7)).
 fn open(interface: &str) -> anyhow::Result<OwnedFd> {
     let mut all = getifaddrs().context("listing the interfaces")?;
     let link = all.find_map(|found| {

@@ -1,5 +1,5 @@
-//! Machines of their own: network namespaces on a bridge, each with one agent that finds the others by seed addresses.
-//! They need a network, a mount and a process namespace of the test's own ([`crate::namespace::isolated`]).
+//! Emulated machines: network namespaces on a bridge, each with one agent that finds the others through seed addresses.
+//! The test must run in its own network, mount and PID namespaces ([`crate::namespace::isolated`]).
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -19,13 +19,13 @@ use crate::program::agent;
 use crate::scenario::DOWNLOAD_WITHIN;
 use crate::{Admin, Client, Link, Proxy, eventually};
 
-/// The address that the machine with this number has at first. Numbers begin with 1.
+/// The initial address of a machine. Machines are numbered from 1.
 #[must_use]
 pub fn address(number: usize) -> String {
     format!("10.0.0.{number}")
 }
 
-/// The machine of the clients: the test's own namespace.
+/// The address of the clients, in the test's own namespace.
 const CLIENTS: &str = "10.0.0.254/24";
 
 /// The admin port of a TFTP member.
@@ -38,25 +38,25 @@ pub struct Machines {
     place: PathBuf,
 }
 
-/// How a machine is lost.
+/// The ways in which a machine can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
     /// Its agent is killed.
     Killed,
-    /// Its cable is pulled.
+    /// It is disconnected from the network.
     CutOff,
-    /// Its agent stands still.
+    /// Its agent is paused.
     Paused,
-    /// Its agent is asked to end.
+    /// Its agent is shut down gracefully.
     Drained,
 }
 
 impl Loss {
-    /// All of them.
+    /// All kinds of failure.
     pub const ALL: [Self; 4] = [Self::Killed, Self::CutOff, Self::Paused, Self::Drained];
 }
 
-/// Runs a program on a machine to its end.
+/// Runs a command on a machine to completion.
 fn on(number: usize, program: &str, words: &[&str]) -> anyhow::Result<Output> {
     let mut command = Command::new("ip");
     command
@@ -69,7 +69,7 @@ fn on(number: usize, program: &str, words: &[&str]) -> anyhow::Result<Output> {
 impl Machines {
     /// Connects this many machines, on which nothing runs yet. Their files are in `place`.
     pub fn connect(count: usize, place: &Path) -> anyhow::Result<Self> {
-        // What is mounted here ends with the test. Machines have a `/var/lib` of their own.
+        // These mounts disappear with the test. They give the machines a private `/var/lib`.
         for dir in ["/run/netns", "/var/lib"] {
             std::fs::create_dir_all(dir).with_context(|| format!("creating {dir}"))?;
             run("mount", &["-t", "tmpfs", "none", dir])?;
@@ -106,7 +106,7 @@ impl Machines {
         Ok(())
     }
 
-    /// The file in which all machines have the group's secret.
+    /// The file with the group's secret, shared by all machines.
     pub fn secret_file(&self) -> anyhow::Result<PathBuf> {
         let file = self.place.join("secret");
         if !file.exists() {
@@ -115,7 +115,7 @@ impl Machines {
         Ok(file)
     }
 
-    /// `quorate-agent` with these words on a machine, whose `/var/lib/quorate` is a directory of its own.
+    /// Builds a `quorate-agent` command with these arguments for a machine, which has a private `/var/lib/quorate`.
     fn command(&self, number: usize, words: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new("ip");
         command
@@ -137,7 +137,7 @@ impl Machines {
         Ok(())
     }
 
-    /// Runs one of the agent's commands on a machine, to its successful end; gives what it printed.
+    /// Runs an agent command on a machine, which must succeed, and returns its output.
     pub fn run(&self, number: usize, words: &[&str]) -> anyhow::Result<String> {
         let output = self
             .command(number, words)?
@@ -182,7 +182,7 @@ impl Machines {
         ip(&format!("link set port{number} {state}"))
     }
 
-    /// The present address of a machine.
+    /// The current address of a machine.
     #[must_use]
     pub fn address(&self, number: usize) -> &str {
         &self.addresses[number - 1]
@@ -196,14 +196,14 @@ impl Machines {
         Ok(())
     }
 
-    /// Puts a bad line between a machine and all others, for good.
+    /// Permanently puts an emulated WAN link between a machine and all others.
     pub fn worsen(&self, number: usize, quality: Quality) -> anyhow::Result<BadLine> {
         ip(&format!("link set port{number} nomaster"))?;
         ip(&format!("link add far{number} type veth peer name near{number}"))?;
         ip(&format!("link set near{number} master lan"))?;
         ip(&format!("link set near{number} up"))?;
         ip(&format!("link set far{number} up"))?;
-        // Packets as a cable has them: cut to their size, and with their checksums.
+        // Disable offloads, so that packets are segmented and checksummed as on a real cable.
         let plain = ["-K", "lan", "tx", "off", "gso", "off", "tso", "off", "gro", "off"];
         run("ethtool", &plain)?;
         for machine in 1..=self.agents.len() {
@@ -228,12 +228,12 @@ impl Machines {
         Ok(output.stdout)
     }
 
-    /// Checks the file that the TFTP server on a machine gives a client there.
+    /// Checks that the TFTP server on a machine serves `expected` to a local client.
     pub fn serves(&self, number: usize, name: &str, expected: &[u8]) -> anyhow::Result<()> {
         ensure_same_bytes(&self.fetch(number, name)?, expected)
     }
 
-    /// Tries to upload a file on a machine to the TFTP server there. Gives what the client said.
+    /// Tries to upload a file to the TFTP server on a machine from a local client. Returns the client's output.
     pub fn upload(&self, number: usize, name: &str) -> anyhow::Result<String> {
         let file = self.secret_file()?.display().to_string();
         let words = ["-m", "binary", self.address(number), "-c", "put", &file, name];
@@ -242,13 +242,13 @@ impl Machines {
         Ok(String::from_utf8_lossy(&said).into_owned())
     }
 
-    /// What the TFTP member on a machine says of itself.
+    /// The status of the TFTP member on a machine.
     pub fn status(&self, number: usize) -> anyhow::Result<MemberStatus> {
         Admin::new()?.status_at(&format!("{}:{ADMIN_PORT}", self.address(number)))
     }
 
-    /// Waits until these machines are ready members of one group with that many voters, and gives the number of the one
-    /// that leads.
+    /// Waits until these machines are ready members of one group with that many voters, and returns the leader's
+    /// number.
     pub fn leader(&self, numbers: &[usize], voters: usize) -> anyhow::Result<usize> {
         eventually("one group", PATIENCE, || {
             let mut leader = None;
@@ -275,7 +275,7 @@ impl Machines {
         })
     }
 
-    /// Loses a machine in this way.
+    /// Makes a machine fail in the given way.
     pub fn lose(&mut self, number: usize, how: Loss) -> anyhow::Result<()> {
         match how {
             Loss::Killed => {
@@ -288,7 +288,7 @@ impl Machines {
         }
     }
 
-    /// Brings a machine back that was lost in this way. `line` starts its agent again.
+    /// Recovers a machine from the given failure. `line` holds the arguments for restarting its agent.
     pub fn bring_back(&mut self, number: usize, how: Loss, line: &[&str]) -> anyhow::Result<()> {
         match how {
             Loss::CutOff => self.plug(number, true),
@@ -302,8 +302,8 @@ impl Machines {
         }
     }
 
-    /// Boots a machine from `server`, an address that follows the leader of three machines, and loses the leader half
-    /// way. Gives the longest time without progress.
+    /// Boots a machine from `server`, the virtual IP of three machines, and makes the leader fail halfway. Returns the
+    /// longest stall.
     pub fn boot(
         &mut self,
         how: Loss,
@@ -322,7 +322,7 @@ impl Machines {
         let mut machine = switch.boot(firmware, &root, scratch.path())?;
         let file = firmware.large_files()[0];
         machine.has_half(file)?;
-        // Another one may lead by now.
+        // Leadership may have moved by now.
         let leader = self.leader(&all, all.len())?;
         self.lose(leader, how)?;
         let ended = machine.has_all(file);
@@ -330,8 +330,8 @@ impl Machines {
         ended.with_context(|| format!("{firmware:?} boots while the leader is {how:?}"))
     }
 
-    /// Downloads `name` from `server`, an address that follows the leader of three machines, and loses the leader half
-    /// way. `line` starts its agent again. Gives the longest time without progress since.
+    /// Downloads `name` from `server`, the virtual IP of three machines, and makes the leader fail halfway. `line`
+    /// holds the arguments for restarting its agent. Returns the longest stall after the failure.
     pub fn lose_leader(
         &mut self,
         how: Loss,

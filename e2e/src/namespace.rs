@@ -1,25 +1,25 @@
-//! Runs a test in a network of its own, without a way out. There it may use any address, ports below 1024,
-//! and machines that vanish.
+//! Runs a test in an isolated network namespace, where it can use any address, bind ports below 1024, and disconnect
+//! machines.
 
 use std::ffi::OsString;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-/// Environment variable that tells the copy of the test that it runs inside the namespaces. It names the file that the
-/// copy writes once it has passed.
+/// Environment variable that marks the re-executed test as running inside the namespaces. It names the file that the
+/// test writes once it has passed.
 const INSIDE: &str = "QUORATE_E2E_INSIDE";
 
 /// Runs the body of a test in network, mount and process namespaces of its own: everything that it starts or mounts ends
 /// with it. `test` is the name that `cargo test` prints. Needs root. The test calls this first and does nothing else.
 pub fn isolated(test: &str, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let arguments = ["--exact", test, "--nocapture", "--test-threads=1"];
-    // A program of tests that knows no such test ends well, too.
+    // The marker file is needed because a test binary also exits with 0 when no test matches the name.
     apart(&arguments.map(OsString::from), body).with_context(|| format!("{test} in its own network"))
 }
 
-/// Runs the body of a program in namespaces of its own, as [`isolated`] does for a test. `arguments` make a copy of the
-/// running program come here, too.
+/// Runs `body` in new namespaces, as [`isolated`] does for a test. It re-executes the running binary with `arguments`,
+/// which must lead to this call again.
 pub fn apart(arguments: &[OsString], body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     if let Some(passed) = std::env::var_os(INSIDE) {
         ip("link set lo up")?;
@@ -31,7 +31,7 @@ pub fn apart(arguments: &[OsString], body: impl FnOnce() -> anyhow::Result<()>) 
     let passed = place.path().join("passed");
     let status = Command::new("setpriv")
         .args([
-            // The copy ends with this process, also when this one is killed.
+            // The child dies with this process, even if this one is killed.
             "--pdeathsig",
             "KILL",
             "unshare",
@@ -52,12 +52,12 @@ pub fn apart(arguments: &[OsString], body: impl FnOnce() -> anyhow::Result<()>) 
     Ok(())
 }
 
-/// Runs `ip` with these words (ip(8)).
+/// Runs ip(8) with these space-separated arguments.
 pub fn ip(words: &str) -> anyhow::Result<()> {
     run("ip", &words.split(' ').collect::<Vec<_>>())
 }
 
-/// Runs a program to its successful end.
+/// Runs a command, which must succeed.
 pub fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     let output = Command::new(program).args(arguments).output();
     let output = output.with_context(|| format!("running {program}"))?;

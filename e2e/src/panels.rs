@@ -1,4 +1,4 @@
-//! Draws a dashboard's panels with what Prometheus has answered, as a picture for the documents.
+//! Renders a dashboard's panels from Prometheus query results, as an image for the manual.
 
 use std::path::Path;
 
@@ -9,18 +9,18 @@ use plotters::prelude::{
     SVGBackend, SeriesLabelPosition, WHITE,
 };
 
-/// A panel: its title, and its lines.
+/// A dashboard panel with its time series.
 #[derive(Debug, Clone)]
 pub struct Panel {
-    /// What stands above it.
+    /// The title of the panel.
     pub title: String,
-    /// Each line's name, and its points: seconds and value.
+    /// The name of each series, and its points as (seconds, value).
     pub lines: Vec<(String, Vec<(f64, f64)>)>,
 }
 
 type Drawn = Result<(), Box<dyn std::error::Error>>;
 
-/// Draws two panels beside each other in each row.
+/// Draws the panels, two per row.
 pub fn draw(path: &Path, panels: &[Panel]) -> anyhow::Result<()> {
     let rows = panels.len().div_ceil(2);
     let height = u32::try_from(rows)
@@ -77,7 +77,7 @@ fn draw_panel(area: &DrawingArea<SVGBackend<'_>, Shift>, panel: &Panel) -> Drawn
     Ok(())
 }
 
-/// A number with the letter of its size.
+/// Formats a number with an SI prefix.
 fn short(value: f64) -> String {
     match value.abs() {
         size if size >= 1e9 => format!("{:.1}G", value / 1e9),
@@ -91,5 +91,5 @@ fn short(value: f64) -> String {
 const PANEL_WIDTH: u32 = 480;
 const PANEL_HEIGHT: u32 = 220;
 
-/// More lines would hide each other.
+/// Maximum number of series per panel; more would hide each other.
 const LINES_MAX: usize = 8;

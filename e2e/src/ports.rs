@@ -6,14 +6,14 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::bail;
 
-/// Where runs of ports are looked for. Below Linux's ephemeral ports (32768 to 60999), so that no client's
+/// The range in which ports are allocated. It lies below Linux's ephemeral ports (32768 to 60999), so that no client
 /// socket takes a member's port while that member is down.
 const RANGE: Range<u16> = 20_000..32_000;
 
-/// How many places are tried before the machine is said to be full.
+/// Number of candidate ranges to try before giving up.
 const ATTEMPTS: usize = 200;
 
-/// Where this process looks next.
+/// The next port that this process tries.
 static NEXT: Mutex<Option<u16>> = Mutex::new(None);
 
 /// The first of `count` consecutive ports that were all free a moment ago, for TCP and UDP.
@@ -35,11 +35,11 @@ pub fn free_run(count: u16) -> anyhow::Result<u16> {
     )
 }
 
-/// Draws no port twice before all were drawn: groups of tests that run beside each other bind some of theirs late.
+/// Hands out no port twice until the range is exhausted, because concurrent tests bind some of their ports late.
 fn draw(count: u16) -> u16 {
     let mut next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
     let first = match *next {
-        // Another process most likely begins elsewhere.
+        // Start at a random port, to avoid other test processes.
         None => rand::random_range(RANGE.start..RANGE.end - count),
         Some(first) if first + count > RANGE.end => RANGE.start,
         Some(first) => first,

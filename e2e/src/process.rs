@@ -1,4 +1,4 @@
-//! Processes that end with their owner, and signals to processes we did not start ourselves.
+//! Child processes that are killed on drop, and helpers to signal and inspect other processes.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -45,8 +45,7 @@ impl Process {
     /// Whether the process still runs. Unlike [`Self::ended`], this does not reap it.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        // The state follows the program's name in parentheses
-        // (proc_pid_stat(5)); Z is a process that has ended.
+        // The state follows the command name in parentheses (proc_pid_stat(5)); Z is a zombie.
         fs::read_to_string(format!("/proc/{}/stat", self.pid())).is_ok_and(|stat| {
             stat.rsplit_once(") ")
                 .is_some_and(|(_, rest)| !rest.starts_with('Z'))
@@ -69,7 +68,7 @@ impl Process {
         })
     }
 
-    /// Waits until it ends well; a failure carries its output.
+    /// Waits until the process exits successfully. An error includes its output.
     pub fn succeed(&mut self, within: Duration) -> anyhow::Result<()> {
         let status = self.wait(within).with_context(|| self.output())?;
         if !status.success() {
@@ -78,8 +77,7 @@ impl Process {
         Ok(())
     }
 
-    /// Waits as long as it takes until it ends well, without the pauses
-    /// between two looks that a benchmark would see.
+    /// Blocks until the process exits successfully, without the polling delay that would distort a benchmark.
     pub fn finish(&mut self) -> anyhow::Result<()> {
         let waiting = || format!("waiting for {}", self.name);
         let status = self.child.wait().with_context(waiting)?;
@@ -124,8 +122,8 @@ pub fn signal(pid: u32, with: Signal) -> anyhow::Result<()> {
     kill_process(id, with).with_context(|| format!("sending {with:?} to process {pid}"))
 }
 
-/// Whether the process exists and its command line names `path`
-/// (process ids are used again: look before you kill).
+/// Whether the process exists and its command line contains `path`. Check this before killing a process, because PIDs
+/// are reused.
 #[must_use]
 pub fn runs_on(pid: u32, path: &Path) -> bool {
     fs::read(format!("/proc/{pid}/cmdline"))
@@ -149,7 +147,7 @@ pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
     memory(pid, "VmRSS:")
 }
 
-/// The most resident memory that a process has had, in bytes.
+/// The peak resident memory of a process, in bytes.
 pub fn peak_resident_bytes(pid: u32) -> anyhow::Result<u64> {
     memory(pid, "VmHWM:")
 }
@@ -170,10 +168,10 @@ fn memory(pid: u32, label: &str) -> anyhow::Result<u64> {
     Ok(kib * 1024)
 }
 
-/// USER_HZ: what Linux counts processor time in for user space, on every processor it runs on today.
+/// USER_HZ, the unit in which Linux reports CPU time to user space on all current architectures.
 const TICKS_PER_SECOND: u32 = 100;
 
-/// The processor time that a process has used so far, in user mode and in the kernel.
+/// The CPU time that a process has used so far, in user mode and in the kernel.
 pub fn processor_time(pid: u32) -> anyhow::Result<Duration> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;

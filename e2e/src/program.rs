@@ -1,4 +1,4 @@
-//! Where the programs under test and the stock programs are.
+//! Locates the binaries under test and third-party tools.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -31,7 +31,7 @@ pub fn release_program(name: &str, named_by: &str) -> anyhow::Result<PathBuf> {
                         .any(|profile| dir.ends_with(profile))
                 })
                 .with_context(|| format!("{} is not in a cargo target directory", exe.display()))?;
-            // Benchmarks measure what is installed, tests use what is soon built.
+            // Benchmarks use the optimised `dist` profile; tests use `release`, which builds faster.
             let profile = if target.ends_with("dist") {
                 "dist"
             } else {
@@ -49,7 +49,7 @@ pub fn release_program(name: &str, named_by: &str) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// A stock program on the search path, or where `e2e/run` unpacks it.
+/// Finds a third-party tool on the search path, or where `e2e/run` unpacks it.
 pub fn stock(name: &str, package: &str) -> anyhow::Result<PathBuf> {
     let search = std::env::var_os("PATH").unwrap_or_default();
     let unpacked = tools().map(|tools| tools.join("usr/bin"));
@@ -71,7 +71,7 @@ pub fn unpacked(package: &str) -> anyhow::Result<PathBuf> {
         .with_context(|| format!("the package {package} is not unpacked: run `e2e/run`"))
 }
 
-/// Where `e2e/run` keeps what it takes out of packages.
+/// The directory into which `e2e/run` unpacks Debian packages.
 fn tools() -> Option<PathBuf> {
     let named = std::env::var_os("XDG_CACHE_HOME").filter(|folder| !folder.is_empty());
     let cache = named.map(PathBuf::from);
@@ -79,10 +79,10 @@ fn tools() -> Option<PathBuf> {
     Some(cache.join("quorate/tools"))
 }
 
-/// The top of the source tree that this process was started in.
+/// The root of the source tree that this process was started in.
 ///
 /// # Panics
-/// When it was started elsewhere. Where it was built does not count: another checkout may have done that.
+/// When it was started elsewhere. The build location is not used, because another checkout may have built the binary.
 #[must_use]
 pub fn source_root() -> &'static Path {
     static ROOT: LazyLock<PathBuf> = LazyLock::new(|| {

@@ -1,8 +1,8 @@
-//! A UDP link on loopback between TFTP clients and a server: it watches every packet, can tell when a block
-//! passes, and can lose, repeat, delay and reorder packets, the same way for the same seed.
+//! A UDP proxy on loopback between TFTP clients and a server. It observes every packet, signals when a given block
+//! passes, and can drop, duplicate, delay and reorder packets, deterministically for a seed.
 //!
-//! The client sees a server that answers from one port. Each client gets a socket of its own towards the
-//! server, so the server sees as many clients as there are.
+//! Clients see a server that responds from one port. Each client gets its own socket towards the server, so the server
+//! can tell them apart.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -26,22 +26,22 @@ use crate::wire::{Packet, decode};
 /// What the link does to packets, in both directions.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Link {
-    /// The part of packets that is lost, 0 to 1.
+    /// Fraction of packets that is lost, 0 to 1.
     pub loss: f64,
-    /// The part of packets that arrives twice.
+    /// Fraction of packets that is duplicated.
     pub duplicate: f64,
-    /// The part of packets that is overtaken by later ones.
+    /// Fraction of packets that is overtaken by later ones.
     pub reorder: f64,
-    /// How long every packet travels.
+    /// One-way delay of every packet.
     pub delay: Duration,
     /// Seed of the random numbers that decide what happens to each packet.
     pub seed: u64,
 }
 
-/// How much later than its time a reordered packet arrives.
+/// Extra delay of a reordered packet.
 const REORDER_DELAY: Duration = Duration::from_millis(3);
 
-/// The longest the link sleeps before it looks whether it should stop.
+/// Maximum time between checks of the stop flag.
 const WAKE_UP: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 50_000_000,
@@ -113,7 +113,7 @@ impl Proxy {
         self.port
     }
 
-    /// Tells once when a client has been sent block `block` (0: when its request passes).
+    /// Returns a channel that fires once when a client has been sent block `block` (0: when its request passes).
     #[must_use]
     pub fn at_block(&self, block: u64) -> Receiver<Instant> {
         let (sender, receiver) = channel();
@@ -121,7 +121,7 @@ impl Proxy {
         receiver
     }
 
-    /// What passed so far, a conversation for each client.
+    /// The traffic so far, as one conversation per client.
     #[must_use]
     pub fn conversations(&self) -> Vec<Conversation> {
         lock(&self.watched).conversations.values().cloned().collect()
@@ -150,15 +150,15 @@ impl Drop for Proxy {
     }
 }
 
-/// A client and the socket that stands for it towards the server.
+/// A client, and the socket that represents it towards the server.
 struct Peer {
     client: SocketAddr,
     back: UdpSocket,
-    /// Where the server answers from, once it did (RFC 1350 section 4: it chooses its own TID).
+    /// The address that the server responds from, once known (RFC 1350 section 4: it chooses its own TID).
     tid: Option<SocketAddr>,
 }
 
-/// A packet that is still travelling.
+/// A delayed packet that awaits delivery.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Travelling {
     due: Instant,
@@ -168,7 +168,7 @@ struct Travelling {
     datagram: Vec<u8>,
 }
 
-/// The link's own thread.
+/// The state of the proxy's thread.
 struct Relay {
     front: UdpSocket,
     server: SocketAddr,
@@ -181,7 +181,7 @@ struct Relay {
 }
 
 impl Relay {
-    /// Waits for something to do and does it.
+    /// Waits for the next event and handles it.
     fn turn(&mut self) {
         self.wait();
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
@@ -215,7 +215,7 @@ impl Relay {
             .chain(self.peers.iter().map(|peer| &peer.back))
             .map(|socket| PollFd::new(socket, PollFlags::IN))
             .collect();
-        // An interrupted wait is a short wait.
+        // An interrupted poll only shortens the wait.
         poll(&mut sockets, Some(&timeout)).ok();
     }
 
@@ -254,7 +254,7 @@ impl Relay {
         }
     }
 
-    /// Lets chance decide what becomes of a packet.
+    /// Randomly drops, duplicates or delays a packet.
     fn travel(&mut self, peer: usize, to_client: bool, datagram: &[u8]) {
         if self.rng.random_bool(self.link.loss) {
             return;
@@ -297,11 +297,11 @@ impl Relay {
     fn deliver(&mut self, peer: usize, to_client: bool, datagram: &[u8]) {
         let Peer { client, back, tid } = &self.peers[peer];
         if !to_client {
-            // A refusal or a full buffer is a lost packet: a link knows no errors.
+            // A send error counts as packet loss.
             back.send_to(datagram, tid.unwrap_or(self.server)).ok();
             return;
         }
-        // Counted before it is sent: with the last block the client ends, and its test reads the count.
+        // Count the block before sending it: the client exits on the last block, and its test then reads the count.
         let reached = decode(datagram).ok().and_then(|packet| {
             let mut watched = lock(&self.watched);
             let seen = watched.conversations.get_mut(client)?;
@@ -321,18 +321,18 @@ fn open_back(server: SocketAddr) -> io::Result<UdpSocket> {
     } else {
         Ipv4Addr::UNSPECIFIED
     };
-    // Not connected: a server may answer from another port.
+    // The socket is not connected, because a server may respond from another port.
     let back = UdpSocket::bind((own, 0))?;
     back.set_nonblocking(true)?;
     Ok(back)
 }
 
-/// Tells whoever waits for a block up to `reached`.
+/// Notifies the triggers for all blocks up to `reached`.
 fn fire(watched: &Mutex<Watched>, reached: u64) {
     lock(watched).triggers.retain(|(block, sender)| {
         let wait_on = *block > reached;
         if !wait_on {
-            // Whoever waited may have gone.
+            // The receiver may have been dropped.
             sender.send(now()).ok();
         }
         wait_on

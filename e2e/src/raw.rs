@@ -1,5 +1,5 @@
-//! A small TFTP client of our own: it shows every packet, takes any options, and asks for names that stock
-//! clients would refuse to send.
+//! A minimal TFTP client that exposes every packet, sends arbitrary options, and requests names that stock clients
+//! refuse to send.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use crate::clock::{PATIENCE, now};
 use crate::wire::{Packet, ack, decode, request, unwrap_block};
 
-/// How long a client waits before it repeats itself.
+/// The retransmission timeout.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// A client's socket, connected to the server: an ICMP port-unreachable shows as a refused connection.
@@ -19,7 +19,7 @@ pub struct RawClient {
     buffer: Vec<u8>,
 }
 
-/// A file that was read, and what the server said about it.
+/// A downloaded file and the options that the server granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawDownload {
     /// The file.
@@ -28,16 +28,16 @@ pub struct RawDownload {
     pub granted: Option<Vec<(String, String)>>,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The file came.
+    /// The file was downloaded.
     File(RawDownload),
     /// The server refused.
     Refused {
         /// The ERROR's code.
         code: u16,
-        /// The ERROR's words.
+        /// The ERROR's message.
         message: String,
     },
 }
@@ -83,14 +83,14 @@ impl RawClient {
         }
     }
 
-    /// Forgets the datagrams that have come already.
+    /// Discards the datagrams that have already arrived.
     pub fn forget(&mut self) -> anyhow::Result<()> {
         self.socket.set_nonblocking(true).context("not waiting")?;
         while self.socket.recv(&mut self.buffer).is_ok() {}
         self.socket.set_nonblocking(false).context("waiting again")
     }
 
-    /// Sends a request until something answers it.
+    /// Retransmits a request until a response arrives.
     pub fn ask(&mut self, datagram: &[u8]) -> anyhow::Result<&[u8]> {
         let started = now();
         loop {
@@ -111,7 +111,7 @@ impl RawClient {
         self.download_as(name, "octet", options, |_| Ok(()))
     }
 
-    /// Reads a file in the given mode; `on_block` hears of each block before it is acknowledged.
+    /// Reads a file in the given mode. `on_block` is called for each block before it is acknowledged.
     pub fn download_as(
         &mut self,
         name: &str,

@@ -1,4 +1,5 @@
-//! What most tests of fail-over do: a download, something that happens half way, an identical file.
+//! The common shape of TFTP failover tests: start a download, inject a fault halfway, and check that the file is
+//! identical.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +11,11 @@ use crate::group::Group;
 use crate::proxy::{Link, Proxy};
 use crate::{Client, data};
 
-/// How long a disturbed download may take: curl repeats itself only
-/// after 72 s, and the promise does not depend on it.
+/// Timeout of a disturbed download. It allows for curl's 72 s retransmission timeout, although failover does not depend
+/// on it.
 pub const DOWNLOAD_WITHIN: Duration = Duration::from_secs(240);
 
-/// What was seen of a disturbed download that ended with an identical file.
+/// Observations from a disturbed download that ended with an identical file.
 #[derive(Debug, Clone)]
 pub struct Disturbed {
     /// When the first disturbance began.
@@ -23,14 +24,12 @@ pub struct Disturbed {
     pub seen: Conversation,
 }
 
-/// Something that happens to the group when a part (0 to 1) of the file has been sent.
+/// A fault to inject once a fraction (0 to 1) of the file has been sent.
 pub type Disturbance<'a> = (f64, &'a mut dyn FnMut() -> anyhow::Result<()>);
 
-/// Downloads `name` through a proxy, lets each disturbance happen when
-/// its part has been sent, and compares the file.
+/// Downloads `name` through a proxy, injects each fault when its fraction has been sent, and compares the file.
 ///
-/// It is an error when the download was over before the last
-/// disturbance had happened: nothing would be proven.
+/// Fails if the download finishes before the last fault, because the test would then prove nothing.
 pub fn disturbed_download(
     group: &Group,
     client: Client,

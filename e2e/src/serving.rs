@@ -1,5 +1,4 @@
-//! Do two leaders ever serve at once? Watches what the members
-//! say of themselves and keeps what contradicts it.
+//! Detects split brain: polls the members' status and records any evidence that two leaders served at once.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -12,15 +11,15 @@ use anyhow::Context;
 use crate::admin::Admin;
 use crate::clock::now;
 
-/// The pause between two questions to one member.
+/// Interval for polling one member.
 const ASK_PAUSE: Duration = Duration::from_millis(5);
 
-/// A member's answer that it serves clients as the leader.
+/// A member's report that it is the serving leader.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim {
-    /// When it was asked.
+    /// When the request was sent.
     pub asked: Instant,
-    /// When it had answered. At some instant between the two it served.
+    /// When the response arrived. The member was serving at some instant between the two times.
     pub answered: Instant,
     /// Raft term in which the member serves.
     pub term: u64,
@@ -28,7 +27,7 @@ pub struct Claim {
     pub node_id: u64,
 }
 
-/// All claims so far, and what contradicts that at most one member serves at a time.
+/// All claims so far, and any violations of the rule that at most one member serves at a time.
 #[derive(Debug, Default)]
 pub struct Claims {
     terms: BTreeMap<u64, Term>,
@@ -44,9 +43,8 @@ struct Term {
 }
 
 impl Claims {
-    /// Adds a claim. Terms only grow, so a member that serves in a lower term *after*
-    /// another served in a higher one was deposed and does not know: both serve. Two members
-    /// that serve in one term are a broken election.
+    /// Adds a claim. Terms only grow, so a member that serves in a lower term *after* another served in a higher one is
+    /// a deposed leader that still serves. Two members that serve in one term indicate a broken election.
     pub fn add(&mut self, claim: Claim) {
         self.count += 1;
         let Claim {
@@ -89,26 +87,26 @@ impl Claims {
         }
     }
 
-    /// What contradicts that at most one member served at a time.
+    /// The violations of the rule that at most one member serves at a time.
     #[must_use]
     pub fn contradictions(&self) -> &[String] {
         &self.contradictions
     }
 
-    /// How many claims were heard.
+    /// Number of claims received.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// How many different terms were served.
+    /// Number of distinct terms in which a leader served.
     #[must_use]
     pub fn terms(&self) -> usize {
         self.terms.len()
     }
 }
 
-/// Asks every member again and again whether it serves, each from a thread of its own.
+/// Polls every member for whether it is serving, with one thread each.
 #[derive(Debug)]
 pub struct ServingWatch {
     claims: Arc<Mutex<Claims>>,
@@ -116,7 +114,7 @@ pub struct ServingWatch {
 }
 
 impl ServingWatch {
-    /// Starts to ask the members with these admin ports.
+    /// Starts polling the members at these admin ports.
     pub fn start(admin_ports: impl IntoIterator<Item = u16>) -> anyhow::Result<Self> {
         let claims = Arc::new(Mutex::new(Claims::default()));
         let mut threads = Vec::new();
@@ -137,7 +135,7 @@ impl ServingWatch {
         Ok(Self { claims, threads })
     }
 
-    /// Stops asking and returns what was heard.
+    /// Stops polling and returns the claims.
     #[must_use]
     pub fn finish(self) -> Claims {
         for (stop, thread) in self.threads {
@@ -182,7 +180,7 @@ mod tests {
     #[test]
     fn one_leader_after_another_is_fine() {
         assert_eq!(claims(&[(0, 1, 1, 7), (5, 6, 1, 7), (10, 11, 2, 8)]), [""; 0]);
-        // The two answers overlap in time: the older leader may have answered first.
+        // The two requests overlap in time, so the older leader may have responded first.
         assert_eq!(claims(&[(0, 10, 2, 8), (5, 12, 1, 7)]), [""; 0]);
     }
 
@@ -190,7 +188,7 @@ mod tests {
     fn deposed_leader_that_still_serves_is_found() {
         let expected = ["node 7 served in term 1 after node 8 had served in term 2"];
         assert_eq!(claims(&[(0, 1, 2, 8), (5, 6, 1, 7)]), expected);
-        // Also when the answers come in the other order.
+        // The violation is also found when the claims are added in the other order.
         assert_eq!(claims(&[(5, 6, 1, 7), (0, 1, 2, 8)]), expected);
     }
 

@@ -1,8 +1,8 @@
-//! What a release stored, kept as archives in `e2e/stored`: every later release opens it whole.
+//! Data written by earlier releases, kept as archives in `e2e/stored`. Every later release must read all of it.
 //!
-//! Each service has one function that stores something of every kind ([`store_kv`] ...) and one that looks
-//! for it. The program `stored` calls the first ones on the agent of a release and keeps the directory; the
-//! test `stored_data` calls the second ones on the agent of today.
+//! Each service has one function that stores data of every kind ([`store_kv`] ...) and one that checks for it. The
+//! `stored` binary runs the former against a release's agent and archives the directory. The `stored_data` test runs
+//! the latter against the current agent.
 
 mod adc;
 mod etcd;
@@ -24,8 +24,8 @@ pub use etcd::{check_etcd, store_etcd, use_lease};
 pub use kv::{check_kv, check_restored_kv, remember_kv, store_kv, store_kv_owned};
 pub use tftp::{check_tftp, store_tftp};
 
-/// The ports of the archived groups: below those that other tests draw from, since a group remembers its
-/// members' addresses.
+/// The first port of the archived groups. It is fixed, since a group stores its members' addresses, and lies below the
+/// range that other tests use.
 const FIRST_PORT: u16 = 19_400;
 
 /// The releases whose data is kept, by the commit that wrote it.
@@ -60,9 +60,9 @@ pub fn archive(release: &str, name: &str) -> PathBuf {
         .join(format!("{name}.tar.xz"))
 }
 
-/// Packs a directory, without the log files that members write for people.
+/// Packs a directory, without the members' text logs.
 pub fn pack(dir: &Path, archive: &Path) -> anyhow::Result<()> {
-    // A member's log for people is `NAME/log`, that of Raft `NAME/data/log`.
+    // A member's text log is `NAME/log`; its Raft log is `NAME/data/log`.
     let rules = [
         "--anchored",
         "--no-wildcards-match-slash",
@@ -72,7 +72,7 @@ pub fn pack(dir: &Path, archive: &Path) -> anyhow::Result<()> {
     tar(&rules, "--create", archive, dir)
 }
 
-/// Unpacks an archive into a directory, which it makes.
+/// Unpacks an archive into a directory, creating it.
 pub fn unpack(archive: &Path, dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
     tar(&[], "--extract", archive, dir)
@@ -87,7 +87,7 @@ fn tar(options: &[&str], action: &str, archive: &Path, dir: &Path) -> anyhow::Re
     Ok(())
 }
 
-/// Runs curl on a path of a port of loopback; gives the body, whatever the status.
+/// Runs curl against a path on a loopback port, and returns the body regardless of the status.
 fn curl(port: u16, path: &str, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new(stock("curl", "curl")?);
     command.args(["-sS", "--max-time", "30"]).args(options);

@@ -1,4 +1,4 @@
-//! TFTP packets as the tests see them: written apart from the product, so that one mistake is not made twice.
+//! A TFTP codec for tests. It is independent of the product's, so that the two cannot share a bug.
 
 use anyhow::{Context, bail, ensure};
 
@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 pub enum Packet<'a> {
     /// RRQ or WRQ (RFC 1350 section 5).
     Request {
-        /// Whether it asks to write.
+        /// Whether this is a write request.
         write: bool,
         /// The file's name.
         name: String,
@@ -32,7 +32,7 @@ pub enum Packet<'a> {
     Error {
         /// The error code.
         code: u16,
-        /// The words for people.
+        /// The error message.
         message: String,
     },
     /// OACK (RFC 2347).

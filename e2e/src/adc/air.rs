@@ -1,6 +1,6 @@
-//! A client that follows the rules of AirDC++, which no Debian package holds: what it says at the beginning,
-//! when it comes back, what it does not forgive. The rules were read in its source (airdcpp-core: `AdcHub`,
-//! `Client`, `FloodCounter`).
+//! A client that imitates AirDC++, which Debian does not package: its handshake, its reconnect delays, and the hub
+//! behaviour that it does not tolerate. The rules come from its source (airdcpp-core: `AdcHub`, `Client`,
+//! `FloodCounter`).
 
 mod view;
 mod worker;
@@ -24,12 +24,11 @@ pub struct AirOptions {
     pub nick: String,
     /// The hub: `adc://HOST:PORT` or `adcs://HOST:PORT/?kp=SHA256/...`.
     pub url: String,
-    /// Whether others reach it, so that answers to its searches come
-    /// over UDP; they come through the hub otherwise.
+    /// Whether the client is reachable. An active client gets search results over UDP, a passive one through the hub.
     pub active: bool,
     /// The password of a registered nick.
     pub password: Option<String>,
-    /// What it shares.
+    /// The files that the client shares.
     pub shares: Vec<Shared>,
     /// Factor for AirDC++'s own delays, so that a test need not wait
     /// minutes. Delays that a hub demands stay as they are.
@@ -52,7 +51,7 @@ impl AirOptions {
     }
 }
 
-/// A running client. Dropping it closes its connection without a word.
+/// A running client. Dropping it closes its connection abruptly.
 #[derive(Debug)]
 pub struct Air {
     options: AirOptions,
@@ -98,7 +97,7 @@ impl Air {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `probe` finds what it looks for in what the client knows.
+    /// Waits until `probe` returns a value for the client's view of the hub.
     pub fn until<T>(&self, what: &str, mut probe: impl FnMut(&View) -> Option<T>) -> anyhow::Result<T> {
         let nick = &self.options.nick;
         eventually(&format!("{nick}: {what}"), PATIENCE, || {
@@ -119,18 +118,18 @@ impl Air {
         self.until(&format!("sees {nick}"), |view| view.user(nick).cloned())
     }
 
-    /// Waits until it has heard this in a line.
+    /// Waits until a received line contains this text.
     pub fn hears(&self, text: &str) -> anyhow::Result<()> {
         let text = escape(text);
         self.until(&format!("hears {text}"), |view| view.heard(&text).then_some(()))
     }
 
-    /// Says something to all.
+    /// Sends a chat message to all users.
     pub fn say(&self, text: &str) -> anyhow::Result<()> {
         self.order(Order::Say(text.to_owned()))
     }
 
-    /// Says something to one user, in a private conversation.
+    /// Sends a private message.
     pub fn tell(&self, nick: &str, text: &str) -> anyhow::Result<()> {
         self.order(Order::Tell {
             nick: nick.to_owned(),
@@ -138,8 +137,8 @@ impl Air {
         })
     }
 
-    /// Searches for a word. A passive client asks twice, as AirDC++ does: users who can be reached but do not
-    /// traverse NATs, and users who do.
+    /// Searches for a word. Like AirDC++, a passive client sends two searches: one for reachable users without NAT
+    /// traversal, and one for users with it.
     pub fn search(&self, word: &str) -> anyhow::Result<()> {
         self.order(Order::Search(word.to_owned()))
     }

@@ -1,5 +1,5 @@
-//! Users who come, talk, whisper, search and go, for a while; then the members must agree on who is left, and
-//! hold nothing of those who went.
+//! User churn on a hub: users join, chat, send private messages, search and leave. Afterwards the members must agree on
+//! the user list and hold no state of departed users.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,14 +15,13 @@ use crate::Group;
 use crate::clock::{PATIENCE, eventually, now};
 use crate::group::pid;
 
-/// The pause between two actions of the crowd.
+/// The pause between two user actions.
 const ACT_EVERY: Duration = Duration::from_millis(5);
 
 /// How many users may be logging in at a time.
 const AT_ONCE: usize = 100;
 
-/// Files that members may open and close at any time for themselves:
-/// connections to each other, segments of the log.
+/// Allowance for descriptors that members open for themselves at any time: peer connections and WAL segments.
 const SPARE_SOCKETS: usize = 12;
 
 /// Parameters of a churn.
@@ -30,9 +29,9 @@ const SPARE_SOCKETS: usize = 12;
 pub struct Churn {
     /// How many users there are.
     pub users: usize,
-    /// For how long they come and go.
+    /// Duration of the churn.
     pub lasts: Duration,
-    /// How many actions there are at least: on a busy machine it lasts longer.
+    /// Minimum number of actions. On a busy machine the churn runs longer to reach it.
     pub acts_min: u64,
     /// How often the leader is killed meanwhile.
     pub kills: u32,
@@ -40,26 +39,26 @@ pub struct Churn {
     pub seed: u64,
 }
 
-/// Figures of a churn.
+/// Counters of a churn run.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Done {
-    /// Users who came.
+    /// Number of logins.
     pub joins: u64,
-    /// Users who left.
+    /// Number of logouts.
     pub leaves: u64,
-    /// Lines of chat, which go to all users.
+    /// Number of broadcast chat messages.
     pub said: u64,
     /// Private messages.
     pub whispered: u64,
     /// Searches.
     pub searched: u64,
-    /// Lines that came to the users.
+    /// Number of lines that the users received.
     pub heard: u64,
-    /// Users who were in at the end.
+    /// Number of users logged in at the end.
     pub left: usize,
 }
 
-/// Runs the churn on a group; fails when the members disagree, or keep anything, or offend the watchers.
+/// Runs the churn on a group. Fails if the members disagree, leak state, or violate the protocol towards the watchers.
 pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<Done> {
     let ports = group.adc_member_ports();
     // One watcher on each member.
@@ -93,7 +92,7 @@ pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<Done> {
     for watcher in &watchers {
         watcher.was_treated_well()?;
     }
-    // A killed member was started again: it is another process with other sockets beside its users'.
+    // A restarted member is a new process, so its descriptor count is not comparable.
     if churn.kills == 0 {
         eventually("the members close their sockets", PATIENCE, || {
             let after = sockets(group)?;
@@ -132,7 +131,7 @@ impl Crowd {
         Ok(self.done)
     }
 
-    /// Lets a random user join, leave, talk, whisper or search.
+    /// Makes a random user join, leave, chat, send a private message or search.
     fn act(&mut self, swarm: &mut Swarm) -> anyhow::Result<()> {
         let user = self.random.random_range(0..swarm.len());
         let other = self.random.random_range(0..swarm.len());
@@ -173,7 +172,7 @@ impl Crowd {
     }
 }
 
-/// Waits until nobody is on the way in any more.
+/// Waits until no login is in progress.
 fn arrive(swarm: &mut Swarm) -> anyhow::Result<()> {
     let started = now();
     loop {
@@ -190,9 +189,9 @@ fn arrive(swarm: &mut Swarm) -> anyhow::Result<()> {
     }
 }
 
-/// Looks again and again, and lets the users read meanwhile.
+/// Polls `probe` while the users keep reading.
 fn while_turning<T>(swarm: &mut Swarm, mut probe: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    // The users first read what has come so far. What comes during the probe waits in the kernel.
+    // Drain the users' sockets first. Data that arrives during the probe waits in the kernel.
     for _ in 0..100 {
         swarm.turn(Duration::from_millis(1), &mut |_, _, _| {})?;
     }

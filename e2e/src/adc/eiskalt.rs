@@ -17,10 +17,10 @@ use crate::ports::free_run;
 use crate::process::Process;
 use crate::program::stock;
 
-/// How long one answer may take.
+/// Timeout of one JSON-RPC call.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// Separates the values of a list in an answer. No nick and no line of chat holds this character.
+/// Separates the values of a list in a response. No nick or chat message contains this character.
 const SEPARATOR: &str = "\u{1f}";
 
 /// A running eiskaltdcpp-daemon. Dropping it stops it.
@@ -84,7 +84,7 @@ impl Eiskalt {
         &self.nick
     }
 
-    /// Whether the program still runs.
+    /// Whether the daemon is still running.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.process.is_alive()
@@ -96,13 +96,13 @@ impl Eiskalt {
         &self.identity
     }
 
-    /// Where the file `name` of its share is. Put it there before [`Self::share`].
+    /// Path of the shared file `name`. Create it before calling [`Self::share`].
     #[must_use]
     pub fn shared(&self, name: &str) -> PathBuf {
         self.home.path().join("share").join(name)
     }
 
-    /// Where it puts the file `name` that it downloads.
+    /// Path of the downloaded file `name`.
     #[must_use]
     pub fn got(&self, name: &str) -> PathBuf {
         self.home.path().join("got").join(name)
@@ -120,7 +120,7 @@ impl Eiskalt {
         })
     }
 
-    /// Opens a hub.
+    /// Connects to a hub.
     pub fn open(&self, url: &str) -> anyhow::Result<()> {
         self.call("hub.add", json!({"huburl": url, "enc": ""}))?;
         Ok(())
@@ -132,13 +132,13 @@ impl Eiskalt {
         Ok(split(&answer))
     }
 
-    /// Says something to all.
+    /// Sends a chat message to all users.
     pub fn say(&self, url: &str, text: &str) -> anyhow::Result<()> {
         self.call("hub.say", json!({"huburl": url, "message": text}))?;
         Ok(())
     }
 
-    /// Says something to one user.
+    /// Sends a private message.
     pub fn tell(&self, url: &str, nick: &str, text: &str) -> anyhow::Result<()> {
         self.call("hub.pm", json!({"huburl": url, "nick": nick, "message": text}))?;
         Ok(())
@@ -150,7 +150,7 @@ impl Eiskalt {
         Ok(split(&answer))
     }
 
-    /// Searches for a word, again and again, until there is a hit of that name.
+    /// Searches for a word, retrying until a result has the name `hit`.
     pub fn search(&self, url: &str, word: &str, hit: &str) -> anyhow::Result<()> {
         eventually("eiskaltdcpp-daemon finds", PATIENCE, || {
             self.call("search.send", json!({"searchstring": word}))?;
@@ -162,8 +162,8 @@ impl Eiskalt {
         })
     }
 
-    /// Fetches a user's file list, again until it names `target`
-    /// (`pub\name`), and downloads that file into [`Self::got`].
+    /// Fetches a user's file list, retrying until it contains `target` (`pub
+    /// ame`), and downloads that file into [`Self::got`].
     pub fn download(&self, url: &str, nick: &str, target: &str) -> anyhow::Result<()> {
         let to = format!("{}/", self.got("").display().to_string().trim_end_matches('/'));
         eventually("eiskaltdcpp-daemon gets a file list", PATIENCE, || {
@@ -188,7 +188,7 @@ impl Eiskalt {
         connections(self.process.pid(), port)
     }
 
-    /// What it printed: every ADC line of the hub, in and out.
+    /// The daemon's output, which includes every ADC line sent to or received from the hub.
     #[must_use]
     pub fn log(&self) -> String {
         self.process.output()
@@ -221,7 +221,7 @@ fn split(list: &Value) -> Vec<String> {
     parts.map(str::to_owned).collect()
 }
 
-/// The settings of an active client: transfers over TLS where the other can, and plain ones otherwise.
+/// The settings of an active client that uses TLS for transfers if the peer supports it.
 fn settings(nick: &str, identity: &Identity, (address, port): (Ipv4Addr, u16), got: &str) -> String {
     let address = address.to_string();
     let texts = [

@@ -1,4 +1,4 @@
-//! Who a client says it is: PID and CID (ADC 1.0.3, "Client identification").
+//! A client's identity: PID and CID (ADC 1.0.3, "Client identification").
 
 use data_encoding::BASE32_NOPAD;
 use tiger::{Digest, Tiger};
@@ -13,7 +13,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The identity number `number` of the family `family`: the same in every run.
+    /// Derives a reproducible identity from `family` and `number`.
     #[must_use]
     pub fn of(family: &str, number: usize) -> Self {
         Self::from_pid(Tiger::digest(format!("{family} {number}")).into())
@@ -29,8 +29,8 @@ impl Identity {
     }
 }
 
-/// The answer to `GPA` (base32 of the Tiger hash of the password and the raw challenge); none when
-/// `challenge` is no base32.
+/// The response to `GPA`: base32 of the Tiger hash of the password and the raw challenge. `None` if `challenge` is not
+/// base32.
 #[must_use]
 pub fn password_answer(password: &str, challenge: &str) -> Option<String> {
     let salt = BASE32_NOPAD.decode(challenge.as_bytes()).ok()?;

@@ -5,7 +5,7 @@
 pub struct Line<'a> {
     /// Type and command: `BMSG`.
     pub fourcc: &'a str,
-    /// Everything behind the first space: the SIDs of the header, then the parameters.
+    /// Everything after the first space: the SIDs of the header, then the parameters.
     pub rest: &'a str,
 }
 
@@ -17,13 +17,13 @@ impl<'a> Line<'a> {
         Self { fourcc, rest }
     }
 
-    /// The parameter number `index`, escaped as it came; empty where there is none.
+    /// The parameter number `index`, still escaped, or an empty string if there is none.
     #[must_use]
     pub fn param(&self, index: usize) -> &'a str {
         self.rest.split(' ').nth(index).unwrap_or_default()
     }
 
-    /// The value of the named parameter `name` after `skipped` others, escaped as it came.
+    /// The still escaped value of the named parameter `name`, ignoring the first `skipped` parameters.
     #[must_use]
     pub fn named(&self, skipped: usize, name: &str) -> Option<&'a str> {
         let params = self.rest.split(' ').skip(skipped);

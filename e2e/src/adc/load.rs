@@ -1,5 +1,4 @@
-//! What the users of a swarm do to load a hub, and what it costs: lines
-//! to all, lines to one, and how late they come.
+//! Workloads for a swarm of users: broadcast and private messages, with their throughput and latency.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,11 +13,11 @@ use super::swarm::Phase;
 use crate::clock::now;
 use crate::latency::Latencies;
 
-/// How long messages that are under way may take to arrive when a measurement ends.
+/// How long to wait for messages in flight when a measurement ends.
 const DRAIN_WITHIN: Duration = Duration::from_secs(120);
 
-/// Digits of a message's number and of its time of sending, as in `BMSG AAAB m00000001_0000000000001234`. In
-/// a `DMSG` they stand behind the second SID.
+/// Digits of a message's sequence number and send time, as in `BMSG AAAB m00000001_0000000000001234`. In a `DMSG` they
+/// follow the second SID.
 const NUMBER_DIGITS: usize = 8;
 const TIME_DIGITS: usize = 16;
 
@@ -26,13 +25,13 @@ const TIME_DIGITS: usize = 16;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rate {
-    /// Deliveries (one message to one user) a second.
+    /// Deliveries (one message to one user) per second.
     pub per_second: f64,
-    /// Half of the deliveries took at most this long, in milliseconds.
+    /// Median delivery latency, in milliseconds.
     pub p50_ms: f64,
-    /// All but one in a hundred took at most this long, in milliseconds.
+    /// 99th percentile of the delivery latency, in milliseconds.
     pub p99_ms: f64,
-    /// All delays.
+    /// All delivery latencies.
     #[serde(skip)]
     pub delays: Latencies,
 }
@@ -50,8 +49,7 @@ impl Rate {
     }
 }
 
-/// Measures lines to all users. At any time `window` lines are under
-/// way, each until the last of `readers` has it.
+/// Measures broadcasts. `window` messages are in flight at any time, each until the last of `readers` has received it.
 pub fn broadcast(
     swarm: &mut Swarm,
     readers: &[usize],
@@ -61,7 +59,7 @@ pub fn broadcast(
     broadcast_beside(swarm, readers, window, lasts, &mut Probes::new(0, 0))
 }
 
-/// Measures as [`broadcast`] does, and does not end before the last of the probes.
+/// Like [`broadcast`], but runs until all probes have finished.
 pub fn broadcast_beside(
     swarm: &mut Swarm,
     readers: &[usize],
@@ -107,7 +105,7 @@ pub fn broadcast_beside(
     Ok(Rate::new(deliveries, started.elapsed(), delays))
 }
 
-/// Connections that say nothing, as port scanners make them.
+/// Connections that send nothing, like those of port scanners.
 #[derive(Debug)]
 pub struct Probes {
     to: SocketAddr,
@@ -130,7 +128,7 @@ impl Probes {
         }
     }
 
-    /// Whether all have come and gone.
+    /// Whether all probes have been opened and closed.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.left == 0 && self.open.is_empty()
@@ -161,7 +159,7 @@ impl Probes {
     }
 }
 
-/// Measures lines to one user. At any time `window` lines are under way.
+/// Measures private messages, with `window` of them in flight at any time.
 pub fn relay(swarm: &mut Swarm, window: usize, lasts: Duration) -> anyhow::Result<Rate> {
     let count = swarm.len();
     let (mut delays, mut delivered, mut sent) = (Latencies::default(), 0_u64, 0_usize);
@@ -202,21 +200,20 @@ pub fn relay(swarm: &mut Swarm, window: usize, lasts: Duration) -> anyhow::Resul
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Loss {
-    /// Users whose connection ended.
+    /// Number of users that were disconnected.
     pub cut: usize,
-    /// The longest time for which a user that stayed connected heard nothing of a chat that never paused.
+    /// The longest gap in a continuous chat, as seen by users that stayed connected.
     pub silence_of_others_ms: Option<f64>,
     /// Time until all users were logged in again.
     pub all_back_ms: f64,
-    /// Time until a line reached all users.
+    /// Time until a chat message reached all users.
     pub all_chat_ms: f64,
 }
 
-/// The pause between two lines of the chat during a loss: short against any outage that a person feels.
+/// Interval between chat messages during a failure, much shorter than any noticeable outage.
 const CHAT_EVERY: Duration = Duration::from_millis(20);
 
-/// Breaks the hub with `strike` while somebody talks all the time, and waits until all users are back and
-/// hear everybody.
+/// Injects a failure with `strike` during a continuous chat, and waits until all users are back and receive it.
 pub fn survive(
     swarm: &mut Swarm,
     within: Duration,
@@ -225,7 +222,7 @@ pub fn survive(
     let count = swarm.len();
     let mut chat = Chat::new(count);
     swarm.returning = true;
-    // The chat has begun before the loss.
+    // Start the chat before the failure.
     let quiet = now();
     while quiet.elapsed() < Duration::from_millis(500) {
         chat.turn(swarm)?;
@@ -261,14 +258,14 @@ pub fn survive(
     }
 }
 
-/// A chat that never pauses, and who heard of it when.
+/// A continuous chat, and when each user last received a message of it.
 struct Chat {
     number: usize,
     last_line: Option<Instant>,
     heard_at: Vec<u64>,
     longest: Vec<u64>,
     cut: Vec<bool>,
-    /// For each line since all users were back: its number, and how many users it reached.
+    /// For each message sent since all users were back: its number, and how many users it reached.
     reached: Vec<(usize, usize)>,
     last_number_before_all_were_back: usize,
     began: u64,
@@ -288,7 +285,7 @@ impl Chat {
         }
     }
 
-    /// Starts to measure for how long each user hears nothing.
+    /// Starts measuring the gaps between messages for each user.
     fn begin(&mut self, swarm: &Swarm) {
         self.began = swarm.clock();
         self.heard_at.fill(self.began);
@@ -322,7 +319,7 @@ impl Chat {
         Ok(())
     }
 
-    /// Lets a user who is logged in say something.
+    /// Sends a chat message from a logged-in user.
     fn say(&mut self, swarm: &mut Swarm) {
         let count = swarm.len();
         let start = self.number * 7919 % count;
@@ -338,8 +335,7 @@ impl Chat {
         swarm.send(from, line.as_bytes());
     }
 
-    /// Whether the users notice the loss by now: a connection has
-    /// ended, or half a second has passed without that.
+    /// Whether the failure has taken effect: a connection has closed, or half a second has passed.
     fn is_felt(&self, swarm: &Swarm, losses: u64) -> bool {
         swarm.losses > losses || swarm.clock() > self.began + 500_000
     }
@@ -385,7 +381,7 @@ fn read_stamp(line: &[u8], fourcc: &[u8], at: usize) -> Option<(usize, u64)> {
     Some((usize::try_from(number).ok()?, digits(&text[NUMBER_DIGITS + 2..])?))
 }
 
-/// Resident memory of processes together, in bytes.
+/// Total resident memory of these processes, in bytes.
 pub fn resident(pids: &[u32]) -> anyhow::Result<u64> {
     pids.iter()
         .map(|pid| crate::process::resident_bytes(*pid).context("reading a hub's memory"))

@@ -1,5 +1,5 @@
-//! What three kinds of clients do together on any hub: talk,
-//! whisper, search, and fetch files from each other.
+//! A scenario in which three different clients chat, send private messages, search, and download files from each other
+//! on any hub.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,8 +13,8 @@ use super::{Eiskalt, Ncdc};
 use crate::clock::{PATIENCE, eventually};
 use crate::data::{MIB, random_bytes};
 
-/// How often files can be fetched. Each round has files of its
-/// own, since a client does not fetch what it has.
+/// How often the download step can run. Each run uses new files, since a client does not download a file that it
+/// already has.
 const ROUNDS_MAX: usize = 4;
 
 /// The root of a hash tree that no file has.
@@ -29,12 +29,12 @@ pub struct Places {
     pub eiskalt: String,
     /// The address for our own client.
     pub air: String,
-    /// Whether others reach ncdc: else it finds and fetches as a passive client.
+    /// Whether ncdc is reachable. Otherwise it searches and downloads in passive mode.
     pub ncdc_is_active: bool,
 }
 
 impl Places {
-    /// All at one address.
+    /// All clients use the same hub address.
     #[must_use]
     pub fn all_at(url: &str) -> Self {
         Self {
@@ -124,7 +124,7 @@ impl Meeting {
         })
     }
 
-    /// Waits until the hub shows what ncdc and eiskaltdcpp-daemon share: they have read their files.
+    /// Waits until ncdc and eiskaltdcpp-daemon have hashed their files and the hub shows their shares.
     pub fn all_shared(&self) -> anyhow::Result<()> {
         for nick in ["ncdcuser", "eisuser"] {
             self.air.until(&format!("sees what {nick} shares"), |view| {
@@ -144,7 +144,7 @@ impl Meeting {
         self.air.was_treated_well()
     }
 
-    /// Each says something, and all others hear it, once.
+    /// Each client sends a chat message, and all others must receive it exactly once.
     pub fn talk(&mut self) -> anyhow::Result<()> {
         let word = self.word();
         self.ncdc.say(&format!("ncdc says {word}"))?;
@@ -157,7 +157,7 @@ impl Meeting {
         self.air.say(&format!("air says {word}"))?;
         self.ncdc.hears(&format!("air\\ssays\\s{word}"))?;
         self.eiskalt_hears(&format!("air says {word}"))?;
-        // The hub sends everybody's own words back, too.
+        // The hub also echoes each message to its sender.
         self.air.hears(&format!("air says {word}"))?;
         for who in ["ncdc", "eiskalt", "air"] {
             let times = self.air.view().count(&format!("{who}\\ssays\\s{word}"));
@@ -166,7 +166,7 @@ impl Meeting {
         Ok(())
     }
 
-    /// Lets only the two stock clients talk: our own client was on the member that is lost.
+    /// Chats between the two stock clients only, for when [`Air`] was connected to the failed member.
     pub fn talk_without_air(&mut self) -> anyhow::Result<()> {
         let word = self.word();
         self.ncdc.say(&format!("ncdc says {word}"))?;
@@ -176,7 +176,7 @@ impl Meeting {
         self.ncdc.hears(&format!("eiskalt\\ssays\\s{word}"))
     }
 
-    /// The SIDs of all, by nick, as our own client sees them.
+    /// The SID of each user by nick, as [`Air`] sees them.
     #[must_use]
     pub fn sids(&self) -> BTreeMap<String, String> {
         let view = self.air.view();
@@ -212,7 +212,7 @@ impl Meeting {
         Ok(())
     }
 
-    /// Each says something to each other in private, and only that one hears it.
+    /// Each client sends a private message to each other one, and only the recipient may receive it.
     pub fn whisper(&mut self) -> anyhow::Result<()> {
         let word = self.word();
         self.ncdc.tell("airuser", &format!("ncdc tells air {word}"))?;
@@ -238,7 +238,7 @@ impl Meeting {
         Ok(())
     }
 
-    /// Each finds what the others share; our own client asks and answers as a passive one.
+    /// Each client finds the files that the others share. [`Air`] searches and responds in passive mode.
     pub fn search(&mut self) -> anyhow::Result<()> {
         self.all_shared()?;
         self.ncdc.search("okapi", "okapi.bin")?;
@@ -338,7 +338,7 @@ fn write(path: &Path, seed: usize, size: usize) -> anyhow::Result<()> {
 /// Waits until a download is complete and equal to the original.
 fn arrives(original: &Path, copy: &Path) -> anyhow::Result<()> {
     let wanted = fs::read(original).with_context(|| format!("reading {}", original.display()))?;
-    // A source that did not answer is asked again after a minute.
+    // A client retries an unresponsive source after a minute.
     eventually(&format!("{} arrives", copy.display()), PATIENCE * 2, || {
         let got = fs::read(copy).with_context(|| format!("reading {}", copy.display()))?;
         ensure!(

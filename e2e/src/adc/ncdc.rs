@@ -1,4 +1,4 @@
-//! ncdc in a terminal that nobody sees (tmux).
+//! Runs ncdc in a detached tmux session.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -67,21 +67,20 @@ impl Ncdc {
         &self.nick
     }
 
-    /// Where the file `name` of its share is. Put it there before [`Self::share`].
+    /// Path of the shared file `name`. Create it before calling [`Self::share`].
     #[must_use]
     pub fn shared(&self, name: &str) -> PathBuf {
         self.home.path().join("share").join(name)
     }
 
-    /// Where it puts the file `name` that it downloads.
+    /// Path of the downloaded file `name`.
     #[must_use]
     pub fn got(&self, name: &str) -> PathBuf {
         self.home.path().join("got").join(name)
     }
 
-    /// Shares its directory under the name `pub`, and waits until it has read these `files`. It is started
-    /// again for that: it lets others know of new files only a minute later, but at once of those that it
-    /// finds at its start.
+    /// Shares the directory under the name `pub`, and waits until ncdc has hashed these `files`. This restarts ncdc,
+    /// which announces files found at startup immediately but new ones only after a minute.
     pub fn share(&mut self, files: usize) -> anyhow::Result<()> {
         let dir = self.shared("");
         self.enter(&format!("/share pub {}", dir.display()))?;
@@ -101,24 +100,24 @@ impl Ncdc {
         self.see("Welcome to ncdc")
     }
 
-    /// Opens a hub.
+    /// Connects to a hub.
     pub fn open(&self, url: &str) -> anyhow::Result<()> {
         self.enter(&format!("/open hub {url}"))
     }
 
-    /// Says something to all.
+    /// Sends a chat message to all users.
     pub fn say(&self, text: &str) -> anyhow::Result<()> {
         self.in_hub(text)
     }
 
-    /// Says something to one user.
+    /// Sends a private message.
     pub fn tell(&self, nick: &str, text: &str) -> anyhow::Result<()> {
         self.in_hub(&format!("/msg {nick} {text}"))
     }
 
     /// Searches for a word and waits until the screen shows a hit of that name.
     pub fn search(&self, word: &str, hit: &str) -> anyhow::Result<()> {
-        // A search can get lost while leadership moves: people ask again, and so does the test.
+        // A search can get lost during a failover. Users would search again, and so does the test.
         eventually("a search finds", PATIENCE, || {
             self.in_hub(&format!("/search {word}"))?;
             eventually("the hit is shown", PATIENCE / 6, || self.screen_has(hit))
@@ -148,7 +147,7 @@ impl Ncdc {
         self.see(directory)
     }
 
-    /// Every ADC line that went out and came in, of hubs and of clients.
+    /// Every ADC line that ncdc exchanged with hubs and clients.
     #[must_use]
     pub fn log(&self) -> String {
         read(&self.home.path().join("stderr.log"))
@@ -217,7 +216,7 @@ impl Ncdc {
         let ncdc = stock("ncdc", "ncdc")?;
         let home = self.home.path().to_owned();
         let line = format!("exec {} -n -c {}", ncdc.display(), home.display());
-        // A server that is about to end still takes calls, and breaks them off.
+        // A tmux server that is shutting down still accepts connections and then drops them.
         eventually("tmux starts", PATIENCE, || {
             self.tmux(&["new-session", "-d", "-s", "ncdc", "-x", "180", "-y", "50", &line])
         })?;
@@ -258,8 +257,7 @@ impl Drop for Ncdc {
             eprintln!("--- ncdc {}: {}", self.nick, self.state());
         }
         for pid in &self.processes {
-            // Process ids are used again. Only a process of this
-            // ncdc has its home directory in the command line.
+            // PIDs are reused. Only a process of this ncdc has its home directory in the command line.
             if runs_on(*pid, self.home.path()) {
                 signal(*pid, Signal::KILL).ok();
             }

@@ -1,5 +1,5 @@
-//! Thousands of users in one thread: connected, counted, made to talk. Lines are looked at no deeper than
-//! their first letters, so that the hub is measured and not this.
+//! Thousands of ADC users driven from one thread. Only the first letters of each line are parsed, so that the hub is
+//! the bottleneck.
 
 mod user;
 
@@ -18,10 +18,10 @@ use crate::clock::now;
 pub use user::Phase;
 use user::{Heard, User};
 
-/// Bytes that are read of one user before the next one has its turn.
+/// Maximum number of bytes read for one user before the next one's turn.
 const CHUNK: usize = 256 << 10;
 
-/// Users whose sockets are looked at in one go.
+/// Maximum number of epoll events handled per call.
 const EVENTS: usize = 1024;
 
 /// Pause before a user connects again, unless the hub names one. It is shorter than any client's own (15 s
@@ -40,13 +40,13 @@ pub struct Swarm {
     pub in_flight: usize,
     /// Users that are logged in.
     pub normal: usize,
-    /// Connections that ended although nobody closed them here.
+    /// Number of connections that the swarm did not close itself.
     pub losses: u64,
-    /// Lines that came, of all kinds.
+    /// Number of lines received, of all kinds.
     pub lines: u64,
     /// Bytes that all users have received.
     pub bytes: u64,
-    /// Whether users whose connection ended come back by themselves.
+    /// Whether disconnected users reconnect automatically.
     pub returning: bool,
 }
 
@@ -73,7 +73,7 @@ impl Swarm {
         })
     }
 
-    /// How many users there are, wherever they are.
+    /// Number of users, connected or not.
     #[must_use]
     pub fn len(&self) -> usize {
         self.users.len()
@@ -85,13 +85,13 @@ impl Swarm {
         self.users.is_empty()
     }
 
-    /// Microseconds since the swarm was made. Messages carry this time, to tell how late they come.
+    /// Microseconds since the swarm was created. Messages carry this time, to measure their latency.
     #[must_use]
     pub fn clock(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// How far the login of a user is.
+    /// The login state of a user.
     #[must_use]
     pub fn phase(&self, user: usize) -> Phase {
         self.users[user].phase
@@ -139,7 +139,7 @@ impl Swarm {
         Ok(started.elapsed())
     }
 
-    /// Lets a user who is away connect.
+    /// Connects a disconnected user.
     pub fn join(&mut self, user: usize) -> anyhow::Result<()> {
         let port = self.ports[user % self.ports.len()];
         let to = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
@@ -149,7 +149,7 @@ impl Swarm {
         Ok(())
     }
 
-    /// Closes a user's connection without a word.
+    /// Closes a user's connection abruptly.
     pub fn leave(&mut self, user: usize) {
         self.forget(user);
         self.users[user].close();
@@ -170,7 +170,7 @@ impl Swarm {
         }
     }
 
-    /// Lets a user read from its socket, or leave unread what comes.
+    /// Makes a user stop or resume reading from its socket.
     pub fn set_reading(&mut self, user: usize, reads: bool) -> anyhow::Result<()> {
         self.users[user].reads = reads;
         self.users[user]
@@ -178,8 +178,8 @@ impl Swarm {
             .context("changing what is watched")
     }
 
-    /// Waits for at most `wait`, and handles what has come. `watch` is told every message, search and
-    /// result, and when it was read by [`Self::clock`].
+    /// Waits for at most `wait` and handles the received data. `watch` is called for every message, search and result,
+    /// with its receive time on [`Self::clock`].
     pub fn turn(&mut self, wait: Duration, watch: &mut dyn FnMut(usize, &[u8], u64)) -> anyhow::Result<()> {
         let mut events: Vec<epoll::Event> = Vec::with_capacity(EVENTS);
         let wait = Timespec {
@@ -191,7 +191,7 @@ impl Swarm {
             Err(error) => return Err(error).context("waiting for sockets"),
         }
         for event in events {
-            // An event's own number fits: this program gave it.
+            // The event data is a user index that the swarm registered, so it fits.
             let user = usize::try_from(event.data.u64()).unwrap_or(0);
             self.handle(user, event.flags, watch);
         }
@@ -259,7 +259,7 @@ impl Swarm {
         Ok(())
     }
 
-    /// Handles a connection that ended although nobody closed it here.
+    /// Handles a connection that the swarm did not close itself.
     fn lose(&mut self, user: usize) {
         if self.users[user].phase == Phase::Away {
             return;
@@ -279,8 +279,8 @@ impl Swarm {
     }
 }
 
-/// Raises the limit of open files of this process, and of those that it starts afterwards, to what a hub with
-/// so many users needs, and some more.
+/// Raises the open-file limit of this process and its future children to what a hub with this many users needs, plus a
+/// margin.
 pub fn raise_limit_of_files(users: usize) -> anyhow::Result<()> {
     let users = users as u64;
     // Half of them may be closing an old connection while they open a new one.

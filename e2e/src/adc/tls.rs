@@ -1,4 +1,4 @@
-//! ADCS for our own client: any certificate whose SHA-256 is the key print (KEYP), as AirDC++ checks it.
+//! ADCS for the test client. Like AirDC++, it accepts any certificate whose SHA-256 matches the key print (KEYP).
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use sha2::{Digest, Sha256};
 
-/// The key print of a certificate, as it stands in a hub's address: `SHA256/` and base32.
+/// The key print of a certificate as it appears in a hub's URL: `SHA256/` and base32.
 #[must_use]
 pub fn key_print(certificate: &[u8]) -> String {
     format!("SHA256/{}", BASE32_NOPAD.encode(&Sha256::digest(certificate)))
 }
 
-/// How a client begins TLS: it offers ALPN `adc`, and takes only the
-/// certificate of that key print; any without one.
+/// A TLS client configuration that offers ALPN `adc` and accepts only the certificate with that key print, or any
+/// certificate if none is given.
 pub fn client_config(key_print: Option<&str>) -> anyhow::Result<Arc<ClientConfig>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     if let Some(print) = key_print {

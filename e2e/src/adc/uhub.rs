@@ -1,4 +1,4 @@
-//! uhub, the hub that ours is compared with, as Debian ships it.
+//! Runs Debian's uhub, the reference hub.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
@@ -16,8 +16,7 @@ use crate::program::stock;
 /// More users than any benchmark has.
 const USERS_MAX: u32 = 20_000;
 
-/// Bytes that wait for one user before uhub gives it up: as much as
-/// a list of 10,000 users needs, many times over.
+/// Bytes that uhub queues for one user before it disconnects them. This holds a list of 10,000 users many times over.
 const SEND_BUFFER: u32 = 128 << 20;
 
 /// A running uhub that limits nothing. Dropping it stops it.
@@ -35,7 +34,7 @@ impl Uhub {
         Self::start_on(None)
     }
 
-    /// Starts uhub on these processors (a list as `taskset -c` takes it).
+    /// Starts uhub on these CPUs, given in the syntax of `taskset -c`.
     pub fn start_on(cores: Option<&str>) -> anyhow::Result<Self> {
         let temp = tempfile::Builder::new()
             .prefix("quorate-uhub-")
@@ -70,7 +69,7 @@ impl Uhub {
         self.process.as_ref().map(Process::pid)
     }
 
-    /// Starts it (again), and waits until it takes connections.
+    /// Starts or restarts uhub, and waits until it accepts connections.
     pub fn launch(&mut self) -> anyhow::Result<()> {
         self.kill();
         let mut command = on_cores(stock("uhub", "uhub")?, self.cores.as_deref());
@@ -121,7 +120,7 @@ impl Uhub {
     }
 }
 
-/// A command that runs `program`, on these processors only if any are named (as `taskset -c` takes them).
+/// Returns a command that runs `program`, pinned to `cores` (in the syntax of `taskset -c`) if given.
 #[must_use]
 pub fn on_cores(program: PathBuf, cores: Option<&str>) -> Command {
     match cores {

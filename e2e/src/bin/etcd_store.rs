@@ -1,4 +1,4 @@
-//! Starts an empty store that speaks etcd's API, for programs that test one, and ends it with its standard input.
+//! Starts an empty store with etcd's API for third-party test suites, and stops it when standard input closes.
 #![expect(clippy::print_stdout, reason = "the endpoint is what callers wait for")]
 
 use std::io;

@@ -14,7 +14,7 @@ use operator_api::config::ServiceKind;
 #[derive(Parser)]
 #[command(about = "Keeps what a release stores, for later ones to open")]
 struct Arguments {
-    /// The commit of which the agent was built.
+    /// The commit that the agent was built from.
     commit: String,
 }
 

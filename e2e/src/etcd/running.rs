@@ -1,4 +1,4 @@
-//! The two stores that are compared, each a group of processes with an empty disk.
+//! Starts a Quorate key-value group or an etcd cluster on loopback, with empty data directories.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,7 +23,7 @@ pub struct RunningStore {
     pub leader: u16,
     /// The ports of all members.
     pub members: Vec<u16>,
-    /// The processes of its members.
+    /// The process IDs of its members.
     pub pids: Vec<u32>,
     _running: Running,
 }

@@ -1,4 +1,4 @@
-//! A file's way to a machine, read from the record of its cable (a pcap file that grows).
+//! Reconstructs a machine's TFTP download from its growing packet capture (a pcap file).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 
 use crate::wire::{Packet, decode, unwrap_block};
 
-/// The head of a pcap file, and that of each packet in it: seconds, microseconds, bytes kept, bytes seen.
+/// Sizes of the pcap file header and of each packet header (seconds, microseconds, captured length, original length).
 const FILE_HEAD: u64 = 24;
 const PACKET_HEAD: usize = 16;
 /// Length of the headers before a datagram: Ethernet, IPv4 without options, UDP.
@@ -32,7 +32,7 @@ pub(super) struct Download {
     /// The options that were granted.
     granted: BTreeMap<String, String>,
     blocks: u64,
-    /// The first block that came with other bytes than the file has there.
+    /// The first block whose content differs from the file.
     wrong: Option<u64>,
     heard: Duration,
     /// The longest time between two new blocks.
@@ -76,7 +76,7 @@ impl Download {
         self.blocks * self.block_bytes() as u64
     }
 
-    /// Whether half of the file has come.
+    /// Whether half of the file has arrived.
     pub(super) fn has_half(&self) -> bool {
         self.bytes() >= self.content.len() as u64 / 2
     }
@@ -86,8 +86,7 @@ impl Download {
         size.unwrap_or(512)
     }
 
-    /// Whether all blocks of the file have come, each time with the right bytes. A block that is shorter than the
-    /// others ends a download (RFC 1350 §6).
+    /// Whether all blocks have arrived, each time with the right content. A short block ends a download (RFC 1350 §6).
     pub(super) fn is_whole(&self) -> bool {
         self.wrong.is_none() && self.bytes() > self.content.len() as u64
     }

@@ -1,4 +1,4 @@
-//! A small Linux for machines to boot: Debian's kernel, and one program that says on the console that it runs.
+//! A minimal Linux for machines to boot: Debian's kernel, and an init script that reports on the console.
 
 use std::fs;
 use std::path::Path;
@@ -10,10 +10,10 @@ use crate::program::stock;
 
 /// The kernel's file. It is the largest one that a machine loads.
 pub(super) const KERNEL: &str = "linux";
-/// The file of what the kernel unpacks and runs.
+/// The file name of the initramfs.
 pub(super) const INITRAMFS: &str = "initramfs";
 
-/// Its first program. It checks the only large file that it came with.
+/// The init script. It checks the only large file in the initramfs.
 const INIT: &str = "#!/bin/busybox sh
 /bin/busybox mount -t proc proc /proc
 echo \"Linux runs: $(/bin/busybox sha256sum /bin/busybox) $(/bin/busybox cat /proc/cmdline) all here\"
@@ -27,13 +27,13 @@ pub(super) fn install(root: &Path) -> anyhow::Result<()> {
     fs::write(root.join(INITRAMFS), initramfs()?).context("writing the initramfs")
 }
 
-/// What Linux found in its memory and on its command line, once the console says so.
+/// The init script's report on its payload and command line, once it has appeared on the console.
 pub(super) fn findings(console: &str) -> Option<&str> {
     let (_, said) = console.split_once("Linux runs: ")?;
     said.split_once(" all here").map(|(findings, _)| findings)
 }
 
-/// Fails unless Linux came whole, and has `words` on its command line.
+/// Fails unless Linux arrived intact and has `words` on its command line.
 pub(super) fn check(findings: &str, words: &str) -> anyhow::Result<()> {
     let expected = sha256(&busybox()?);
     ensure!(

@@ -12,7 +12,7 @@ use crate::clock::{PATIENCE, eventually};
 use crate::process::signal;
 
 impl Group {
-    /// Kills the leader with SIGKILL and says who it was.
+    /// Kills the leader with SIGKILL and returns its last status.
     pub fn kill_leader(&self) -> anyhow::Result<MemberStatus> {
         self.signal_leader(Signal::KILL)
     }
@@ -22,7 +22,7 @@ impl Group {
         signal(pid(member)?, Signal::KILL)
     }
 
-    /// Sends the leader a signal and says who it was.
+    /// Sends the leader a signal and returns its last status.
     pub fn signal_leader(&self, with: Signal) -> anyhow::Result<MemberStatus> {
         let leader = self.leader()?;
         signal(pid(&leader)?, with)?;
@@ -46,7 +46,7 @@ impl Group {
         })
     }
 
-    /// Waits until a member has sent so many bytes over one HTTP connection, and kills that member.
+    /// Waits until a member has sent `bytes` over one HTTP connection, and kills that member.
     pub fn kill_http_server_after(&self, bytes: u64) -> anyhow::Result<()> {
         let port = format!("sport = :{}", self.client_port);
         let pid = eventually("a member sends a large file over HTTP", PATIENCE, || {
@@ -65,7 +65,7 @@ impl Group {
         signal(u32::try_from(pid)?, Signal::KILL)
     }
 
-    /// Waits until the supervisor has said that a member ended because it could not go on (`EX_SOFTWARE`).
+    /// Waits until the supervisor reports that a member exited with a fatal error (`EX_SOFTWARE`).
     pub fn await_failed_member(&self) -> anyhow::Result<()> {
         let output = self.scratch().join("local.output");
         eventually("a member ends with its exit code", PATIENCE, || {
@@ -75,7 +75,7 @@ impl Group {
         })
     }
 
-    /// Kills the leader and removes all its data before it is started again; says who it was.
+    /// Kills the leader and deletes its data before it is restarted. Returns its last status.
     pub fn kill_leader_and_empty_its_disk(&self) -> anyhow::Result<MemberStatus> {
         let leader = self.leader()?;
         let dir = self.member_dir(&leader.name);

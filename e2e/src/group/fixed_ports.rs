@@ -1,12 +1,12 @@
-//! Ports that are written down, and so belong to one group at a time.
+//! A machine-wide lock for groups that need fixed ports.
 
 use std::fs::File;
 
 use anyhow::{Context, bail};
 use rustix::fs::{FlockOperation, flock};
 
-/// Waits until no other group on this machine uses ports that were chosen by hand. Closing the file lets the next one
-/// have them, and so does a crash.
+/// Waits until no other group on this machine uses fixed ports. The lock is released when the file is closed or the
+/// process dies.
 pub(super) fn claim() -> anyhow::Result<File> {
     let name = format!("quorate-e2e-{}.lock", rustix::process::getuid().as_raw());
     let path = std::env::temp_dir().join(name);

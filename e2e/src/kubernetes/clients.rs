@@ -1,4 +1,4 @@
-//! Clients in pods: stock programs on the pod network, on a node of the test's choice.
+//! Runs stock clients in pods, on a node of the test's choice.
 
 use std::process::Command;
 use std::time::Duration;
@@ -98,8 +98,8 @@ impl<'a> ClientPod<'a> {
         self.start_download(DOWNLOAD, url)
     }
 
-    /// Starts a download that takes at most 160 KiB a second, until somebody waits for its end. So a small file outlasts a
-    /// fault on an idle machine. One that is large enough for that would take minutes on a busy one.
+    /// Starts a download that is throttled to 160 KiB/s until the caller waits for its end. A small file thus outlasts
+    /// a fault on an idle machine, whereas a large enough file would take minutes on a busy one.
     pub fn download_slowly(&self, url: &str) -> anyhow::Result<PodDownload<'_>> {
         let mut download = self.start_download(SLOW_DOWNLOAD, url)?;
         download.is_slow = true;
@@ -129,7 +129,7 @@ impl<'a> ClientPod<'a> {
 /// Shell script that fetches `$1` into the file `$2`, and prints its hash.
 const DOWNLOAD: &str = r#"curl -sS --max-time 170 "$1" -o "$2" && sha256sum "$2""#;
 
-/// The same through a pipe that is read slowly, until there is a file `$2.hurry`.
+/// Like `DOWNLOAD`, but through a pipe that is read slowly until the file `$2.hurry` exists.
 const SLOW_DOWNLOAD: &str = r#"
 set -o pipefail
 curl -sS --max-time 170 "$1" | {
@@ -158,7 +158,7 @@ impl PodDownload<'_> {
         size.trim().parse().context("reading a file's size")
     }
 
-    /// Waits for the client's successful end and compares the file.
+    /// Waits for the client to exit successfully, and compares the file with `expected`.
     pub fn ends_identical(&mut self, expected: &[u8], within: Duration) -> anyhow::Result<()> {
         if self.is_slow {
             self.pod

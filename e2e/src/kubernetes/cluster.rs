@@ -1,4 +1,4 @@
-//! The cluster that KUBECONFIG names, through kubectl: what users type is what is tested.
+//! Access to the cluster of KUBECONFIG through kubectl, so that tests exercise what users type.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -24,13 +24,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster that KUBECONFIG names, when no other test uses it any more: for tests that stop its programs, cut
-    /// its nodes off, or install what acts in all namespaces.
+    /// Waits for exclusive use of the cluster of KUBECONFIG. This is for tests that stop cluster components, partition
+    /// nodes, or install cluster-wide objects.
     pub fn connect() -> anyhow::Result<Self> {
         Self::connect_as(FlockOperation::LockExclusive)
     }
 
-    /// The cluster that KUBECONFIG names, beside other tests that also keep to a namespace of their own.
+    /// Shares the cluster of KUBECONFIG with other tests, each of which stays in its own namespace.
     pub fn share() -> anyhow::Result<Self> {
         Self::connect_as(FlockOperation::LockShared)
     }
@@ -64,9 +64,9 @@ impl Cluster {
         command
     }
 
-    /// Runs kubectl and returns what it printed. A write that is in doubt is repeated.
+    /// Runs kubectl and returns its output. A write with an unknown outcome is retried.
     pub fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        // The errors of a command in a pod are the test's to judge.
+        // Errors of a command inside a pod are left to the test.
         if arguments.contains(&"exec") {
             return run(self.command(arguments), None);
         }
@@ -80,7 +80,7 @@ impl Cluster {
         })
     }
 
-    /// Only in the closed network of our own cluster: elsewhere, every user of this machine could use the proxy.
+    /// A reader exists only in the isolated network of `e2e/cluster`. Elsewhere every local user could use its proxy.
     pub(super) fn reader(&self) -> Option<&Reader> {
         self.lab.as_ref()?;
         self.reader.get_or_init(|| Reader::start(self).ok()).as_ref()
@@ -92,10 +92,10 @@ impl Cluster {
         apply(|| self.command(&arguments), manifests)
     }
 
-    /// Applies a file or a folder of the source tree, which is never removed: to delete a definition is to
-    /// delete all its resources, also those that no test made.
+    /// Applies a file or directory of the source tree and never removes it, because deleting a CRD deletes all its
+    /// resources, including those that no test created.
     ///
-    /// Tests that share the cluster apply it once for all: checking the definitions takes the API server a second.
+    /// Tests that share the cluster apply it only once, because the API server needs a second to validate the CRDs.
     pub fn apply_file(&self, path: &str) -> anyhow::Result<()> {
         let mut applied = applied_files();
         if applied.contains(path) {
@@ -166,7 +166,7 @@ impl Cluster {
     }
 }
 
-/// The files that were applied since a test last had the cluster for itself: such a test may remove them.
+/// The files applied since a test last had exclusive use of the cluster. Such a test may have removed them.
 fn applied_files() -> MutexGuard<'static, BTreeSet<String>> {
     static APPLIED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     APPLIED.lock().unwrap_or_else(PoisonError::into_inner)
@@ -191,8 +191,8 @@ pub(super) fn apply(kubectl: impl Fn() -> Command, manifests: &str) -> anyhow::R
     until_certain(|_| run(kubectl(), Some(manifests))).map(drop)
 }
 
-/// Calls `attempt` again while it fails because the API server's store has lost a member: then nobody can say whether its
-/// write was stored. `attempt` is told whether an earlier one may have taken place.
+/// Retries `attempt` while it fails because the API server's datastore lost a member, which leaves the outcome of a
+/// write unknown. The argument of `attempt` says whether an earlier attempt may have taken effect.
 pub fn until_certain<T>(mut attempt: impl FnMut(bool) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let is_in_doubt = |error: &anyhow::Error| {
         let text = error.to_string();

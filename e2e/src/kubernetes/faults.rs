@@ -1,4 +1,4 @@
-//! What goes wrong in clusters, on purpose. What is taken away comes back when the guard is dropped.
+//! Fault injection for Kubernetes clusters. Dropping a fault's guard undoes the fault.
 
 use std::time::Duration;
 
@@ -6,9 +6,8 @@ use anyhow::{Context, ensure};
 
 use super::{Cluster, Space};
 
-/// Deletes a pod without grace: the API server forgets it at once. The kubelet still
-/// sends SIGTERM first, and SIGKILL some tenths of a second later, so its program has
-/// time to react. [`kill_processes`] leaves it none.
+/// Deletes a pod with no grace period, so the API server removes it at once. The kubelet still sends SIGTERM a few
+/// tenths of a second before SIGKILL, which gives the process time to react. [`kill_processes`] gives it none.
 pub fn kill_pod(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
     space
         .kubectl(&[
@@ -22,12 +21,12 @@ pub fn kill_pod(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
         .map(drop)
 }
 
-/// Sends SIGKILL to the processes of a pod; nobody is told. The kubelet starts its containers again.
+/// Sends SIGKILL to the processes of a pod, bypassing the API server. The kubelet restarts its containers.
 pub fn kill_processes(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
     signal(space.cluster(), &Processes::of(space, pod)?, "KILL")
 }
 
-/// Slows the disk of a pod down: its programs may write so many times a second.
+/// Throttles the disk of a pod to `writes` writes per second.
 pub fn slow_disk(space: &Space<'_>, pod: &str, writes: u32) -> anyhow::Result<()> {
     let Processes { node, uid } = Processes::of(space, pod)?;
     let writes = writes.to_string();
@@ -37,7 +36,7 @@ pub fn slow_disk(space: &Space<'_>, pod: &str, writes: u32) -> anyhow::Result<()
         .map(drop)
 }
 
-/// Fills the disk of a pod, whose claim has the storage class `sized`, as another program on it would.
+/// Fills the volume of a pod whose claim has the storage class `sized`.
 pub fn fill_disk(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
     let object = space.get("pod", pod)?;
     let volumes = object["spec"]["volumes"].as_array().into_iter().flatten();
@@ -95,7 +94,7 @@ impl Drop for CutNode<'_> {
     }
 }
 
-/// A program of the control plane, or of a node, that was killed.
+/// A killed component of the control plane or of a node.
 #[derive(Debug)]
 pub struct StoppedProgram<'a> {
     cluster: &'a Cluster,
@@ -103,7 +102,7 @@ pub struct StoppedProgram<'a> {
 }
 
 impl<'a> StoppedProgram<'a> {
-    /// Kills the program, which stays dead until this is dropped.
+    /// Kills the component, which stays down until the guard is dropped.
     pub fn stop(cluster: &'a Cluster, program: &'static str) -> anyhow::Result<Self> {
         cluster.lab(&["stop", program])?;
         Ok(Self { cluster, program })
@@ -141,7 +140,7 @@ fn signal(cluster: &Cluster, to: &Processes, signal: &str) -> anyhow::Result<()>
     cluster.lab(&["signal", &to.node, &to.uid, signal]).map(drop)
 }
 
-/// The processes of a pod, stopped where they are.
+/// A pod whose processes are paused.
 #[derive(Debug)]
 pub struct PausedPod<'a> {
     cluster: &'a Cluster,

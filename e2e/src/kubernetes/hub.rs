@@ -1,4 +1,4 @@
-//! An AdcHub, as its users see it, and addresses from which they come.
+//! An AdcHub resource under test, and source addresses for its clients.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -42,8 +42,9 @@ impl<'a> AdcHub<'a> {
         })
     }
 
-    /// Runs `quorate-agent adc` with these words and this input, and gives what it printed. Only pods can resolve the name by
-    /// which members call the leader, so the leader itself is asked. It may change, so each attempt looks it up again.
+    /// Runs `quorate-agent adc` with these arguments and this input, and returns its output. It contacts the leader
+    /// directly, because only pods can resolve the name that members redirect to. Each attempt looks the leader up
+    /// again.
     pub fn moderate(&self, words: &[&str], input: Option<&str>) -> anyhow::Result<String> {
         let mut token = NamedTempFile::new().context("making a file")?;
         token
@@ -58,7 +59,7 @@ impl<'a> AdcHub<'a> {
         })
     }
 
-    /// Waits until nothing is left to do for its newest generation: no pod is to be replaced any more.
+    /// Waits until the newest generation is fully rolled out, with no pod left to replace.
     pub fn await_complete(&self) -> anyhow::Result<()> {
         self.space()
             .await_object("adchub", self.name(), PATIENCE, |object| {
@@ -93,7 +94,7 @@ impl<'a> AdcHub<'a> {
         ))
     }
 
-    /// Who is on the hub, as a member knows.
+    /// The hub's users, according to one member.
     pub fn users(&self, pod: &str) -> anyhow::Result<Vec<HubUser>> {
         let address = format!("{}:{ADMIN_PORT}", self.address_of(pod)?);
         let reply = self.admin.get_as(&address, "/v1/adc/users", &self.token()?)?;
@@ -106,7 +107,7 @@ impl<'a> AdcHub<'a> {
         serde_json::from_str(&reply.body).with_context(|| format!("reading {}", reply.body))
     }
 
-    /// Waits until each of these nicks is connected, to a member that lives, and returns them in that order.
+    /// Waits until each of these nicks is connected to a live member, and returns the users in that order.
     pub fn await_connected(&self, nicks: &[&str]) -> anyhow::Result<Vec<HubUser>> {
         eventually_slowly("all users are connected", PATIENCE, || {
             let users = self.users(&self.leader()?)?;
@@ -147,7 +148,7 @@ impl Drop for OwnAddress {
     }
 }
 
-/// `ip address`, in the network that this process is in: that of the cluster's own machine.
+/// Runs `ip address` in this process's network namespace, which is that of the cluster's host.
 fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("ip");
     command.arg("address").args(arguments);

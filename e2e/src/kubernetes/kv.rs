@@ -1,4 +1,4 @@
-//! A KvCluster, as its users see it.
+//! A KvCluster resource under test.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl<'a> KvCluster<'a> {
             .collect()
     }
 
-    /// Starts clients outside the pod network, which write down everything they see.
+    /// Starts clients outside the pod network that record their history.
     pub fn load(&self) -> anyhow::Result<Running> {
         let options = LoadOptions {
             seed: rand::random(),
@@ -58,7 +58,7 @@ impl<'a> KvCluster<'a> {
     }
 }
 
-/// Ends a load and checks that one order of all operations explains what its clients saw.
+/// Stops a load and checks that its history is linearizable.
 pub fn end_and_check(load: Running) -> anyhow::Result<Checked> {
     let load = load.finish()?;
     let broken = load.broken();

@@ -1,4 +1,4 @@
-//! The operator, as a process beside the cluster: tests stop and start it as they like.
+//! Runs the operator as a process outside the cluster, so that tests can stop and start it freely.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use crate::process::Process;
 use crate::program::release_program;
 use crate::{Admin, ports};
 
-/// A running operator that looks after one namespace. Dropping it kills it.
+/// A running operator that manages one namespace. Dropping it kills it.
 #[derive(Debug)]
 pub struct Operator {
     process: Process,
@@ -22,8 +22,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Tells the API server what the operator's resources look
-    /// like, and what may be written into their slices.
+    /// Installs the CRDs, and the admission policy that restricts writes to EndpointSlices.
     pub fn define(cluster: &Cluster) -> anyhow::Result<()> {
         cluster.apply_file("crds")?;
         cluster.apply_file("charts/quorate/files/leader-slice-policy.yaml")?;
@@ -77,13 +76,13 @@ impl Operator {
         self.process.pid()
     }
 
-    /// Port of this machine where its metrics are.
+    /// The local port of the operator's metrics.
     #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
     }
 
-    /// How often it has asked the API server for anything, but for its lease.
+    /// Number of the operator's requests to the API server, excluding those for its lease.
     pub fn requests(&self) -> anyhow::Result<u64> {
         let reply = Admin::new()?.get(self.port, "/metrics", "text/plain")?;
         let lines = reply.body.lines().filter(|line| {

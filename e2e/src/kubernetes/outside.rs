@@ -1,4 +1,4 @@
-//! Clients outside the pod network, and the load balancer that leads them to the leader's node.
+//! An emulated load balancer that routes clients outside the pod network to the leader's node.
 
 use std::io::BufReader;
 use std::process::{Child, Command, Stdio};
@@ -11,11 +11,11 @@ use super::cluster::run;
 use super::{Cluster, PATIENCE, Resource};
 use crate::clock::eventually;
 
-/// An address for a Service of type `LoadBalancer` with the traffic policy
-/// `Local`, beside the cluster of `e2e/cluster`.
+/// An external address for a Service of type `LoadBalancer` with the traffic policy `Local`, on the cluster of
+/// `e2e/cluster`.
 ///
-/// It does what load balancers on bare metal do: it announces one address, at the node that the Service's
-/// slice names, and no other node. Here an announcement is a route of the network that joins the nodes.
+/// Like a bare-metal load balancer, it announces the address only at the node that the Service's EndpointSlice names.
+/// Here an announcement is a route on the node network.
 #[derive(Debug)]
 pub struct LoadBalancer {
     address: String,
@@ -24,7 +24,7 @@ pub struct LoadBalancer {
 }
 
 impl LoadBalancer {
-    /// Gives the resource's Service an address, and waits until it leads somewhere.
+    /// Assigns an address to the resource's Service, and waits until it is routed to a node.
     pub fn give(resource: &Resource<'_>, address: &str) -> anyhow::Result<Self> {
         let space = resource.space();
         let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
@@ -106,7 +106,7 @@ fn nodes(cluster: &Cluster) -> anyhow::Result<Vec<(String, String)>> {
         .collect()
 }
 
-/// `ip route`, in the network that this process is in: that of the cluster's own machine.
+/// Runs `ip route` in this process's network namespace, which is that of the cluster's host.
 fn route(arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("ip");
     command.arg("route").args(arguments);

@@ -1,4 +1,4 @@
-//! A Prometheus beside the cluster, which looks at members and the operator as one in the cluster would.
+//! A Prometheus outside the cluster that scrapes the members and the operator.
 
 use std::process::Command;
 
@@ -22,17 +22,17 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts one that asks all pods of groups in the namespace and the operator every second. Alerts fire after
-    /// seconds instead of minutes.
+    /// Starts a Prometheus that scrapes the operator and all member pods of the namespace every second. Alerts fire
+    /// after seconds instead of minutes.
     pub fn start(space: &Space<'_>, operator: &Operator) -> anyhow::Result<Self> {
         Self::start_with(space, operator, &[])
     }
 
-    /// Does the same, and also asks members that run on this machine, by their admin ports, as if they were in the
+    /// Like [`Self::start`], but also scrapes local members at the admin ports `here`, as if they were in the
     /// namespace.
     pub fn start_with(space: &Space<'_>, operator: &Operator, here: &[u16]) -> anyhow::Result<Self> {
         let pods = space.list("pods", "app.kubernetes.io/name=quorate")?;
-        // Pods of backups have nothing to tell.
+        // Backup pods have no metrics.
         let members = pods
             .iter()
             .filter(|pod| pod["metadata"]["ownerReferences"][0]["kind"] != "Job");
@@ -73,7 +73,7 @@ impl Prometheus {
             _output: output,
             _place: place,
         };
-        // All of them: of what a counter had counted before, no alert is told.
+        // Wait for all targets, because alerts miss whatever a counter counted before its first scrape.
         eventually_slowly("Prometheus has seen everybody", PATIENCE, || {
             let seen = running.query("up == 1")?.len();
             ensure!(seen == everybody, "{seen} of {everybody}");
@@ -91,12 +91,12 @@ impl Prometheus {
         })
     }
 
-    /// What a query finds now: a value for each set of labels.
+    /// Runs an instant query, and returns a value for each label set.
     pub fn query(&self, query: &str) -> anyhow::Result<Vec<Value>> {
         self.ask("query", query, "")
     }
 
-    /// The same for each second of the last `seconds`.
+    /// Runs a range query over the last `seconds`, with a step of one second.
     pub fn history(&self, query: &str, seconds: u32) -> anyhow::Result<Vec<Value>> {
         let now = self.query("time()")?;
         let now = now
@@ -115,20 +115,20 @@ impl Prometheus {
         ensure!(answer["status"] == "success", "{query}: {}", answer["error"]);
         let found = &answer["data"]["result"];
         Ok(match answer["data"]["resultType"].as_str() {
-            // Its time, then its value as text.
+            // A scalar is a pair of a timestamp and the value as text.
             Some("scalar") => vec![found[0].clone()],
             _ => found.as_array().cloned().context("an answer without a result")?,
         })
     }
 }
 
-/// The chart's alerts, which are impatient here.
+/// The chart's alert rules, with shortened durations.
 fn alerts() -> anyhow::Result<String> {
     let file = source_root().join("charts/quorate/files/alerts.yaml");
     let text = std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
     let lines = text.lines().map(|line| match line.split_once("for: ") {
         Some((before, _)) if before.trim().is_empty() => format!("{before}for: {PENDING}\n"),
-        // Over all of this time something must have been wrong, too.
+        // Range selectors delay an alert too, so shorten them as well.
         _ => format!("{}\n", line.replace("[5m]", &format!("[{PENDING}]"))),
     });
     Ok(lines.collect())

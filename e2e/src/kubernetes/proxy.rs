@@ -1,4 +1,4 @@
-//! The API server by plain HTTP, for programs that ask too often to start kubectl each time.
+//! Plain HTTP access to the API server, for callers that send too many requests to start kubectl for each.
 
 use anyhow::{Context, ensure};
 use reqwest::{Client, Method, Response};
@@ -36,12 +36,12 @@ impl Proxy {
         })
     }
 
-    /// Sends a request without a body, and returns its answer whatever that says.
+    /// Sends a GET request and returns the response, whatever its status.
     pub async fn get(&self, path: &str) -> reqwest::Result<Response> {
         self.http.get(format!("{}{path}", self.address)).send().await
     }
 
-    /// Sends an object, or with PATCH what is to change in one (JSON merge patch). Only a success is no error.
+    /// Sends an object, or a JSON merge patch with PATCH. Any status other than success is an error.
     pub async fn send(&self, method: Method, path: &str, body: &Value) -> anyhow::Result<Response> {
         let type_ = if method == Method::PATCH {
             "merge-patch+json"

@@ -1,5 +1,4 @@
-//! Reads of objects without a start of kubectl, which takes a tenth of a second of a processor, and a second on a busy
-//! machine.
+//! Reads objects without starting kubectl, which costs 0.1 s of CPU time, or a second on a busy machine.
 
 use anyhow::Context;
 use serde_json::Value;
@@ -7,7 +6,7 @@ use tokio::runtime::Runtime;
 
 use super::{Cluster, PATIENCE, Proxy};
 
-/// The kinds that tests read again and again, by their API groups. Each plural ends with one more `s`.
+/// The kinds that tests read often, by API group. Each forms its plural by appending `s`.
 const GROUPS: [(&str, &[&str]); 3] = [
     ("api/v1", &["pod", "service"]),
     ("apis/discovery.k8s.io/v1", &["endpointslice"]),
@@ -33,8 +32,8 @@ impl Reader {
         })
     }
 
-    /// What the API server has at the path of `kind`, singular or plural, followed by `rest`. `None` for other kinds and
-    /// for every failure: kubectl knows when to try again, and says what is wrong.
+    /// Reads the API path of `kind` (singular or plural) followed by `rest`. Returns `None` for other kinds and on any
+    /// failure, so that the caller falls back to kubectl with its retries and error messages.
     pub(super) fn read(&self, namespace: &str, kind: &str, rest: &str) -> Option<Value> {
         let kind = kind.strip_suffix('s').unwrap_or(kind);
         let (group, _) = GROUPS.iter().find(|(_, kinds)| kinds.contains(&kind))?;
@@ -52,7 +51,7 @@ impl Reader {
     }
 }
 
-/// As kubectl does: tests compare what they have read in either way.
+/// Removes `managedFields` as kubectl does, because tests compare objects that were read either way.
 fn hide_managed_fields(object: &mut Value) {
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.remove("managedFields");

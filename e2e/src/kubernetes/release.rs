@@ -1,4 +1,4 @@
-//! The product as users install it: its Helm chart, in the version under test or in the one before.
+//! Installs the Helm chart, in the version under test or in an earlier one.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -51,14 +51,14 @@ impl Version {
         self.sources.join(of).to_string_lossy().into_owned()
     }
 
-    /// Its definitions of resources, as `kubectl` takes them.
+    /// The path of this version's CRDs, for `kubectl`.
     #[must_use]
     pub fn definitions(&self) -> String {
         self.path("crds")
     }
 }
 
-/// An installed chart. Dropping it removes it and the definitions.
+/// An installed chart. Dropping it uninstalls the chart and removes the CRDs.
 #[derive(Debug)]
 pub struct Release<'a> {
     space: &'a Space<'a>,
@@ -67,8 +67,8 @@ pub struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// Installs the chart and waits for the operators. Definitions that are there already, from another test or a user,
-    /// become the release's, also if they are of another version.
+    /// Installs the chart and waits for the operators. The release adopts existing CRDs from another test or a user,
+    /// even those of another version.
     pub fn install(space: &'a Space<'a>, version: Version, values: &[&str]) -> anyhow::Result<Self> {
         let release = Self {
             space,
@@ -97,7 +97,7 @@ impl<'a> Release<'a> {
 
     fn apply(&self, command: &[&str], more: &[&str]) -> anyhow::Result<()> {
         let chart = self.version.path("charts/quorate");
-        // An upgrade takes over, too: the definitions of kinds that the version before did not have.
+        // An upgrade also adopts the CRDs of kinds that the previous version lacked.
         let flags = ["--take-ownership", "--wait", "--timeout", "180s"];
         let mut arguments = [command, &[RELEASE, &chart], &flags].concat();
         let values = self.version.images.iter().chain(&self.values);
@@ -135,13 +135,14 @@ impl<'a> Release<'a> {
         self.helm(&["get", "manifest", RELEASE])
     }
 
-    /// Runs helm, and again if one of its writes is in doubt.
+    /// Runs helm, retrying if one of its writes has an unknown outcome.
     fn helm(&self, arguments: &[&str]) -> anyhow::Result<String> {
         until_certain(|is_repeated| {
             if !is_repeated {
                 return self.helm_once(arguments);
             }
-            // Helm takes the record of an interrupted command for one that still runs, and refuses all others.
+            // Helm mistakes the record of an interrupted command for a running one, and then refuses all other
+            // commands.
             let interrupted = "owner=helm,status in (pending-install,pending-upgrade,pending-rollback)";
             self.space
                 .kubectl(&["delete", "secret", "--selector", interrupted])?;
@@ -170,7 +171,7 @@ impl<'a> Release<'a> {
 
 impl Drop for Release<'_> {
     fn drop(&mut self) {
-        // Resources are deleted first, while the operators are there to end them.
+        // Delete the resources first, while the operators are still there to finalize them.
         let kinds = "tftpclusters,kvclusters,adchubs";
         let resources = ["delete", kinds, "--all", "--ignore-not-found", "--timeout=60s"];
         let definitions = self.version.definitions();

@@ -1,4 +1,4 @@
-//! Requests in a loop, from a pod: what a rolling change must not disturb.
+//! Sends requests in a loop from a pod, to check that a rolling change fails none of them.
 
 use anyhow::{Context, ensure};
 
@@ -6,7 +6,7 @@ use super::{ClientPod, PATIENCE};
 use crate::clock::eventually;
 use crate::process::Process;
 
-/// A command that a pod repeats until it is told to stop. Each failure is kept.
+/// A command that a pod runs in a loop until it is stopped. Every failure is recorded.
 #[derive(Debug)]
 pub struct Repeated<'a> {
     pod: &'a ClientPod<'a>,
@@ -34,7 +34,7 @@ echo "good: $good"
 "#;
 
 impl<'a> Repeated<'a> {
-    /// Starts to repeat a shell command.
+    /// Starts running a shell command in a loop.
     pub fn start(pod: &'a ClientPod<'a>, name: &str, script: &str) -> anyhow::Result<Self> {
         let flag = format!("/tmp/{name}");
         let command = pod.command(&["sh", "-c", LOOP, "sh", &flag, script]);
@@ -54,7 +54,7 @@ impl<'a> Repeated<'a> {
         count.trim().parse().context("reading a count")
     }
 
-    /// Waits until so many more requests were successful.
+    /// Waits for `more` further successful requests.
     pub fn await_more(&self, more: u64) -> anyhow::Result<()> {
         let before = self.good().unwrap_or(0);
         eventually(&format!("{} goes on", self.name), PATIENCE, || {

@@ -1,4 +1,4 @@
-//! A custom resource of any kind, as its users see it, and the members of its group.
+//! A custom resource of any kind under test, and the members of its group.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ impl<'a> Resource<'a> {
         self.space.get(self.kind, &self.name)
     }
 
-    /// The pod that the clients' address leads to.
+    /// The pod that the leader's Service routes to.
     pub fn leader(&self) -> anyhow::Result<String> {
         named_in(&self.space.get("endpointslice", self.slice())?)
     }
@@ -126,7 +126,7 @@ impl<'a> Resource<'a> {
         Ok(self.space.get("pod", pod)?["metadata"]["uid"].clone())
     }
 
-    /// Waits until the clients' address leads to another pod than the one with this UID.
+    /// Waits until the leader's Service routes to a pod other than the one with this UID.
     pub fn await_leader_after(&self, uid: &Value) -> anyhow::Result<String> {
         self.space
             .await_object("endpointslice", self.slice(), PATIENCE, |slice| {
@@ -157,9 +157,8 @@ impl<'a> Resource<'a> {
             .status_at(&format!("{}:{ADMIN_PORT}", address_in(pod)?))
     }
 
-    /// Waits until all members say that everybody votes and has caught up, and the
-    /// clients' address leads to the member that leads. The conditions of the resource
-    /// might still be old ones; the members' answers are not.
+    /// Waits until every member reports that all members vote and have caught up, and the Service routes to the leader.
+    /// This queries the members, because the resource's conditions may be stale.
     pub fn await_settled(&self) -> anyhow::Result<()> {
         eventually_slowly(&format!("all of {} have caught up", self.name), PATIENCE, || {
             let wanted = self.get()?["spec"]["replicas"].as_u64().unwrap_or(3);
@@ -190,7 +189,7 @@ impl<'a> Resource<'a> {
         })
     }
 
-    /// The token that the admin port asks for when a request changes something.
+    /// The admin token, which mutating requests need.
     pub fn token(&self) -> anyhow::Result<String> {
         self.space.kubectl(&[
             "get",
@@ -201,14 +200,14 @@ impl<'a> Resource<'a> {
         ])
     }
 
-    /// Lets the leader hand leadership over, and returns the pod that leads now.
+    /// Transfers leadership, and returns the new leader's pod.
     pub fn transfer(&self) -> anyhow::Result<String> {
         let leader = self.space.get("pod", &self.leader()?)?;
         self.hand_over(&format!("{}:{ADMIN_PORT}", address_in(&leader)?), &self.token()?)?;
         self.await_leader_after(&leader["metadata"]["uid"])
     }
 
-    /// Asks a leader's admin port to hand leadership over.
+    /// Requests a leadership transfer at the leader's admin port.
     pub fn hand_over(&self, leader: &str, token: &str) -> anyhow::Result<()> {
         let reply = self
             .admin

@@ -67,7 +67,7 @@ impl<'a> Space<'a> {
         apply(|| self.cluster.command(&arguments), manifests)
     }
 
-    /// Replaces an object with one `kubectl replace`, as whoever `token` belongs to.
+    /// Replaces an object with a single `kubectl replace`, authenticated with `token`.
     pub fn replace_as(&self, token: &str, object: &Value) -> anyhow::Result<()> {
         let arguments = self.here(&["--token", token, "replace", "-f", "-"]);
         run(self.cluster.command(&arguments), Some(&object.to_string())).map(drop)
@@ -86,7 +86,7 @@ impl<'a> Space<'a> {
         items.cloned().with_context(|| format!("no list of {kind}"))
     }
 
-    /// `rest` chooses objects in a path of the API, and `arguments` choose the same ones for kubectl.
+    /// Reads objects. `rest` selects them in an API path, and `arguments` select the same ones for kubectl.
     fn read(&self, kind: &str, rest: &str, arguments: &[&str]) -> anyhow::Result<Value> {
         let reader = self.cluster.reader();
         if let Some(found) = reader.and_then(|reader| reader.read(&self.name, kind, rest)) {
@@ -96,7 +96,7 @@ impl<'a> Space<'a> {
         serde_json::from_str(&text).with_context(|| format!("reading {kind} {arguments:?}"))
     }
 
-    /// Watches an object, which need not exist yet, until `probe` finds what it looks for in it.
+    /// Watches an object, which need not exist yet, until `probe` succeeds on it.
     pub fn await_object<T>(
         &self,
         kind: &str,
@@ -150,7 +150,7 @@ impl<'a> Space<'a> {
         self.kubectl(&arguments)
     }
 
-    /// Puts the option that names this namespace before the arguments of kubectl.
+    /// Prepends this namespace's `--namespace` option to the arguments of kubectl.
     pub fn here<'b>(&'b self, arguments: &[&'b str]) -> Vec<&'b str> {
         let place = ["--namespace", self.name.as_str()];
         place.iter().chain(arguments).copied().collect()

@@ -1,4 +1,4 @@
-//! A TftpCluster, as its users see it.
+//! A TftpCluster resource under test.
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -28,12 +28,12 @@ impl<'a> Deref for TftpCluster<'a> {
     }
 }
 
-/// A client's download that was started.
+/// A running download.
 pub trait UnderWay {
     /// How many bytes have arrived.
     fn arrived(&self) -> anyhow::Result<u64>;
 
-    /// Waits for the client's successful end and compares the file.
+    /// Waits for the client to exit successfully, and compares the file with `expected`.
     fn ends_identical(&mut self, expected: &[u8], within: Duration) -> anyhow::Result<()>;
 }
 
@@ -76,8 +76,8 @@ impl<'a> TftpCluster<'a> {
 
     fn store(&self, what: &[&OsStr]) -> anyhow::Result<()> {
         let token = file_with(self.token()?.as_bytes())?;
-        // Only pods can resolve the name by which members call the leader, so the leader itself must be
-        // asked. On a busy machine it may change several times, so each attempt looks it up again.
+        // Contact the leader directly, because only pods can resolve the name that members redirect to. On a busy
+        // machine it may change several times, so each attempt looks it up again.
         eventually("files are stored", PATIENCE, || {
             let address = self.address_of(&self.leader()?)?;
             let mut command = Command::new(agent()?);
@@ -88,8 +88,8 @@ impl<'a> TftpCluster<'a> {
         })
     }
 
-    /// Does something to the leader in the middle of all these downloads, waits until another pod leads, and
-    /// compares what arrived with `content`.
+    /// Injects a leader fault in the middle of all these downloads, waits for a new leader, and compares the files with
+    /// `content`.
     pub fn downloads_across<T>(
         &self,
         mut downloads: Vec<Box<dyn UnderWay + '_>>,

@@ -1,4 +1,4 @@
-//! Clients that bear no failure: for planned changes, which nobody may notice.
+//! Background traffic that tolerates no failed request, for testing that planned changes are invisible to clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use crate::kv::load;
 /// Name of the file that is fetched.
 const FILE: &str = "image";
 
-/// Successes of each client between two steps.
+/// Number of successful requests that each client must make between two steps.
 const SOME: u64 = 10;
 
 /// Clients of a TFTP server and of a key-value store, in pods and outside the pod network.
@@ -87,8 +87,8 @@ spec:
         await_answers(&self.load.load, SOME)
     }
 
-    /// Ends all clients, and tells how much they did. Fails if a request or a transfer did, or if the store's answers do not
-    /// fit together.
+    /// Stops all clients and returns a summary. Fails if a request or a transfer failed, or if the store's history is
+    /// not linearizable.
     pub fn finish(self) -> anyhow::Result<String> {
         let [fetch, set] = self.inside;
         let (fetched, set, downloads) = (fetch.finish()?, set.finish()?, self.outside.finish()?);

@@ -1,4 +1,4 @@
-//! Waiting for the state of an object, without asking again and again: kubectl watches it.
+//! Waits for the state of an object with a kubectl watch instead of polling.
 
 use std::io::BufReader;
 use std::process::{Child, Command, Stdio};
@@ -13,9 +13,8 @@ use serde_json::Value;
 use crate::clock::now;
 use crate::process::signal;
 
-/// Reads what `command` (a `kubectl get --watch --output-watch-events -o json`) prints, until `probe` finds
-/// what it looks for in an event: the object, or nothing when it was deleted. The probe's last error is part
-/// of this function's.
+/// Reads the events of `command` (a `kubectl get --watch --output-watch-events -o json`) until `probe` succeeds.
+/// `probe` gets the object, or `None` if it was deleted. On timeout the error includes the probe's last error.
 pub(super) fn watch<T>(
     what: &str,
     within: Duration,
@@ -47,7 +46,7 @@ pub(super) fn watch<T>(
     bail!("{what}: not so after {:.1} s: {seen}", within.as_secs_f64());
 }
 
-/// A running kubectl that is killed when its time is over or nobody listens any more.
+/// A running kubectl that is killed on timeout or on drop.
 struct Watching {
     child: Child,
     done: Option<Sender<()>>,
@@ -60,7 +59,7 @@ impl Watching {
         let pid = child.id();
         let timer = thread::spawn(move || {
             if end.recv_timeout(within) == Err(RecvTimeoutError::Timeout) {
-                // Nobody has waited for the child yet, so its process id cannot belong to another process.
+                // The child has not been reaped yet, so its PID cannot belong to another process.
                 signal(pid, Signal::KILL).ok();
             }
         });

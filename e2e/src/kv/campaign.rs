@@ -1,5 +1,5 @@
-//! Faults under load, then the checks: every key's history is linearizable, nobody saw what nobody stored,
-//! remembered writes arrived once, in order, and none is lost.
+//! Injects faults under load, then checks the results: every key's history is linearizable, every value that was read
+//! was written, and queued offline writes arrived exactly once and in order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use super::request::{Kv, Request};
 use crate::clock::{PATIENCE, eventually};
 use crate::{Group, GroupOptions};
 
-/// What a campaign does.
+/// The parameters of a campaign.
 #[derive(Debug, Clone)]
 pub struct Campaign {
     /// Members of the group.
     pub replicas: u16,
     /// Number of faults.
     pub faults: u32,
-    /// The faults to cause, in this order, again and again; random ones when empty.
+    /// The faults to inject, cycling in this order. If empty, faults are chosen at random.
     pub only: Vec<Fault>,
     /// Seed of all random choices.
     pub seed: u64,
@@ -45,7 +45,7 @@ pub struct Summary {
     pub operations: usize,
     /// How many of the operations have an unknown outcome.
     pub unknown: usize,
-    /// How many of the operations were answered `timeout` or refused.
+    /// Number of operations that timed out or were rejected.
     pub never: usize,
     /// Writes that a member accepted without a quorum.
     pub accepted_alone: u64,
@@ -58,9 +58,9 @@ pub struct Summary {
 /// How long the checker may take.
 const CHECK_WITHIN: Duration = Duration::from_secs(120);
 
-/// At most so many operations are answered between two faults.
+/// Maximum number of completed operations between two faults.
 const ANSWERS_BETWEEN_FAULTS: u64 = 60;
-/// At least so many changes are made over etcd's API between two faults, and old revisions are read as often.
+/// Minimum number of changes, and of historical reads, over etcd's API between two faults.
 const CHANGES_BETWEEN_FAULTS: u64 = 20;
 
 impl Campaign {
@@ -117,7 +117,7 @@ impl Campaign {
     }
 }
 
-/// Ends a load once its group is whole again, and checks everything that it saw.
+/// Stops a load once all members are healthy again, and checks everything that it observed.
 pub fn check(group: &mut Group, running: Running) -> anyhow::Result<Summary> {
     let mut summary = Summary::default();
     group.all_ready().context("after the last fault")?;
@@ -184,8 +184,8 @@ fn check_history(load: &Load, summary: &mut Summary) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that accepted writes are there once a quorum is, and that a restart of all members does not undo
-/// what is written afterwards.
+/// Checks that queued offline writes are committed once a quorum is back, and that replaying them after a restart of
+/// all members does not overwrite later writes.
 fn check_remembered(group: &mut Group, load: &Load, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
     let kv = &load.patient;
     let promises = load.remembered.promises();
@@ -211,8 +211,7 @@ fn check_remembered(group: &mut Group, load: &Load, runtime: &tokio::runtime::Ru
     }
     group.kill_all_members()?;
     group.all_ready()?;
-    // Outboxes are replayed when members find their quorum, so
-    // before a member answers its own consistent reads.
+    // A member replays its queued writes when it regains a quorum, before it serves a consistent read.
     for key in promises.keys() {
         for member in 0..kv.members() {
             let request = Request::get(key).within(PATIENCE);

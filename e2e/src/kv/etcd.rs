@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::load::lock;
 
-/// Number of clients, besides the one that follows all changes.
+/// Number of clients, not counting the one that watches all changes.
 const CLIENTS: u64 = 8;
 /// The longest pause between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(6);
@@ -42,7 +42,7 @@ impl std::fmt::Debug for EtcdClients {
 }
 
 impl EtcdClients {
-    /// Clients of members at these addresses with their ports, which end once they are told to stop.
+    /// Creates clients for the members at these `host:port` addresses. They run until the stop flag is set.
     pub(super) fn new(addresses: Vec<String>, seed: u64, started: Instant, stop: Arc<AtomicBool>) -> Self {
         let sockets = Arc::new(Sockets {
             addresses,
@@ -60,16 +60,16 @@ impl EtcdClients {
         Ok(self.load.clients(CLIENTS))
     }
 
-    /// So many changes were made, and old revisions read at least as often.
+    /// The smaller of two counts: changes made, and reads of old revisions.
     pub(super) fn progress(&self) -> u64 {
         self.load.progress()
     }
 
-    /// Reads the past at all members, which must be there, and checks everything that the clients saw.
+    /// Reads the MVCC history from all members, which must be up, and checks everything that the clients observed.
     pub(super) async fn check(&self) -> anyhow::Result<Checked> {
         self.sockets.connect()?;
         let ended = self.load.end().await;
-        // What clients saw tells more than the end.
+        // A violation in the clients' history is more informative than a failed final read, so report it first.
         let checked = revisions::check(&self.load.calls());
         let checked = checked.and_then(|checked| ended.map(|()| checked));
         checked.map_err(|how| anyhow!("clients of etcd's API: {how}"))

@@ -14,7 +14,7 @@ use crate::clock::{PATIENCE, eventually};
 use crate::group::pid;
 use crate::process::signal;
 
-/// One thing that happens to a group.
+/// A fault to inject into a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// `kill -9` of the leader.
@@ -23,15 +23,15 @@ pub enum Fault {
     KillFollower,
     /// `kill -9` of every member at once.
     KillAll,
-    /// SIGSTOP of the leader, and SIGCONT when the others have answered without it.
+    /// SIGSTOP of the leader, and SIGCONT once the others have served requests without it.
     PauseLeader,
-    /// SIGSTOP of a follower, and SIGCONT when the others have answered without it.
+    /// SIGSTOP of a follower, and SIGCONT once the others have served requests without it.
     PauseFollower,
-    /// SIGTERM of the leader, which hands over first.
+    /// SIGTERM of the leader, which transfers leadership first.
     TerminateLeader,
-    /// Leadership handed over by command.
+    /// A requested leadership transfer.
     Transfer,
-    /// All members but one are killed, and start again when that one has answered alone.
+    /// All members but one are killed, and restart once the survivor has served requests alone.
     OneAlone,
     /// The leader killed, and its disk emptied before it is started again.
     EmptyDisk,
@@ -61,8 +61,8 @@ impl Fault {
         Self::DRAWN[rng.random_range(0..Self::DRAWN.len())]
     }
 
-    /// Causes the fault in a group whose members are all ready. While a member is paused or alone, waits
-    /// until the load has gone on.
+    /// Injects the fault into a group whose members are all ready. While a member is paused or alone, waits until the
+    /// load has made progress.
     pub fn happen(self, group: &Group, load: &Load, rng: &mut StdRng) -> anyhow::Result<()> {
         let leader = group.leader()?;
         let members: Vec<MemberStatus> = group.statuses().into_iter().flatten().collect();
@@ -124,7 +124,7 @@ fn kill(group: &Group, load: &Load, members: &[&MemberStatus]) -> anyhow::Result
     new_lives(group, load, members)
 }
 
-/// Consistent operations that the others must answer before a paused member goes on.
+/// Number of consistent operations that the others must complete before a paused member resumes.
 const ANSWERS_DURING_A_PAUSE: u64 = 20;
 
 fn pause(load: &Load, member: &MemberStatus) -> anyhow::Result<()> {
@@ -135,7 +135,7 @@ fn pause(load: &Load, member: &MemberStatus) -> anyhow::Result<()> {
     gone_on.with_context(|| format!("while {} was paused", member.name))
 }
 
-/// Waits until so many more consistent operations have been answered.
+/// Waits until `more` further consistent operations have completed.
 pub fn await_answers(load: &Load, more: u64) -> anyhow::Result<()> {
     let wanted = load.answered() + more;
     eventually("the load goes on", PATIENCE, || {
@@ -145,7 +145,7 @@ pub fn await_answers(load: &Load, more: u64) -> anyhow::Result<()> {
     })
 }
 
-/// Waits until clients of etcd's API, if there are any, have made so many more changes, and read old revisions as often.
+/// Waits until the clients of etcd's API, if any, have made `more` further changes and as many reads of old revisions.
 pub fn await_changes(load: &Load, more: u64) -> anyhow::Result<()> {
     let Some(clients) = &load.etcd else {
         return Ok(());
@@ -161,7 +161,7 @@ pub fn await_changes(load: &Load, more: u64) -> anyhow::Result<()> {
     })
 }
 
-/// Local reads and remembered writes that a member alone must answer.
+/// Number of local reads and of queued offline writes that a lone member must serve.
 const ANSWERS_ALONE: u64 = 5;
 
 fn leave_alone(group: &Group, load: &Load, members: &[MemberStatus], rng: &mut StdRng) -> anyhow::Result<()> {
@@ -203,7 +203,7 @@ fn empty_disk(group: &Group, load: &Load, member: &MemberStatus) -> anyhow::Resu
     load.remembered.disk_lost(place);
     let emptied = kill(group, load, &[member])
         .and_then(|()| fs::remove_dir_all(&dir).with_context(|| format!("emptying {}", dir.display())));
-    // What was accepted between the first note and the kill is gone, too.
+    // Writes accepted between the first call and the kill are lost too.
     load.remembered.disk_lost(place);
     supervisor.signal(Signal::CONT)?;
     emptied

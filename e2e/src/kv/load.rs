@@ -35,13 +35,13 @@ pub struct LoadOptions {
 /// Number of keys in use at a time: few, so that clients compete for them.
 const KEYS: u64 = 6;
 
-/// New keys are taken after so many operations: the checker's work grows faster than a key's history.
+/// Switch to new keys after this many operations, because the checker's work grows superlinearly with a key's history.
 const OPERATIONS_A_ROUND: u64 = 6000;
 
-/// How long an answer may take. A paused member takes requests and answers none.
+/// Request timeout. A paused member accepts requests and never responds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 
-/// The pause between two operations of a client: the history shall hold many faults, not many operations.
+/// The pause between two operations of a client. The history should span many faults rather than many operations.
 const THINK_TIME: Duration = Duration::from_millis(3);
 
 /// Pause after a request that no member accepted.
@@ -56,7 +56,7 @@ pub struct Load {
     options: LoadOptions,
     started: Instant,
     history: Mutex<Vec<Operation>>,
-    /// Number of operations that began. It decides which keys are in use, and makes each value unique.
+    /// Number of operations started. It selects the keys in use and makes each value unique.
     begun: AtomicU64,
     answered: AtomicU64,
     refusals: Mutex<BTreeMap<String, u64>>,
@@ -177,7 +177,7 @@ impl Load {
         self.options.local
     }
 
-    /// Broken promises that clients noticed during the load.
+    /// The guarantee violations that clients noticed during the load.
     pub fn broken(&self) -> Vec<String> {
         lock(&self.broken).clone()
     }
@@ -217,7 +217,7 @@ impl Load {
         *lock(&self.refusals).entry(reason).or_default() += 1;
     }
 
-    /// Opens a session, however long that takes; none when the load ends before.
+    /// Opens a session, retrying until it succeeds. Returns `None` if the load stops first.
     pub(super) async fn session(&self, rng: &mut StdRng) -> Option<String> {
         while !self.stopped() {
             let member = rng.random_range(0..self.kv.members());
@@ -237,8 +237,8 @@ impl Load {
         reply
     }
 
-    /// Writes an operation down. `doubtful`: an earlier copy of the request may have acted, so a refusal of
-    /// this one says nothing.
+    /// Records an operation. `doubtful` means that an earlier attempt may have taken effect, so a rejection of this one
+    /// proves nothing.
     fn note(
         &self,
         client: &str,
@@ -292,7 +292,7 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One client with consistent operations. Every second one has a session and repeats what was not answered.
+/// One client with consistent operations. Every second client has a session and retries requests that got no response.
 struct Client {
     load: Arc<Load>,
     name: String,
@@ -360,7 +360,7 @@ impl Client {
         }
     }
 
-    /// Asks, and with a session asks again until the answer says what happened.
+    /// Sends a request. With a session, retries until the outcome is known.
     async fn ask(&mut self, request: &Request) -> Reply {
         let called = self.load.elapsed();
         let mut doubtful = false;

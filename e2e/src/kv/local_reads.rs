@@ -1,4 +1,5 @@
-//! Reads without a quorum: each member shows values that somebody stored, and never goes back while it runs.
+//! Checks reads without a quorum: a member returns only values that were written, and its revisions never decrease
+//! while it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,18 +12,18 @@ use rand::rngs::StdRng;
 use super::load::{Load, RETRY_PAUSE, lock};
 use super::request::{Reply, Request};
 
-/// A value somebody saw at a revision.
+/// A value that a client read, with its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sighting {
     /// The revision that wrote it.
     pub revision: u64,
     /// The value.
     pub value: String,
-    /// Who saw it.
+    /// The client that read it.
     pub seen_by: String,
 }
 
-/// What all readers together know.
+/// The observations of all local readers.
 #[derive(Debug)]
 pub struct LocalReads {
     /// Changes whenever a member is killed or loses its disk. Only
@@ -49,17 +50,17 @@ impl LocalReads {
         self.lives[member].fetch_add(1, Ordering::SeqCst);
     }
 
-    /// How many reads the member answered.
+    /// Number of reads that the member served.
     pub fn reads(&self, member: usize) -> u64 {
         self.reads[member].load(Ordering::Relaxed)
     }
 
-    /// What contradicts that one revision wrote one value, or that members do not go back.
+    /// The violations found: two values for one revision, or a member whose revision decreased.
     pub fn contradictions(&self) -> Vec<String> {
         lock(&self.contradictions).clone()
     }
 
-    /// Every value that was seen somewhere must have been asked for, and not by a request that never acted.
+    /// Returns the values that were read although no request that may have taken effect wrote them.
     pub fn values_from_nowhere(&self, history: &[Operation]) -> Vec<String> {
         let mut stored = BTreeSet::new();
         for operation in history
@@ -82,7 +83,7 @@ impl LocalReads {
             .collect()
     }
 
-    /// Checks that a revision wrote the same value for everybody who saw it.
+    /// Checks that all readers saw the same value for a revision.
     pub(super) fn agree(&self, key: &str, sighting: Sighting) {
         let mut seen = lock(&self.seen);
         let known = seen
@@ -94,7 +95,7 @@ impl LocalReads {
     }
 }
 
-/// Reads from one member again and again, whether it has a quorum or not.
+/// Reads from one member in a loop, whether or not it has a quorum.
 pub(super) async fn read_one_member(load: Arc<Load>, member: usize) -> anyhow::Result<()> {
     let mut rng = StdRng::seed_from_u64(member as u64);
     let reads = &load.local_reads;

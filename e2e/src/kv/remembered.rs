@@ -1,5 +1,6 @@
-//! Writes without a quorum. Each member has one writer with keys of its own, which counts upwards: what the
-//! member accepted is shown by it at once, reaches the quorum once and in order, and is never lost silently.
+//! Checks queued offline writes. Each member has one writer that counts upwards on its own keys. A write that the
+//! member accepted must be visible there at once, reach the quorum exactly once and in order, and never be lost without
+//! notice.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,18 +16,18 @@ use super::request::{Reply, Request, Ticket};
 /// Number of keys of each writer.
 const KEYS: usize = 2;
 
-/// What one writer knows of one of its keys. Its values are counts.
+/// A writer's progress on one of its keys, whose values are counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Promise {
-    /// The newest that a quorum has.
+    /// The newest value that a quorum has committed.
     pub stored: u64,
-    /// The newest that was accepted, by a quorum or by the member alone.
+    /// The newest value that was accepted, by a quorum or by the member alone.
     pub accepted: u64,
-    /// The newest that was asked for.
+    /// The newest value that was sent.
     pub asked: u64,
 }
 
-/// What all writers know.
+/// The progress of all offline writers.
 #[derive(Debug)]
 pub struct Remembered {
     promises: Mutex<BTreeMap<String, Promise>>,
@@ -51,7 +52,7 @@ impl Remembered {
         self.accepted_alone[member].load(Ordering::Relaxed)
     }
 
-    /// What is promised of every key.
+    /// The progress of every key.
     pub fn promises(&self) -> BTreeMap<String, Promise> {
         lock(&self.promises).clone()
     }
@@ -117,7 +118,7 @@ pub(super) async fn write_at_one_member(load: Arc<Load>, member: usize) -> anyho
     Ok(())
 }
 
-/// Sends a write until it is certain what became of it; false when the load ends before.
+/// Retries a write until its outcome is known. Returns false if the load stops first.
 async fn write(
     load: &Load,
     member: usize,
@@ -130,7 +131,7 @@ async fn write(
         match load.kv.ask(member, request).await {
             Reply::Answer(answer) if answer.valid => {
                 let remembered = &load.remembered;
-                // What only an emptied disk had accepted counts as not accepted.
+                // A write that only a since-emptied disk had accepted counts as not accepted.
                 let alone = answer.remembered || answer.timeout;
                 if remembered.lost_disks[member].load(Ordering::SeqCst) == disks || !alone {
                     remembered.update(key, |promise| {
@@ -154,7 +155,7 @@ async fn write(
     Ok(false)
 }
 
-/// Reads all the writers' keys consistently: their counts never fall.
+/// Reads all the writers' keys consistently, and checks that their counters never decrease.
 pub(super) async fn watch_order(load: Arc<Load>) -> anyhow::Result<()> {
     let mut rng = StdRng::seed_from_u64(0);
     let mut seen: BTreeMap<String, u64> = BTreeMap::new();

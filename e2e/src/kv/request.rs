@@ -1,4 +1,4 @@
-//! Requests to members and what their answers promise.
+//! An HTTP client for the key-value service, and what each response guarantees.
 
 use std::time::Duration;
 
@@ -15,18 +15,17 @@ pub struct Request {
     pub action: Action,
     /// Whether a quorum must take part. Swaps always need one.
     pub consistent: bool,
-    /// Whether the answer may take as long as it needs.
+    /// Whether the request may wait indefinitely.
     pub blocking: bool,
-    /// How long a request that does not block may take; the member's own choice when none.
+    /// Timeout of a non-blocking request. `None` leaves it to the member.
     pub timeout: Option<Duration>,
-    /// Session and number of the request: with them it acts once, however often it is sent.
+    /// Session and sequence number, which make the request idempotent.
     pub ticket: Option<Ticket>,
-    /// No copy of the request was sent before, so without a quorum it may be answered `timeout` at once.
-    /// Needs a ticket.
+    /// Marks the first attempt, which a member without a quorum may fail with `timeout` at once. Needs a ticket.
     pub first: bool,
 }
 
-/// A session and the number of a request in it.
+/// The ID of an idempotent request: a session and a sequence number.
 #[derive(Debug, Clone)]
 pub struct Ticket {
     /// Session id, as `POST /v1/sessions` returned it.
@@ -69,7 +68,7 @@ impl Request {
         Self::new(key, Action::Swap { old, new })
     }
 
-    /// The same request, answered without a quorum.
+    /// The same request, served without a quorum.
     #[must_use]
     pub fn local(mut self) -> Self {
         self.consistent = false;
@@ -83,14 +82,14 @@ impl Request {
         self
     }
 
-    /// The same request, which may wait at most so long.
+    /// The same request with a timeout.
     #[must_use]
     pub fn within(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// The same request with a ticket, which makes it safe to repeat.
+    /// The same request with a ticket, which makes it safe to retry.
     #[must_use]
     pub fn ticket(mut self, ticket: Option<Ticket>) -> Self {
         self.ticket = ticket;
@@ -118,13 +117,13 @@ fn ticket_query(ticket: Option<&Ticket>) -> String {
     })
 }
 
-/// The answer of every operation.
+/// The response body of every operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Answer {
     /// The write took effect, or the key is there.
     #[serde(default)]
     pub valid: bool,
-    /// No quorum took part in time. A consistent request has not acted then, and never will.
+    /// No quorum was reached in time. A consistent request then has not taken effect, and never will.
     #[serde(default)]
     pub timeout: bool,
     /// The value.
@@ -133,13 +132,13 @@ pub struct Answer {
     /// The revision that wrote the value.
     #[serde(default)]
     pub revision: Option<u64>,
-    /// Only the member that was asked has this write so far.
+    /// The write is queued at the member that received it, and not yet replicated.
     #[serde(default)]
     pub remembered: bool,
-    /// Nobody can tell yet whether the request acted.
+    /// It is not yet known whether the request took effect.
     #[serde(default)]
     pub unknown: bool,
-    /// For an extracted log: it does not continue the known one, so all its records were handed out.
+    /// For log extraction: the log does not continue the known one, so all its records were returned.
     #[serde(default)]
     pub gap: bool,
 }
@@ -147,11 +146,11 @@ pub struct Answer {
 /// Result of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// An answer in the API's terms.
+    /// A regular API response.
     Answer(Answer),
-    /// The request was refused: it has not acted and never will.
+    /// The request was rejected. It has not taken effect and never will.
     Refused(String),
-    /// No answer, or none that says what happened.
+    /// There was no response, or one that leaves the outcome unknown.
     Lost(String),
 }
 
@@ -171,7 +170,7 @@ impl Reply {
         }
     }
 
-    /// The answer; anything else is an error.
+    /// The API response. Any other reply is an error.
     pub fn answer(self) -> anyhow::Result<Answer> {
         match self {
             Self::Answer(answer) => Ok(answer),
@@ -188,21 +187,21 @@ pub struct Kv {
     members: Vec<String>,
 }
 
-/// How long a connection may take: on loopback it is there at once or never.
+/// Connect timeout. On loopback a connection succeeds at once or never.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 impl Kv {
-    /// A client for the members at these ports of loopback, that gives every request so much time.
+    /// A client for the members at these loopback ports, with this request timeout.
     pub fn new(ports: Vec<u16>, answer_within: Duration) -> anyhow::Result<Self> {
         let members = ports.into_iter().map(|port| format!("127.0.0.1:{port}"));
         Self::at(members.collect(), answer_within)
     }
 
-    /// A client for members, or proxies in front of them, at these addresses with their ports.
+    /// A client for members, or proxies in front of them, at these `host:port` addresses.
     pub fn at(members: Vec<String>, answer_within: Duration) -> anyhow::Result<Self> {
         let http = reqwest::Client::builder()
             .no_proxy()
-            // Members and runtimes end between requests: a connection that was kept would be a dead one.
+            // Do not reuse connections, because members and runtimes stop between requests.
             .pool_max_idle_per_host(0)
             .connect_timeout(CONNECT_WITHIN)
             .timeout(answer_within)
@@ -217,7 +216,7 @@ impl Kv {
         self.members.len()
     }
 
-    /// Sends a request to a member and waits for the answer.
+    /// Sends a request to a member and waits for the response.
     pub async fn ask(&self, member: usize, request: &Request) -> Reply {
         let base = format!("http://{}/v1/kv/{}", self.members[member], request.key);
         let query = request.query();
@@ -272,12 +271,12 @@ async fn reply(request: reqwest::RequestBuilder) -> Reply {
     read(status.as_u16(), &text)
 }
 
-/// Reads an answer. Whatever does not say for certain what happened is [`Reply::Lost`].
+/// Parses a response. Any response that leaves the outcome uncertain is [`Reply::Lost`].
 fn read(status: u16, text: &str) -> Reply {
     match (status, serde_json::from_str::<Answer>(text)) {
         (200 | 202, Ok(answer)) => Reply::Answer(answer),
         (_, Ok(answer)) if answer.timeout || answer.unknown => Reply::Answer(answer),
-        // 507: a quota or a disk is full, so it was not even begun.
+        // 507 means that a quota or a disk is full, so the request was never started.
         (400..500 | 507, _) => Reply::Refused(format!("{status}: {text}")),
         _ => Reply::Lost(format!("{status}: {text}")),
     }

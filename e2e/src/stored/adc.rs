@@ -18,7 +18,7 @@ fn log_in(port: u16, who: &AdcIdentity) -> anyhow::Result<AdcUser> {
     eventually("the hub lets them in", PATIENCE, || AdcUser::log_in(port, who))
 }
 
-/// Registers an owner, bans and mutes, says something, and leaves somebody in the hub.
+/// Registers an owner, bans and mutes users, chats, and leaves one user logged in.
 pub fn store_adc(group: &Group) -> anyhow::Result<()> {
     let mut put = Command::new(agent()?)
         .args(["adc", "account", "put", "boss", "owner", "--dir"])
@@ -43,7 +43,7 @@ pub fn store_adc(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Looks for all that [`store_adc`] left, also in a hub that began with a backup.
+/// Checks for everything that [`store_adc`] stored. Also works on a hub that was restored from a backup.
 pub fn check_adc(group: &Group) -> anyhow::Result<()> {
     let ports = group.adc_member_ports();
     let carol = AdcIdentity::new("carol").with_password("pass2");

@@ -62,7 +62,7 @@ fn stored_key(port: u16, part: &str) -> anyhow::Result<Value> {
     Ok(found["kvs"][0].clone())
 }
 
-/// Looks for the keys and leases that [`store_etcd`] left.
+/// Checks for the keys and leases that [`store_etcd`] stored.
 pub fn check_etcd(group: &Group) -> anyhow::Result<()> {
     let port = group.kv_member_ports()[0];
     for (part, lease) in PARTS {

@@ -1,4 +1,4 @@
-//! A key-value store with something of everything in it.
+//! Key-value data of every kind.
 
 use std::fs;
 
@@ -13,9 +13,9 @@ use crate::process::signal;
 
 /// A token as `tokensFile` has it.
 const TOKEN: &str = "a-token-of-sixteen-or-more";
-/// As long as a lifetime can be: ten years.
+/// The longest TTL: ten years.
 const LONG: &str = "ttlSeconds=315360000";
-/// So many of these values fill more log than a member keeps without a snapshot.
+/// This many large values make the log long enough to trigger a snapshot.
 const LARGE_VALUES: usize = 14;
 const LARGE_VALUE_BYTES: usize = 1_400_000;
 
@@ -34,8 +34,8 @@ fn ask(port: u16, path: &str, options: &[&str]) -> anyhow::Result<Value> {
     Ok(answer)
 }
 
-/// Stores values, lifetimes, leases, sessions, a transaction, a journal, marks of logs, and all of
-/// [`store_etcd`](super::store_etcd): once in a snapshot, and once in the log behind it.
+/// Stores values, TTLs, leases, sessions, a transaction, a journal, log marks, and all of
+/// [`store_etcd`](super::store_etcd): once in a snapshot, and once in the log after it.
 pub fn store_kv(group: &Group) -> anyhow::Result<()> {
     let port = group.kv_member_ports()[0];
     let binary = group.scratch().join("binary");
@@ -91,7 +91,7 @@ pub fn store_kv(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes until every member has folded its log into a snapshot.
+/// Writes until every member has compacted its log into a snapshot.
 fn fold_the_log(group: &Group) -> anyhow::Result<()> {
     let large = group.scratch().join("large");
     fs::write(&large, "x".repeat(LARGE_VALUE_BYTES)).context("writing a large value")?;
@@ -106,12 +106,11 @@ fn fold_the_log(group: &Group) -> anyhow::Result<()> {
         ensure!(folded.count() == 3, "some have none");
         Ok(())
     })?;
-    // An encrypted backup cannot be compressed, and is kept in git.
+    // Shrink the value, because an encrypted backup does not compress and is kept in git.
     put(port, "/v1/kv/large", "small").map(drop)
 }
 
-/// Lets one member remember a write that no quorum has. The others are paused, and all are killed before the
-/// others could continue.
+/// Queues an offline write at one member. The others are paused, and all are killed before those can resume.
 pub fn remember_kv(group: &mut Group) -> anyhow::Result<()> {
     let members = group.statuses().into_iter().flatten().collect::<Vec<_>>();
     let pids = members.iter().filter_map(|member| member.pid).collect::<Vec<_>>();
@@ -132,8 +131,8 @@ pub fn remember_kv(group: &mut Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stores a numbered request that belongs to a token. The members run without `local`, which has no option
-/// for a file of tokens.
+/// Stores an idempotent request that belongs to a token. The members run without `local`, which has no option for a
+/// tokens file.
 pub fn store_kv_owned(group: &Group) -> anyhow::Result<()> {
     let tokens = group.scratch().join("tokens.json");
     let token = json!({ "tokens": [{ "name": "app", "token": TOKEN, "access": "write" }] });
@@ -163,7 +162,7 @@ pub fn store_kv_owned(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Looks for all that [`store_kv_owned`], [`store_kv`] and [`remember_kv`] stored.
+/// Checks for everything that [`store_kv_owned`], [`store_kv`] and [`remember_kv`] stored.
 pub fn check_kv(group: &Group) -> anyhow::Result<()> {
     check_restored_kv(group)?;
     let port = group.kv_member_ports()[1];
@@ -172,8 +171,7 @@ pub fn check_kv(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Looks for all that [`store_kv_owned`] and [`store_kv`]
-/// stored. What [`remember_kv`] stored is in no backup.
+/// Checks for everything that [`store_kv_owned`] and [`store_kv`] stored. The write of [`remember_kv`] is in no backup.
 pub fn check_restored_kv(group: &Group) -> anyhow::Result<()> {
     let port = group.kv_member_ports()[2];
     let has = |key: &str, value: &str| {
@@ -202,7 +200,7 @@ pub fn check_restored_kv(group: &Group) -> anyhow::Result<()> {
     }
     let journal = ask(port, "/v1/journal/diary?blocking=true", &[])?;
     let entries = journal["entries"].as_array().map_or(0, Vec::len);
-    // A group that is restored from a backup numbers the entries anew.
+    // A group that is restored from a backup renumbers the entries.
     ensure!(entries == 2 && journal["index"].as_u64() >= Some(2), "{journal}");
     let extracted = post(port, "/v1/logs/server/extract?blocking=true", "one\ntwo\nthree\n")?;
     ensure!(

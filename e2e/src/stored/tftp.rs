@@ -1,4 +1,4 @@
-//! A TFTP service with files from everywhere and a transfer that was under way.
+//! TFTP data of every kind: files from each source, and an unfinished transfer.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ const REPLACED: (&str, u64) = ("boot/kernel", 2);
 const UPLOADED: (&str, u64) = ("uploads/switch.cfg", 3);
 const FILE_BYTES: usize = 20_000;
 
-/// Stores files: one put, one replaced, one removed, one uploaded; and begins a transfer that nobody ends.
+/// Puts, replaces, removes and uploads one file each, and starts a transfer that is never finished.
 pub fn store_tftp(group: &Group) -> anyhow::Result<()> {
     group.put(PUT.0, &random_bytes(PUT.1, FILE_BYTES))?;
     group.put("boot/old", b"old")?;
@@ -42,7 +42,7 @@ pub fn store_tftp(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Looks for the files that [`store_tftp`] left, and downloads one.
+/// Checks for the files that [`store_tftp`] stored, and downloads one.
 pub fn check_tftp(group: &Group) -> anyhow::Result<()> {
     for (name, seed) in [PUT, REPLACED, UPLOADED] {
         ensure!(

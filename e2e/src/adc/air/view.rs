@@ -1,4 +1,4 @@
-//! What the client makes of each line. No I/O.
+//! The client's protocol state machine. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const LINES_KEPT: usize = 20_000;
 /// How many of the last lines the message of a failed test shows.
 const LINES_SHOWN: usize = 30;
 
-/// The time over which AirDC++ counts what one user sends.
+/// The window of AirDC++'s per-user flood counters.
 const FLOOD_PERIOD: Duration = Duration::from_secs(60);
 
 /// AirDC++ leaves the hub when one user sends more searches than this in [`FLOOD_PERIOD`].
@@ -23,7 +23,7 @@ const SEARCHES_MAX: usize = 60;
 /// AirDC++ leaves the hub when one user sends more requests for connections than this in [`FLOOD_PERIOD`].
 const CONNECTS_MAX: usize = 40;
 
-/// A file that the client shares. Nobody can download it: the client only answers searches.
+/// A file that the client shares. It appears in search results but cannot be downloaded.
 #[derive(Debug, Clone)]
 pub struct Shared {
     /// Its name.
@@ -34,7 +34,7 @@ pub struct Shared {
     pub root: String,
 }
 
-/// A user as the hub shows it: the fields of its INF, escaped as they came.
+/// A user as the hub announced it: the fields of its INF, still escaped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     /// Its SID.
@@ -78,7 +78,7 @@ pub(super) enum Back {
     Never,
 }
 
-/// What the client knows.
+/// The client's view of the hub and its users.
 #[derive(Debug, Default)]
 pub struct View {
     options: Option<AirOptions>,
@@ -86,9 +86,9 @@ pub struct View {
     /// Its SID in this session.
     pub sid: Option<String>,
     normal: bool,
-    /// Everybody it sees, by SID.
+    /// All users that the client sees, by SID.
     pub users: BTreeMap<String, User>,
-    /// Nicks of everybody who was on the hub when the client had logged in, its own included.
+    /// Nicks of all users on the hub when the client logged in, including its own.
     pub at_login: BTreeSet<String>,
     /// How often it has logged in.
     pub logins: usize,
@@ -96,7 +96,7 @@ pub struct View {
     pub losses: usize,
     /// The SIDs it had, in order.
     pub sids: Vec<String>,
-    /// What the hub did against the rules that AirDC++ relies on.
+    /// The hub's violations of rules that AirDC++ relies on.
     pub violations: Vec<String>,
     /// Users who left (`-nick`) or joined (`+nick`) since the client is on the hub, in order.
     pub moves: Vec<String>,
@@ -127,19 +127,19 @@ impl View {
         self.users.values().find(|user| user.nick() == nick)
     }
 
-    /// The nicks of everybody.
+    /// The nicks of all users.
     #[must_use]
     pub fn nicks(&self) -> BTreeSet<String> {
         self.users.values().map(User::nick).collect()
     }
 
-    /// Whether a line that it received holds this text, escaped.
+    /// Whether a received line contains this escaped text.
     #[must_use]
     pub fn heard(&self, escaped: &str) -> bool {
         self.count(escaped) > 0
     }
 
-    /// How many lines that it received hold this text, escaped.
+    /// Number of received lines that contain this escaped text.
     #[must_use]
     pub fn count(&self, escaped: &str) -> usize {
         let received = self.lines.iter().filter(|line| line.starts_with("< "));
@@ -158,8 +158,7 @@ impl View {
         self.normal = false;
         self.sid = None;
         self.back = Back::Later;
-        // Compression and filters are offered by AirDC++, and not
-        // understood by this client: it does not offer them.
+        // Unlike AirDC++, this client does not offer compression and filters, because it does not implement them.
         "HSUP ADBAS0 ADBASE ADTIGR ADUCM0".to_owned()
     }
 
@@ -281,8 +280,8 @@ impl View {
         }
     }
 
-    /// Handles a message of another user. A message that is for somebody else, or whose sender is unknown, is
-    /// the hub's fault.
+    /// Handles a message from another user. A message for a different recipient, or from an unknown sender, is a
+    /// violation by the hub.
     fn relayed(&mut self, line: Line<'_>, command: &str, now: Instant) -> Vec<Reaction> {
         let from = line.param(0).to_owned();
         let own = self.sid.clone().unwrap_or_default();
@@ -327,7 +326,7 @@ impl View {
         times.len() > max
     }
 
-    /// Answers a search over UDP when the other can be reached, and through the hub otherwise.
+    /// Responds to a search over UDP if the searcher is reachable, and through the hub otherwise.
     fn answer(&self, line: Line<'_>, from: &str, own: &str) -> Vec<Reaction> {
         let (Some(options), Some(asking)) = (&self.options, self.users.get(from)) else {
             return Vec::new();

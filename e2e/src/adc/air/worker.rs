@@ -1,4 +1,4 @@
-//! The client's connection: one thread, one socket, one UDP socket for answers to its searches.
+//! The client's I/O thread, with its hub connection and a UDP socket for search results.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream, ToSocketAddrs, UdpSocket};
@@ -16,7 +16,7 @@ use super::AirOptions;
 use super::view::{Back, Reaction, View};
 use crate::clock::now;
 
-/// Longest wait for data or for an order before the client looks for the other.
+/// Interval at which the thread alternates between waiting for data and for commands.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// How long connecting and writing may take.
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// AirDC++'s own delay before it connects again, counted from the last sign of life (`Client::connect`).
 const RECONNECT_SECONDS: std::ops::Range<u64> = 120..180;
 
-/// The silence after which AirDC++ sends an empty line.
+/// The idle time after which AirDC++ sends an empty line.
 const KEEP_ALIVE: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(super) struct Worker {
     orders: Receiver<Order>,
     udp: Option<UdpSocket>,
     last_activity: Instant,
-    /// Orders that came before the client was logged in, and are carried out afterwards.
+    /// Commands that arrived before the login, to be run after it.
     waiting: Vec<Order>,
     token: u64,
 }
@@ -148,7 +148,7 @@ impl Worker {
                 Err(end) => return end,
             }
             if !out.is_empty() {
-                // What the socket does not take in time stays in `out` for the next round.
+                // Data that the socket does not accept in time stays in `out` for the next iteration.
                 if write(&mut *stream, &mut out).is_err() {
                     self.view().lost();
                     return End::Lost;
@@ -181,7 +181,7 @@ impl Worker {
         }
     }
 
-    /// Handles the whole lines that have come; true when the client leaves.
+    /// Handles the complete lines received so far. Returns true if the client disconnects.
     fn read_lines(&mut self, unread: &mut Vec<u8>, out: &mut Vec<u8>) -> bool {
         let Some(end) = unread.iter().rposition(|byte| *byte == b'\n') else {
             if self.last_activity.elapsed() > KEEP_ALIVE {
@@ -257,7 +257,7 @@ impl Worker {
             Order::Say(text) => vec![format!("BMSG {sid} {}", escape(&text))],
             Order::Tell { nick, text } => {
                 let to = self.view().user(&nick).map(|user| user.sid.clone());
-                // Nothing is sent when nobody of that nick is on the hub.
+                // Nothing is sent if no user has that nick.
                 to.map(|to| format!("EMSG {sid} {to} {} PM{sid}", escape(&text)))
                     .into_iter()
                     .collect()
@@ -279,7 +279,7 @@ impl Worker {
         }
     }
 
-    /// Waits until it is time to come back; false when the client is stopped before.
+    /// Waits until it is time to reconnect. Returns false if the client is stopped first.
     fn rest(&mut self) -> bool {
         let back = self.view().back;
         let (since, delay) = match back {

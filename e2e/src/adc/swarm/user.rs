@@ -1,4 +1,4 @@
-//! One user of the swarm: a socket, and as much of ADC as getting in needs.
+//! One user of the swarm: a socket, and just enough ADC to log in.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
@@ -15,20 +15,20 @@ use super::super::Identity;
 /// Bytes of a SID in base32.
 const SID_BYTES: usize = 4;
 
-/// How far the login of a user is.
+/// The login state of a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Not connected.
     Away,
     /// Its connection is being made.
     Connecting,
-    /// It has said who it is, and waits for its own INF.
+    /// It has sent its INF, and waits for the hub to echo it.
     Identifying,
     /// It is logged in: its own INF has come.
     Normal,
 }
 
-/// What the hub said to the user itself.
+/// What a received batch of lines means for the user's own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Heard {
     /// Nothing of importance.
@@ -44,7 +44,7 @@ pub(super) struct User {
     socket: Option<TcpStream>,
     pub(super) phase: Phase,
     sid: String,
-    /// The part of a line that has come without its end.
+    /// The incomplete last line.
     rest: Vec<u8>,
     unsent: Vec<u8>,
     pub(super) reads: bool,
@@ -70,7 +70,7 @@ impl User {
         &self.sid
     }
 
-    /// Begins a connection from an address that is this user's own.
+    /// Starts connecting from this user's own loopback address.
     pub(super) fn connect(&mut self, to: SocketAddr, epoll: &OwnedFd, key: usize) -> anyhow::Result<()> {
         let socket =
             Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).context("making a socket")?;
@@ -110,7 +110,7 @@ impl User {
         self.sid.clear();
     }
 
-    /// Tells the kernel what this user waits for.
+    /// Updates the user's epoll interest.
     pub(super) fn watch(&self, epoll: &OwnedFd, key: usize) -> rustix::io::Result<()> {
         let Some(socket) = &self.socket else { return Ok(()) };
         let mut flags = EventFlags::empty();
@@ -163,7 +163,7 @@ impl User {
                 Err(error) => return Err(error),
             }
         }
-        // Most users send seldom: thousands of empty buffers are memory, too.
+        // Free the buffer: most users rarely send, and thousands of empty buffers add up.
         self.unsent = Vec::new();
         Ok(())
     }
@@ -175,7 +175,7 @@ impl User {
         }
     }
 
-    /// Handles what has come: `each` is told every line, `answers` takes what is to be sent.
+    /// Handles received data. `each` is called for every line, and replies are appended to `answers`.
     pub(super) fn take(
         &mut self,
         mut bytes: &[u8],
@@ -236,7 +236,7 @@ impl User {
     }
 }
 
-/// The seconds after which the hub wants the user back; one when it does not say.
+/// The reconnect delay in seconds that the hub demands, or 1 if it names none.
 fn pause(line: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(line);
     let value = text.split(' ').find_map(|param| param.strip_prefix("TL"));

@@ -1,5 +1,4 @@
-//! A thousand users come, talk, search and go on a hub of three members, for ten minutes: see
-//! `e2e::adc::churn`.
+//! A thousand users join, chat, search and leave on a hub of three members for ten minutes. See `e2e::adc::churn`.
 
 use std::time::Duration;
 
@@ -10,14 +9,13 @@ use e2e::adc::unlimited;
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 
-/// Lets users come and go on a hub, and checks that the members agree on who is left and keep nothing of the
-/// others.
+/// Makes users join and leave a hub, and checks that the members agree on the user list and leak no state.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Number of users.
     #[arg(long, default_value_t = 1_000)]
     users: usize,
-    /// Seconds for which they come and go.
+    /// Duration in seconds.
     #[arg(long, default_value_t = 600)]
     seconds: u64,
     /// How often the leader is killed meanwhile.
@@ -33,7 +31,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     raise_limit_of_files(arguments.users)?;
     let group = Group::start_with(GroupOptions {
         service: ServiceKind::Adc,
-        // The crowd is random: a user may talk more than a person would, so there are no limits.
+        // Disable the flood limits, because a random user may chat more than a person would.
         adc_options: Some(unlimited(0)),
         ..GroupOptions::default()
     })?;

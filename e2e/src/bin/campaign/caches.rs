@@ -1,4 +1,5 @@
-//! A cache behind a bad line, for long: it serves all along, catches up after each outage, and what that costs is counted.
+//! A long run of an edge cache behind a lossy WAN link. It must keep serving and catch up after each outage. The
+//! traffic is counted.
 
 use std::time::Duration;
 
@@ -11,33 +12,33 @@ use e2e::line::{BadLine, Passed, Quality};
 use e2e::machines::Machines;
 use e2e::namespace::apart;
 
-/// Cuts the line of a cache again and again while files change.
+/// Takes the WAN link of an edge cache down several times while files change.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// How often the line is cut, each time in the middle of a new file.
+    /// Number of outages, each in the middle of fetching a new file.
     #[arg(long, default_value_t = 3)]
     outages: u64,
-    /// For how long.
+    /// Length of each outage in seconds.
     #[arg(long, default_value_t = 120)]
     outage_seconds: u64,
     /// Size of each new file in MiB.
     #[arg(long, default_value_t = 8)]
     mib: usize,
-    /// The part of packets that is lost, in each direction.
+    /// Fraction of packets that is lost in each direction.
     #[arg(long, default_value_t = 0.05)]
     loss: f64,
-    /// How long a packet and its answer travel together.
+    /// Round-trip time of the link in milliseconds.
     #[arg(long, default_value_t = 200)]
     delay_ms: u64,
 }
 
-/// The machine behind the line. The others are the members.
+/// The machine behind the WAN link. The others are the members.
 const CACHE: usize = 4;
 
-/// No line is slower than this, in bytes a second.
+/// The lowest throughput that timeouts allow for, in bytes per second.
 const RATE_MIN: u64 = 10_000;
 
-/// How long the idle line is watched.
+/// How long the traffic of the idle link is measured.
 const IDLE: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -103,8 +104,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     })
 }
 
-/// Cuts the line for some time when a third of the file `next` has come, which takes the place of `present`. Gives the number
-/// of downloads meanwhile, none of which may fail.
+/// Takes the link down for a while once a third of the file `next`, which replaces `present`, has arrived. Returns the
+/// number of downloads during the outage, none of which may fail.
 fn cut_in_the_middle(
     machines: &Machines,
     line: &BadLine,

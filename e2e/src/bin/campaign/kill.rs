@@ -1,5 +1,5 @@
-//! The leader is killed again and again under load. No acknowledged change may be lost, no two leaders may
-//! serve at once, memory must not grow.
+//! Kills the leader many times under load. No acknowledged change may be lost, no two leaders may serve at once, and
+//! memory must not grow.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,15 +27,14 @@ pub(crate) struct Arguments {
     seed: Option<u64>,
 }
 
-/// One change that the load asked for.
+/// One change that the load requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
     Put(u64),
     Remove,
 }
 
-/// What is known of one name: the last acknowledged change, and
-/// the changes asked for since, whose fate is open.
+/// The possible states of one file: the last acknowledged change, and later changes whose outcome is unknown.
 #[derive(Debug, Default)]
 struct Known {
     acknowledged: Option<Change>,
@@ -54,7 +53,7 @@ struct Load {
     stop: AtomicBool,
 }
 
-/// Every so many kills the member loses its disk, and every so many all members die at once.
+/// Intervals, in kills, at which the killed member also loses its disk, and at which all members die at once.
 const EMPTY_DISK_EVERY: u32 = 10;
 const ALL_AT_ONCE_EVERY: u32 = 25;
 
@@ -65,11 +64,11 @@ const DOWNLOADED_BYTES: usize = MIB;
 /// Names that are written over and over, beside the names that are written once.
 const OVERWRITTEN_NAMES: u64 = 8;
 
-/// How long one download may take: curl repeats itself after 72 s.
+/// Timeout of one download. curl retransmits only after 72 s.
 const DOWNLOAD_WITHIN: Duration = Duration::from_secs(150);
 
-/// What memory may grow by between the first and the last part of the campaign: allocators keep some, the
-/// store holds a row for every file.
+/// Allowed memory growth between the start and the end of the campaign. Allocators retain some, and the store has a row
+/// for every file.
 const GROWTH_BYTES_MAX: u64 = 48 << 20;
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -95,7 +94,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         load.stop.store(true, Ordering::Relaxed);
         killed
     });
-    // All checks, also when one failed: a campaign takes long, and must not end without saying what it found.
+    // Run all checks even if one fails, so that a long campaign reports everything that it found.
     let ready = group.all_ready().map(drop);
     let kills = load.kills.load(Ordering::Relaxed);
     let checks = [
@@ -119,7 +118,7 @@ fn kill_leaders(group: &Group, load: &Load, kills: u32, seed: u64) -> anyhow::Re
         group.all_ready().with_context(|| format!("before kill {kill}"))?;
         let broken = load.broken.lock().unwrap_or_else(PoisonError::into_inner).clone();
         ensure!(broken.is_empty(), "before kill {kill}: {}", broken.join("; "));
-        // The load decides when: a random number of changes later.
+        // Kill after a random number of further changes.
         await_changes(load, rng.random_range(0..4))?;
         let how = if kill % ALL_AT_ONCE_EVERY == 0 {
             group.kill_all_members()?;
@@ -241,7 +240,7 @@ fn download_again_and_again(group: &Group, load: &Load, client: Client, seed: u6
     }
 }
 
-/// Every name holds what was acknowledged last, or one of the changes asked for since.
+/// Checks that every file has its last acknowledged content, or that of a change requested since.
 fn check_files(group: &Group, load: &Load) -> anyhow::Result<()> {
     let files: BTreeMap<String, String> = group
         .ls()?

@@ -1,5 +1,4 @@
-//! A key-value group under faults and load, group after group, each
-//! with a seed of its own; every history is checked.
+//! Runs a series of key-value groups under faults and load, each with its own seed, and checks every history.
 
 use std::collections::BTreeMap;
 
@@ -25,11 +24,11 @@ pub(crate) struct Arguments {
     clients: u64,
 }
 
-/// A group with fewer operations for each fault has checked nothing.
+/// With fewer operations per fault, the run is too thin to prove anything.
 const OPERATIONS_A_FAULT_MIN: usize = 20;
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
-    // Far below the largest number, since it is counted up.
+    // Stay far below `u64::MAX`, since the seed is incremented.
     let seed = arguments.seed.unwrap_or_else(|| rand::random::<u64>() >> 8);
     let mut total = Summary::default();
     for group in 0..arguments.groups {

@@ -1,5 +1,5 @@
-//! Groups on machines of their own, again and again: each founding makes one group, whoever is killed in the middle, and
-//! each download through the address that follows the leader ends with the identical file, however the leader is lost.
+//! Campaigns on emulated machines. Each bootstrap must yield exactly one group, whichever machine is killed during it.
+//! Each download from the virtual IP must end with an identical file, however the leader fails.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use e2e::namespace::apart;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Founds groups, and loses leaders.
+/// Bootstraps groups on emulated machines, and fails their leaders during downloads and network boots.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// How many groups are founded.
+    /// Number of groups to bootstrap.
     #[arg(long, alias = "foundings", default_value_t = 100)]
     bootstraps: u32,
-    /// How often the leader is lost in each way.
+    /// Number of failovers during a download, for each kind of leader failure.
     #[arg(long, default_value_t = 50)]
     losses: u32,
-    /// How often a machine boots while the leader is lost in each way, by UEFI and by GRUB in turn.
+    /// Number of network boots for each kind of leader failure, alternating between UEFI and GRUB.
     #[arg(long, default_value_t = 50)]
     boots: u32,
     /// Seed of all random choices; by default a random one, which is printed.
@@ -34,10 +34,10 @@ pub(crate) struct Arguments {
 /// All machines, by their numbers.
 const ALL: [usize; 3] = [1, 2, 3];
 
-/// The address that follows the leader.
+/// The group's virtual IP.
 const ADDRESS: &str = "10.0.0.100";
 
-/// A founding takes less than this, so that a machine is killed before, during or after it.
+/// A bootstrap takes less than this, so a machine is killed before, during or after it.
 const KILLED_WITHIN_MS: u64 = 1500;
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     })
 }
 
-/// Starts three machines at random moments, and kills one in the middle.
+/// Starts three machines at random moments, and kills one during the bootstrap.
 fn found(machines: &mut Machines, line: &[&str], random: &mut StdRng) -> anyhow::Result<()> {
     machines.begin_anew()?;
     for number in ALL {
@@ -90,7 +90,7 @@ fn found(machines: &mut Machines, line: &[&str], random: &mut StdRng) -> anyhow:
     Ok(())
 }
 
-/// Loses the leader again and again, in each way, while a file is downloaded.
+/// Fails the leader `times` times in each way while a file is downloaded.
 fn lose(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()> {
     let leader = machines.leader(&ALL, ALL.len())?;
     let content = random_bytes(1, 11 * MIB);
@@ -109,7 +109,7 @@ fn lose(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()
     Ok(())
 }
 
-/// Boots machines by UEFI's own client and by GRUB in turn, and loses the leader in the middle, in each way.
+/// Boots machines alternately with UEFI's PXE client and GRUB, and fails the leader halfway, in each way.
 fn boot(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()> {
     let mut failed = 0;
     for how in Loss::ALL {

@@ -20,9 +20,9 @@ use rustix::process::Signal;
 /// them in turn, as a package manager would do.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// The agent that the groups begin with.
+    /// The agent binary to upgrade from.
     from: PathBuf,
-    /// The agent that they end with.
+    /// The agent binary to upgrade to.
     to: PathBuf,
 }
 
