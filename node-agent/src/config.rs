@@ -336,7 +336,9 @@ mod tests {
         );
         check(
             &with(r#""dataDir":"d""#, r#""dataDir":"d","addresses":["10.0.0.100"]"#),
-            expect!["field addresses: `10.0.0.100` is no address with its prefix, such as 10.0.0.100/24"],
+            expect![
+                "field addresses: `10.0.0.100` is not an IP address with a prefix length, such as 10.0.0.100/24"
+            ],
         );
         check(
             &with(r#""dataDir":"d""#, r#""dataDir":"d","drainSeconds":999999"#),

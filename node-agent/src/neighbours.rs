@@ -398,7 +398,7 @@ mod tests {
         };
         assert_eq!(
             serde_json::to_string(&shown(&view)).unwrap(),
-            r#"{"members":[{"name":"a","address":"127.0.0.1:7401","state":"up","phi":0.0,"silentMs":1500},{"name":"b","address":"127.0.0.1:7401","state":"suspected","phi":9.13,"silentMs":1500}],"agreed":false,"troubles":["a does not hear c, though c hears a","127.0.0.2 has another secret than this machine"]}"#
+            r#"{"members":[{"name":"a","address":"127.0.0.1:7401","state":"up","phi":0.0,"silentMs":1500},{"name":"b","address":"127.0.0.1:7401","state":"suspected","phi":9.13,"silentMs":1500}],"agreed":false,"troubles":["c cannot reach a, though a can reach c","127.0.0.2 has another secret than this machine"]}"#
         );
     }
 

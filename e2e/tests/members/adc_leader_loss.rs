@@ -84,7 +84,7 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
         .unwrap();
     ann.expect("a line to one", |line| line.contains(" psst "))
         .unwrap();
-    // A new user comes in.
+    // A new user logs in.
     let new = AdcUser::log_in(ports[living[0]], &AdcIdentity::new("new")).unwrap();
     assert_eq!(new.sid_of("bob"), Some(bob_sid.as_str()));
     // The dead member's user comes back elsewhere to its SID; nobody sees it quit or join.

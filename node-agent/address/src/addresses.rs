@@ -1,13 +1,13 @@
-//! Pure: the addresses of a group, checked once.
+//! Pure: the validated virtual IPs of a group.
 
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Most addresses of a group. Each is renewed four times a second.
+/// Maximum number of virtual IPs per group. Each is renewed four times a second.
 pub const ADDRESSES_MAX: usize = 8;
 
-/// Addresses that the leader's machine holds, IPv4 and IPv6, each with the length of its network's prefix.
+/// The virtual IPs that the leader's machine holds: IPv4 or IPv6 addresses with their prefix lengths.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
     networks: Vec<IpNet>,
@@ -15,38 +15,39 @@ pub struct Addresses {
     has_own_hardware: bool,
 }
 
-/// Why these cannot be the addresses of a group.
+/// Why a list of virtual IPs is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAddresses {
-    /// Some other text, or an address alone.
-    #[error("`{0}` is no address with its prefix, such as 10.0.0.100/24")]
+    /// The text is not an address with a prefix length.
+    #[error("`{0}` is not an IP address with a prefix length, such as 10.0.0.100/24")]
     NoAddress(String),
-    /// More than [`ADDRESSES_MAX`].
+    /// There are more than [`ADDRESSES_MAX`] addresses.
     #[error("{0} addresses are too many: a group has at most {ADDRESSES_MAX}")]
     TooMany(usize),
-    /// The same address stands there twice, perhaps with different networks.
+    /// The same address is listed twice, possibly with different prefix lengths.
     #[error("{0} is given twice")]
     Twice(IpAddr),
     /// An unspecified, loopback, multicast or broadcast address.
-    #[error("{0} cannot be the address of one machine in a network")]
+    #[error("{0} cannot be a virtual IP: it is not a unicast address of a network")]
     NotOfOneMachine(IpAddr),
-    /// The first address of a network, which stands for the network.
+    /// The network address: the first address of a subnet.
     #[error("{0} is a whole network: give one address of it, with the same prefix length")]
     Network(IpNet),
-    /// The last address of an IPv4 network, which reaches all of its machines.
+    /// The broadcast address: the last address of an IPv4 subnet.
     #[error("{0} is the broadcast address of its network: give another address of it")]
     Broadcast(IpNet),
 }
 
 impl Addresses {
-    /// Without `interface`, each address goes to the interface that has another address in the same network.
+    /// Validates the virtual IPs. Without `interface`, each goes to the interface that has another address in the same
+    /// subnet.
     ///
-    /// With it, that interface gets them all, whatever networks it has. If it has none of an IPv4 address,
-    /// Linux takes later addresses of that network for less important ones. It removes them together with
-    /// ours, unless the interface's `promote_secondaries` is set (ip-sysctl).
+    /// With `interface`, that interface gets all of them. If it has no other IPv4 address in the subnet, Linux treats
+    /// addresses added later as secondary. It removes them together with the virtual IP, unless the interface's
+    /// `promote_secondaries` is set (ip-sysctl).
     ///
     /// # Errors
-    /// When there are too many, or one cannot be held by a machine.
+    /// When there are too many addresses, or one cannot be assigned to a host.
     pub fn try_new(networks: Vec<IpNet>, interface: Option<String>) -> Result<Self, InvalidAddresses> {
         if networks.len() > ADDRESSES_MAX {
             return Err(InvalidAddresses::TooMany(networks.len()));
@@ -65,9 +66,8 @@ impl Addresses {
         })
     }
 
-    /// With `own`, each IPv4 address has a hardware address of its own, which moves with it from machine to machine. Some
-    /// clients do not hear of another one while they receive a file. Many wireless networks, and hosts of virtual machines,
-    /// do not let such addresses pass.
+    /// With `own`, each IPv4 virtual IP gets a virtual MAC address that moves with it. Some clients ignore ARP updates
+    /// during a download. Many wireless networks and hypervisors block such MAC addresses.
     #[must_use]
     pub fn with_own_hardware(self, own: bool) -> Self {
         Self {
@@ -76,10 +76,10 @@ impl Addresses {
         }
     }
 
-    /// Reads addresses such as `10.0.0.100/24`. For the rest, see [`Self::try_new`].
+    /// Parses addresses such as `10.0.0.100/24`, and validates them like [`Self::try_new`].
     ///
     /// # Errors
-    /// When one is no address with its prefix, and as [`Self::try_new`] does.
+    /// When one is not an address with a prefix length, and as [`Self::try_new`].
     pub fn parse(addresses: &[String], interface: Option<String>) -> Result<Self, InvalidAddresses> {
         let networks = addresses.iter().map(|text| {
             let network = text.trim().parse();
@@ -88,19 +88,19 @@ impl Addresses {
         Self::try_new(networks.collect::<Result<_, _>>()?, interface)
     }
 
-    /// The addresses with their networks, as they were given.
+    /// The virtual IPs with their prefix lengths, in the configured order.
     #[must_use]
     pub fn networks(&self) -> &[IpNet] {
         &self.networks
     }
 
-    /// Whether each IPv4 address has a hardware address of its own.
+    /// Whether each IPv4 virtual IP has a virtual MAC address.
     #[must_use]
     pub fn has_own_hardware(&self) -> bool {
         self.has_own_hardware
     }
 
-    /// The interface that was named for them.
+    /// The configured interface, if any.
     #[must_use]
     pub fn interface(&self) -> Option<&str> {
         self.interface.as_deref()
@@ -113,11 +113,11 @@ fn check(network: IpNet) -> Result<(), InvalidAddresses> {
     if address.is_unspecified() || address.is_loopback() || address.is_multicast() || is_broadcast {
         return Err(InvalidAddresses::NotOfOneMachine(address));
     }
-    // Networks of one or two addresses spare none for themselves (RFC 3021, RFC 6164).
+    // Subnets of one or two addresses reserve no network or broadcast address (RFC 3021, RFC 6164).
     if network.max_prefix_len() - network.prefix_len() <= 1 {
         return Ok(());
     }
-    // Of IPv6, this is the anycast address of the network's routers (RFC 4291 §2.6.1).
+    // In IPv6, the first address is the subnet-router anycast address (RFC 4291 §2.6.1).
     if address == network.network() {
         return Err(InvalidAddresses::Network(network));
     }

@@ -1,10 +1,10 @@
-//! Pure: what neighbours are told when an address has a new machine, and when. Without it, they would go on
-//! sending to the old one for a minute or longer.
+//! Pure: gratuitous ARP and unsolicited neighbour advertisements after a virtual IP has moved, and their schedule.
+//! Without them, neighbours would keep sending to the old machine for a minute or longer.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
-/// Pauses between the first ARP announcements: each may get lost.
+/// Delays between the first ARP announcements. There are several because each may be lost.
 const ARP_PAUSES: [Duration; 4] = [
     Duration::from_millis(100),
     Duration::from_millis(200),
@@ -12,14 +12,14 @@ const ARP_PAUSES: [Duration; 4] = [
     Duration::from_secs(1),
 ];
 
-/// The same for IPv6: three at most in short order, and a second between them (RFC 4861 §7.2.6, §10).
+/// Delays between the first IPv6 neighbour advertisements: at most three, a second apart (RFC 4861 §7.2.6, §10).
 const ADVERTISEMENT_PAUSES: [Duration; 2] = [Duration::from_secs(1); 2];
 
-/// Pause between all later ones. A machine that was paused may, when it goes on, answer for the address until
-/// it hears of the new leader. This tells those who believed it.
+/// Interval of all later announcements. A paused machine that resumes may respond for the virtual IP until it learns of
+/// the new leader, so its neighbours need correcting.
 const LATER: Duration = Duration::from_secs(10);
 
-/// When an address is announced next.
+/// Announcement schedule of one virtual IP.
 #[derive(Debug)]
 pub(crate) struct Announcing {
     sent: usize,
@@ -27,7 +27,7 @@ pub(crate) struct Announcing {
 }
 
 impl Announcing {
-    /// For an address that this machine has since `now`.
+    /// Starts the schedule for a virtual IP that this machine acquired at `now`.
     pub(crate) fn new(now: Instant) -> Self {
         Self { sent: 0, next: now }
     }
@@ -47,11 +47,12 @@ impl Announcing {
     }
 }
 
-/// An ARP announcement (RFC 5227 §1.1) with its Ethernet header: a request for the own address, to all.
+/// Builds an ARP announcement (RFC 5227 §1.1) with its Ethernet header: a broadcast request for the sender's own
+/// address.
 ///
 /// ```text
-/// 0                 6          12          14                22         28     32              38
-/// | ff:ff:ff:ff:ff:ff | hardware | type=ARP | request, sizes | hardware | address | 0 (6 bytes) | address |
+/// 0                   6     12         14               22    28        32            38
+/// | ff:ff:ff:ff:ff:ff | MAC | type=ARP | request, sizes | MAC | address | 0 (6 bytes) | address |
 /// ```
 pub(crate) fn arp(address: Ipv4Addr, hardware: [u8; 6]) -> [u8; 42] {
     let mut frame = [0; 42];
@@ -65,11 +66,11 @@ pub(crate) fn arp(address: Ipv4Addr, hardware: [u8; 6]) -> [u8; 42] {
     frame
 }
 
-/// An unsolicited neighbour advertisement (RFC 4861 §4.4). The kernel fills in the checksum.
+/// Builds an unsolicited neighbour advertisement (RFC 4861 §4.4). The kernel fills in the checksum.
 ///
 /// ```text
-/// 0         1        2            4           8         24         25           26
-/// | type=136 | code=0 | checksum=0 | O=override | address | option=2 | length=1 (8 bytes) | hardware |
+/// 0          1        2            4            8         24         25                   26
+/// | type=136 | code=0 | checksum=0 | O=override | address | option=2 | length=1 (8 bytes) | MAC |
 /// ```
 pub(crate) fn advertisement(address: Ipv6Addr, hardware: [u8; 6]) -> [u8; 32] {
     let mut message = [0; 32];
@@ -87,7 +88,7 @@ mod tests {
 
     const HARDWARE: [u8; 6] = [2, 0, 0, 0, 0, 7];
 
-    /// When the first announcements of an address leave, in milliseconds after this machine got it.
+    /// Returns the times of the first announcements, in milliseconds after this machine acquired the address.
     #[expect(clippy::disallowed_methods, reason = "only differences are used")]
     fn times(address: &str) -> Vec<u128> {
         let start = Instant::now();
@@ -100,7 +101,7 @@ mod tests {
         times.collect()
     }
 
-    /// Some come later than 1.3 s: until then the old machine may have answered for the address.
+    /// Some announcements must come after 1.3 s, because the old machine may respond for the address until then.
     #[test]
     fn announcements_are_repeated() {
         assert_eq!(times("10.0.0.100"), [0, 100, 300, 1000, 2000, 12_000, 22_000]);

@@ -44,7 +44,7 @@ pub(crate) enum Step {
 }
 
 impl Probing {
-    /// For an address that this machine has since `now`.
+    /// Starts probing for a virtual IP that this machine acquired at `now`.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             due: now + FIRST_PROBE,

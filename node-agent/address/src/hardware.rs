@@ -1,25 +1,25 @@
-//! Pure: a hardware address that moves with an IPv4 address from machine to machine.
+//! Pure: the virtual MAC address that moves with an IPv4 virtual IP.
 //!
-//! Some clients, GRUB among them, ask once for the hardware address of their server, and do not hear of another one
-//! until they have a file. They go on if the next leader's machine has the same.
+//! Some clients, such as GRUB, resolve their server's MAC address once and ignore ARP updates until the download ends.
+//! They survive a failover only if the new leader's machine has the same MAC address.
 
 use std::net::Ipv4Addr;
 
-/// An interface for one address, with a hardware address of its own.
+/// A macvlan interface that carries one virtual IP and its virtual MAC address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OwnInterface {
-    /// At most 15 bytes, as Linux has it.
+    /// Interface name, within Linux's limit of 15 bytes.
     pub(crate) name: String,
     pub(crate) hardware: [u8; 6],
 }
 
 impl OwnInterface {
-    /// The same on each machine. No two addresses of a network have the same.
+    /// Derives the interface from the address, so it is the same on every machine and unique in the network.
     pub(crate) fn of(address: Ipv4Addr) -> Self {
         let [first, second, third, fourth] = address.octets();
         Self {
             name: format!("vmac-{:08x}", u32::from(address)),
-            // The 2 says that no manufacturer has given it (IEEE 802, locally administered).
+            // The leading 0x02 marks a locally administered MAC address (IEEE 802).
             hardware: [0x02, 0x51, first, second, third, fourth],
         }
     }

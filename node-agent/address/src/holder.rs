@@ -1,5 +1,5 @@
-//! The thread that holds the addresses. They have one of their own for two reasons: a busy service must not
-//! delay a renewal, and a change can block for long, since Linux makes one change to the network at a time.
+//! The thread that holds the virtual IPs. It is a dedicated thread because a busy service must not delay a renewal, and
+//! because a change can block for long: Linux serializes network changes.
 
 use std::net::IpAddr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -22,10 +22,11 @@ use crate::plan::{Interface, Machine, Obstacle, left_over, plan};
 /// (`ADDRCONF_TIMER_FUZZ_MINUS`), so the thread may be 0.7 s late.
 const RENEWAL: Duration = Duration::from_millis(250);
 
-/// After so long a look at the machine, the kernel may have removed an address that was seen: it is looked for again.
+/// If reading the machine's state took this long, the kernel may have expired an address meanwhile, so the state is
+/// read again.
 const STOOD_STILL: Duration = Duration::from_millis(500);
 
-/// Time between two looks at a lease that a new leader does not have yet. It gets it within milliseconds.
+/// Polling interval while a new leader waits for its leader lease, which takes milliseconds.
 const LEASE_LOOK: Duration = Duration::from_millis(50);
 
 pub(crate) struct Holder<MayHold> {
@@ -34,17 +35,17 @@ pub(crate) struct Holder<MayHold> {
     may_hold: MayHold,
     reports: Reports,
     followed: Vec<Followed>,
-    /// In which term the addresses were put or renewed last.
+    /// Raft term in which the virtual IPs were last added or renewed.
     term: Option<u64>,
-    /// The machine has none of the addresses: neither from this member nor from one that was killed.
+    /// Whether the machine is known to hold no virtual IP, neither from this process nor from a killed one.
     is_released: bool,
-    /// What went wrong last time, and is logged: two for each address at most.
+    /// Errors of the last attempt, which are already logged: at most two per address.
     known: Vec<String>,
-    /// Why this machine could not take an address last time.
+    /// Why this machine could not acquire a virtual IP in the last attempt.
     untaken: Option<String>,
 }
 
-/// One of the addresses.
+/// State of one virtual IP.
 struct Followed {
     network: IpNet,
     held: Option<Held>,
@@ -53,7 +54,7 @@ struct Followed {
 struct Held {
     interface: Interface,
     announcing: Announcing,
-    /// Why neighbours may not know of the address.
+    /// Why the last announcement of the address failed.
     unannounced: Option<Obstacle>,
     probing: Probing,
     /// The probe whose responses are being collected.
@@ -85,7 +86,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         }
     }
 
-    /// Holds the addresses until the sender of `told` is gone. Until then it tells of each change of leader.
+    /// Manages the virtual IPs until the sender of `told` is dropped. The sender signals each change of leader.
     pub(crate) fn run(mut self, told: &Receiver<()>) {
         loop {
             let woken = match self.look() {
@@ -99,7 +100,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         }
     }
 
-    /// Does what is due. Returns when to look again; none: when leadership changes.
+    /// Does the work that is due. Returns the time until the next run, or `None` to wait for a change of leader.
     fn look(&mut self) -> Option<Duration> {
         let pause = self.hold();
         if pause.is_none() {
@@ -124,9 +125,10 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         );
     }
 
-    /// Puts, renews and announces the addresses. Returns when to do it again; none if this member may not.
+    /// Adds, renews and announces the virtual IPs. Returns the time until the next run, or `None` if this member may
+    /// not hold them.
     ///
-    /// It asks before each step: an announcement by a process that stood still meanwhile would draw the
+    /// It checks the lease before each step, because an announcement from a process that stalled meanwhile would draw
     /// clients away from the new leader.
     fn hold(&mut self) -> Option<Duration> {
         let may_hold = || (self.may_hold)().then_some(());
@@ -134,7 +136,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         self.is_released = false;
         let term = *self.leads.borrow();
         if std::mem::replace(&mut self.term, term) != term {
-            // Another member may have led in between, and have told the neighbours.
+            // Another member may have led in between and announced the addresses.
             self.followed.iter_mut().for_each(|followed| followed.held = None);
         }
         let mut obstacles = Vec::new();
@@ -173,7 +175,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         for new in all.iter().filter(|obstacle| !self.known.contains(obstacle)) {
             warn!(
                 error = new,
-                "clients may not reach the leader at its address; it is tried again"
+                "clients may be unable to reach the leader at its virtual IP; retrying"
             );
         }
         self.known = all;
@@ -181,7 +183,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         Some(next.map_or(RENEWAL, |next| next.saturating_duration_since(now()).min(RENEWAL)))
     }
 
-    /// Takes all of the addresses from this machine, also what a killed process has left.
+    /// Removes all virtual IPs from this machine, including those left by a killed process.
     fn release(&mut self) {
         if std::mem::replace(&mut self.is_released, true) {
             return;
@@ -194,7 +196,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         }
         for followed in &mut self.followed {
             if followed.held.take().is_some() {
-                info!(address = %followed.network, "this machine gave up an address of the group");
+                info!(address = %followed.network, "this machine released a virtual IP");
             }
         }
         self.known.clear();
@@ -214,7 +216,8 @@ impl Followed {
             _ => plan.interface.clone(),
         };
         kernel.put(self.network, &interface, &plan)?;
-        // Each time, since programs that manage the network remove rules of others. Clients are served without it, too.
+        // Add the rule on every renewal, because network managers remove foreign rules. A failure is harmless to normal
+        // service.
         kernel.hush(self.network.addr()).ok();
         let address = self.network;
         if let Some(held) = before {
@@ -225,10 +228,10 @@ impl Followed {
             warn!(
                 %address,
                 interface = interface.name,
-                "an address of the group is there again: this process stood still, or somebody removed it"
+                "added a virtual IP again: this process had stalled, or another process removed it"
             );
         } else {
-            info!(%address, interface = interface.name, "this machine has an address of the group");
+            info!(%address, interface = interface.name, "this machine acquired a virtual IP");
         }
         self.held = Some(Held {
             interface,
@@ -274,7 +277,7 @@ fn look_around(addresses: &Addresses) -> Result<(Kernel, Machine), Obstacle> {
     Ok((kernel, machine))
 }
 
-/// Tries to remove all of them, wherever they are, and returns the first error.
+/// Tries to remove all addresses from whichever interface has them, and returns the first error.
 fn remove(addresses: &[IpNet]) -> Result<(), Obstacle> {
     let mut kernel = Kernel::open()?;
     for address in addresses {
@@ -288,7 +291,7 @@ fn remove(addresses: &[IpNet]) -> Result<(), Obstacle> {
         .map(|present| kernel.remove(present));
     let removed = removed.fold(Ok(()), Result::and);
     for address in addresses {
-        // Alone, it harms nobody.
+        // A rule that stays behind without its address is harmless.
         kernel.unhush(address.addr()).ok();
     }
     removed

@@ -1,5 +1,5 @@
-//! What this crate asks of Linux: addresses over rtnetlink (rtnetlink(7)), and raw sockets for announcements.
-//! It decides nothing.
+//! The Linux interface of this crate: rtnetlink for addresses (rtnetlink(7)), and raw sockets for announcements. It
+//! contains no policy.
 
 mod interfaces;
 mod probe;
@@ -28,25 +28,25 @@ use crate::announcement::{advertisement, arp};
 use crate::plan::{Interface, LIFETIME_SECONDS, Machine, Obstacle, Plan, Present};
 pub(crate) use probe::Probe;
 
-/// Longest wait for an answer. Linux has it ready when a request returns.
+/// Timeout for a netlink response. Linux normally has it ready when the request returns.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Linux sends lists in pieces of at most 32 KiB (`netlink_recvmsg`).
+/// Linux sends netlink dumps in chunks of at most 32 KiB (`netlink_recvmsg`).
 const PIECE_BYTES_MAX: usize = 32 * 1024;
 
-/// Most addresses of a machine that are looked at.
+/// Maximum number of addresses read from the machine.
 const PRESENT_MAX: usize = 4096;
 
-/// How often a list is read that changes meanwhile.
+/// Maximum number of attempts to read a dump that changes while it is read.
 const READS_MAX: usize = 3;
 
 /// `ARPHRD_ETHER` (linux/if_arp.h).
 const ETHERNET: u16 = 1;
 
-/// All machines of a link.
+/// The IPv6 all-nodes multicast address.
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// A conversation with the kernel about addresses. Short: a new one begins without answers to old requests.
+/// A short-lived rtnetlink socket. Opening a new one each time avoids stale responses to earlier requests.
 pub(crate) struct Kernel {
     socket: OwnedFd,
     sequence: u32,
@@ -59,7 +59,7 @@ impl Kernel {
                 AddressFamily::NETLINK,
                 SocketType::RAW,
                 SocketFlags::CLOEXEC,
-                // This is NETLINK_ROUTE.
+                // Protocol 0 is `NETLINK_ROUTE`.
                 None,
             )?;
             set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_WAIT_MAX))?;
@@ -100,14 +100,16 @@ impl Kernel {
                 return Ok(self.with_names(found));
             }
         }
-        Err(io::Error::other("they change all the time"))
+        Err(io::Error::other(
+            "the list changed during every attempt to read it",
+        ))
     }
 
     fn with_names(&self, found: Vec<(u32, IpNet, Option<u32>)>) -> Vec<Present> {
         let mut present: Vec<Present> = Vec::with_capacity(found.len());
         for (index, network, seconds) in found {
             let interface = match present.last() {
-                // The kernel goes from interface to interface.
+                // The kernel lists addresses grouped by interface.
                 Some(last) if last.interface.index == index => last.interface.clone(),
                 _ => match netdevice::index_to_name(&self.socket, index) {
                     Ok(name) => Interface { index, name },
@@ -124,7 +126,7 @@ impl Kernel {
         present
     }
 
-    /// Gives the interface the address as planned, or renews it there.
+    /// Adds the address to the planned interface, or renews it there.
     pub(crate) fn put(
         &mut self,
         network: IpNet,
@@ -133,18 +135,19 @@ impl Kernel {
     ) -> Result<(), Obstacle> {
         let mut flags = 0;
         if plan.own.is_some() {
-            // The way to the network leads through the interface below.
+            // The route to the subnet belongs to the parent interface.
             flags |= libc::IFA_F_NOPREFIXROUTE;
         }
         if network.addr().is_ipv6() {
-            // Usable at once, without waiting for another machine's objection: that one may still have it.
+            // Skip duplicate address detection: the old leader's machine may still have the address.
             flags |= libc::IFA_F_NODAD;
             if !plan.is_alone {
-                // Else the machine's own route to the network may get the lifetime of this address.
+                // Without this flag, the machine's own route to the subnet could expire with this address.
                 flags |= libc::IFA_F_NOPREFIXROUTE;
             }
         }
-        // Preferred for no time: IPv6 takes it for no connection of the machine's own (RFC 6724, rule 3).
+        // A preferred lifetime of 0 keeps IPv6 from using the address as the source of outgoing connections (RFC 6724,
+        // rule 3).
         let [preferred, created, updated] = [0; 3];
         let lifetime = [preferred, LIFETIME_SECONDS, created, updated];
         let more = vec![
@@ -154,7 +157,7 @@ impl Kernel {
                 lifetime.iter().flat_map(|word| word.to_ne_bytes()).collect(),
             ),
         ];
-        // Never replaces what was not seen: a person may have configured the address since.
+        // Replace only an address that was seen before: an administrator may have configured it in the meantime.
         let existing = if plan.is_there { NLM_F_REPLACE } else { NLM_F_EXCL };
         self.change(
             libc::RTM_NEWADDR,
@@ -165,7 +168,7 @@ impl Kernel {
         )
     }
 
-    /// Takes an address away. It may be gone already.
+    /// Removes an address. Succeeds if it is already gone.
     pub(crate) fn remove(&mut self, present: &Present) -> Result<(), Obstacle> {
         let removed = self.change(
             libc::RTM_DELADDR,
@@ -182,10 +185,10 @@ impl Kernel {
         }
     }
 
-    /// Whether this process may change addresses. Only the kernel knows: a process in a container can have
-    /// the capability, but not for this network.
+    /// Checks whether this process may change addresses. Only the kernel can tell: a process in a container can have
+    /// the capability, but not for this network namespace.
     pub(crate) fn may_change(&mut self, network: IpNet) -> Result<(), Obstacle> {
-        // No interface has the index 0. Linux looks for it after it has checked the permission.
+        // No interface has index 0, and Linux checks the permission before it looks the interface up.
         let nowhere = Present {
             interface: Interface {
                 index: 0,
@@ -218,8 +221,8 @@ impl Kernel {
         }
     }
 
-    /// Sends a request and hands each part of the answer to `take`. Returns whether the answer is whole: a
-    /// list is not if something changed while it was read.
+    /// Sends a request and passes each part of the response to `take`. Returns false if a dump was interrupted by a
+    /// concurrent change.
     fn ask(
         &mut self,
         kind: u16,
@@ -243,7 +246,7 @@ impl Kernel {
                 let message =
                     NetlinkMessage::<DefaultMessage>::deserialize(rest).map_err(io::Error::other)?;
                 let (header, payload) = message.into_parts();
-                // Messages begin at multiples of four bytes.
+                // Netlink messages are aligned to four bytes.
                 let length =
                     usize::try_from(header.length).map_or(rest.len(), |length| length.next_multiple_of(4));
                 rest = rest.get(length..).unwrap_or_default();
@@ -282,7 +285,8 @@ fn encode(network: IpNet, interface: u32, more: Vec<DefaultNla>) -> io::Result<V
     Ok(body)
 }
 
-/// Interface, address and remaining seconds (none: for good) of an `ifaddrmsg`; none for other families.
+/// Decodes an `ifaddrmsg` into interface index, address and remaining seconds (`None` if permanent). Returns `None` for
+/// other address families.
 fn decode(body: &[u8]) -> Option<(u32, IpNet, Option<u32>)> {
     let ([_family, prefix_length, _flags, _scope, interface @ ..], attributes) =
         body.split_first_chunk::<8>()?;
@@ -291,7 +295,7 @@ fn decode(body: &[u8]) -> Option<(u32, IpNet, Option<u32>)> {
         let value = attribute.value();
         match attribute.kind_bare() {
             libc::IFA_LOCAL => local = ip(value),
-            // The same, but for point-to-point links: there it is the other end.
+            // `IFA_ADDRESS` equals `IFA_LOCAL`, except on point-to-point links, where it is the remote end.
             libc::IFA_ADDRESS => address = ip(value),
             libc::IFA_CACHEINFO => seconds = value.get(4..).and_then(<[u8]>::first_chunk),
             _ => {}
@@ -316,7 +320,7 @@ fn is(error: &io::Error, errors: &[Errno]) -> bool {
     Errno::from_io_error(error).is_some_and(|error| errors.contains(&error))
 }
 
-/// Tells the neighbours on this interface that this machine has `address`.
+/// Announces to the neighbours on this interface that this machine has `address`.
 pub(crate) fn announce(address: IpAddr, interface: &Interface) -> Result<(), Obstacle> {
     let announced = announcing_socket(address).and_then(|socket| {
         let link = link(interface)?;
@@ -327,7 +331,7 @@ pub(crate) fn announce(address: IpAddr, interface: &Interface) -> Result<(), Obs
                 nix::sys::socket::sendto(socket.as_raw_fd(), &frame, &link, MsgFlags::empty())?;
             }
             IpAddr::V6(address) => {
-                // Neighbours believe only what no router has passed on (RFC 4861 §7.1.2).
+                // Neighbours accept only packets with hop limit 255, which no router has forwarded (RFC 4861 §7.1.2).
                 set_ipv6_multicast_hops(&socket, 255)?;
                 let all = SocketAddrV6::new(ALL_NODES, 0, 0, interface.index);
                 let message = advertisement(address, hardware);
@@ -358,10 +362,10 @@ fn announces_not(error: io::Error, address: IpAddr, interface: &Interface) -> Ob
     }
 }
 
-/// A socket for one announcement. A longer life would fill it with packets that nobody reads.
+/// Opens a socket for a single announcement. A long-lived one would fill up with unread packets.
 fn announcing_socket(address: IpAddr) -> io::Result<OwnedFd> {
     let (family, protocol): (_, Option<Protocol>) = match address {
-        // Without a protocol it receives nothing (packet(7)).
+        // A packet socket without a protocol receives nothing (packet(7)).
         IpAddr::V4(_) => (AddressFamily::PACKET, None),
         IpAddr::V6(_) => (AddressFamily::INET6, Some(ipproto::ICMPV6)),
     };
@@ -373,13 +377,13 @@ fn announcing_socket(address: IpAddr) -> io::Result<OwnedFd> {
     )?)
 }
 
-/// The Ethernet address of an interface.
+/// Returns the MAC address of an interface.
 fn link(interface: &Interface) -> io::Result<LinkAddr> {
     let links = getifaddrs()?.filter_map(|found| found.address?.as_link_addr().copied());
     let mut ethernet = links.filter(|link| link.hatype() == ETHERNET);
     ethernet
         .find(|link| u32::try_from(link.ifindex()) == Ok(interface.index))
-        .ok_or_else(|| io::Error::other("it is no Ethernet interface"))
+        .ok_or_else(|| io::Error::other("it is not an Ethernet interface"))
 }
 
 #[cfg(test)]
@@ -395,7 +399,7 @@ mod tests {
             let more = vec![DefaultNla::new(libc::IFA_CACHEINFO, lifetime)];
             let body = encode(network, 7, more).unwrap();
             assert_eq!(decode(&body), Some((7, network, seconds)));
-            // Cut anywhere, it is no panic, and never another address.
+            // A truncated message neither panics nor decodes to a different address.
             for length in 0..body.len() {
                 let cut = decode(&body[..length]);
                 assert!(cut.is_none_or(|(_, found, _)| found == network), "{length}");
@@ -403,7 +407,7 @@ mod tests {
         }
     }
 
-    /// Such an address has a local end and a distant one, which is not this machine's.
+    /// A point-to-point address has a local and a remote end, and only the local one belongs to this machine.
     #[test]
     fn of_a_point_to_point_link_the_near_end_counts() {
         let distant = DefaultNla::new(libc::IFA_ADDRESS, vec![10, 0, 0, 2]);

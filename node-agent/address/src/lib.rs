@@ -1,27 +1,27 @@
-//! Addresses that follow the leader of a group on plain machines: clients know one address, and the leader's
-//! machine has it. This crate knows nothing of Raft: its caller says who may hold the addresses.
+//! Virtual IPs (VIPs) for groups on plain machines: clients use one address, which the leader's machine holds. This
+//! crate knows nothing of Raft: its caller decides when it may hold the addresses.
 //!
 //! ```text
-//! addresses.rs      pure: what a group is given
-//! plan.rs           pure: where an address belongs, and what is in its way
-//! hardware.rs       pure: a hardware address that moves with an address
-//! announcement.rs   pure: what neighbours are told, and when
-//! duplicate.rs      pure: probes for another machine that has an address
-//! holder.rs         the thread that looks, acts and waits
-//! kernel.rs         rtnetlink, and the sockets that announcements leave from
-//! user.rs           capabilities for a process that is not root
+//! addresses.rs      pure: the configured virtual IPs
+//! plan.rs           pure: which interface an address belongs on, and what prevents that
+//! virtual_mac.rs    pure: the virtual MAC address of a virtual IP
+//! announcement.rs   pure: gratuitous ARP and neighbour advertisements
+//! duplicate.rs      pure: duplicate address detection
+//! holder.rs         the thread that adds, renews and removes addresses
+//! kernel.rs         rtnetlink and raw sockets
+//! user.rs           dropping root while keeping capabilities
 //! ```
 //!
-//! # When a process stands still
+//! # When a process stalls
 //!
-//! A stopped process or a paused machine cannot remove its addresses, while another member begins to lead.
-//! So an address lives for one second, the shortest time that Linux knows, and [`follow`] renews it four
-//! times a second while its member may hold it. Linux removes it 0.8 to 1.3 s after the process stopped, or
-//! later on a very busy machine. Linux reports each renewal to programs such as `ip monitor`. Fewer renewals
-//! would need a longer lifetime, or would let a busy leader lose its address.
+//! A stopped process or a paused machine cannot remove its addresses when another member becomes leader. So each
+//! address has a TTL of one second, the shortest that Linux supports, and [`follow`] renews it four times a second
+//! while its member may hold it. Linux removes it 0.8 to 1.3 s after the process stopped, or later on a very busy
+//! machine. Each renewal is visible to tools such as `ip monitor`. Fewer renewals would need a longer TTL, or would let
+//! a busy leader lose its address.
 //!
-//! Until then two machines answer for the address, and neighbours may believe either. Therefore the new
-//! leader announces it again after that time, and every ten seconds from then on.
+//! Until the old address expires, two machines respond for it, and neighbours may cache either MAC address. The new
+//! leader therefore announces it again after that time, and then every ten seconds.
 
 mod addresses;
 mod announcement;
@@ -44,12 +44,12 @@ pub use user::go_on_as;
 use holder::Holder;
 use kernel::Kernel;
 
-/// Whether this machine can hold the addresses: their networks are there, nobody configured them by hand, and
-/// the process has the capabilities. Changes nothing, but for an interface that it makes and removes if the addresses have
-/// hardware addresses of their own. Blocks, mostly for less than a millisecond, and with such an interface for some more.
+/// Checks that this machine can hold the virtual IPs: their subnets exist, they are not configured statically, and the
+/// process has the capabilities. Changes nothing, except that it creates and removes an interface to test virtual MAC
+/// addresses. Blocks, usually for under a millisecond, or a few with such an interface.
 ///
 /// # Errors
-/// What is in the way of the first address that cannot be held, and what to do about it.
+/// Why the first unusable address cannot be held, and what to do about it.
 pub fn check(addresses: &Addresses) -> Result<(), Obstacle> {
     let mut kernel = Kernel::open()?;
     let machine = kernel.machine(addresses.interface())?;
@@ -65,18 +65,18 @@ pub fn check(addresses: &Addresses) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Gives this machine the addresses while its member leads, and takes them away when it no longer does. What
-/// goes wrong is logged once and tried again.
+/// Holds the virtual IPs on this machine while its member leads, and removes them when it stops leading. Errors are
+/// logged once and retried.
 ///
-/// `leads` is the term in which this member leads, and none while it follows. `may_hold` says whether it
-/// leads and its lease is valid right now; a thread of this crate asks it before each step. `held` gets the
-/// addresses that the machine has.
+/// `leads` is the Raft term in which this member leads, or `None`. `may_hold` returns whether the member leads with a
+/// valid lease right now; this crate's thread calls it before each step. `held` receives the addresses that the machine
+/// has.
 ///
-/// Ends when `until` does or the sender of `leads` is gone, after the addresses are removed. If it is dropped
-/// before, they are removed as well, a moment later.
+/// Ends after removing the addresses, when `until` resolves or the sender of `leads` is dropped. If the future is
+/// dropped earlier, the addresses are removed a moment later.
 ///
-/// At first it removes what a killed process has left on the machine. Two members of one group on the same
-/// machine would therefore take the addresses from each other, for up to a quarter of a second.
+/// At the start it removes addresses left by a killed process. Two members of one group on the same machine would
+/// therefore take the addresses from each other, for up to 250 ms.
 pub async fn follow(
     addresses: Addresses,
     leads: watch::Receiver<Option<u64>>,
@@ -107,7 +107,7 @@ pub async fn follow_reporting(
     until: impl Future<Output = ()>,
 ) {
     let holder = Holder::new(addresses, leads.clone(), may_hold, reports);
-    // Room for one: whoever wakes up looks at everything.
+    // Capacity 1 is enough, because the thread re-reads all state when it wakes up.
     let (tell, told) = mpsc::sync_channel(1);
     let holding = tokio::task::spawn_blocking(move || holder.run(&told));
     tokio::pin!(until);
@@ -122,6 +122,6 @@ pub async fn follow_reporting(
     }
     drop(tell);
     if let Err(error) = holding.await {
-        tracing::error!(%error, "this machine holds no address of the group any more, because of a bug");
+        tracing::error!(%error, "the virtual IP thread panicked: this machine holds no virtual IP any more");
     }
 }

@@ -1,4 +1,4 @@
-//! Pure: where an address of the group belongs on this machine, and what has to change for it.
+//! Pure: decides which interface a virtual IP belongs on, and what has to change to put it there.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,10 +7,10 @@ use ipnet::IpNet;
 
 use crate::hardware::OwnInterface;
 
-/// How long an address lives unless it is renewed: the shortest time that Linux knows.
+/// TTL of a virtual IP between renewals: the shortest that Linux supports.
 pub(crate) const LIFETIME_SECONDS: u32 = 1;
 
-/// Most networks that an error names.
+/// Maximum number of subnets listed in an error message.
 const NAMED_MAX: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,19 +24,19 @@ pub(crate) struct Interface {
 pub(crate) struct Present {
     pub(crate) interface: Interface,
     pub(crate) network: IpNet,
-    /// How long it still lives; none: for good.
+    /// Remaining TTL of the address; `None` if it is permanent.
     pub(crate) seconds: Option<u32>,
 }
 
 impl Present {
-    /// Whether it follows a leader. Nothing else gives addresses such a short life: those of DHCP and of IPv6
-    /// routers live for minutes.
+    /// Whether this is a virtual IP. No other address has such a short TTL: those from DHCP and IPv6 routers last for
+    /// minutes.
     fn follows(&self) -> bool {
         self.seconds.is_some_and(|seconds| seconds <= LIFETIME_SECONDS)
     }
 }
 
-/// What the kernel says of this machine.
+/// This machine's addresses and interfaces, as the kernel reports them.
 #[derive(Debug)]
 pub(crate) struct Machine {
     /// The interface that the configuration names.
@@ -44,49 +44,49 @@ pub(crate) struct Machine {
     pub(crate) present: Vec<Present>,
 }
 
-/// What has to be done to hold one address.
+/// The changes needed to hold one virtual IP.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan<'a> {
-    /// Left over from another configuration: on another interface, or with another prefix.
+    /// Copies of the address left over from another configuration: on another interface, or with another prefix length.
     pub(crate) remove: Vec<&'a Present>,
-    /// Where the address is, or belongs.
+    /// The interface that has the address, or should get it.
     pub(crate) interface: &'a Interface,
-    /// What has the address instead, above that interface.
+    /// With a virtual MAC address: the macvlan interface on top of `interface` that carries the address.
     pub(crate) own: Option<OwnInterface>,
-    /// The interface has it already.
+    /// Whether the interface already has the address.
     pub(crate) is_there: bool,
-    /// The interface has no other address in this network, and so perhaps no route to it.
+    /// Whether the interface has no other address in this subnet, and so possibly no route to it.
     pub(crate) is_alone: bool,
 }
 
-/// Why this machine cannot hold an address of its group, or not announce it. The text says what to do.
+/// Why this machine cannot hold or announce a virtual IP. The message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
-    /// Somebody gave the machine this address without the group.
+    /// The address is configured statically on this machine.
     #[error(
         "{address} is configured on {interface}: remove it there, since only the leader's machine may have it"
     )]
     Configured {
-        /// An address of the group.
+        /// The virtual IP.
         address: IpAddr,
-        /// Where it is configured.
+        /// The interface on which it is configured.
         interface: String,
     },
-    /// No interface has another address in the network of this one.
+    /// No interface has another address in the virtual IP's subnet.
     #[error(
         "this machine has no address in the network of {address}. Its networks are {networks}: use an address \
          in one of them, with the same prefix length, or name the interface"
     )]
     NoNetwork {
-        /// The address of the group.
+        /// The virtual IP.
         address: IpNet,
-        /// The machine's networks with their interfaces, in words.
+        /// The machine's subnets and their interfaces, formatted for the message.
         networks: String,
     },
-    /// Several interfaces have addresses in the network of this one.
+    /// Several interfaces have addresses in the virtual IP's subnet.
     #[error("{interfaces} are in the network of {address}: name one of them")]
     SeveralInterfaces {
-        /// The address of the group.
+        /// The virtual IP.
         address: IpNet,
         /// Names of the interfaces.
         interfaces: String,
@@ -96,50 +96,50 @@ pub enum Obstacle {
     NoInterface(String),
     /// The capability `CAP_NET_ADMIN` is missing.
     #[error(
-        "changing addresses needs the capability CAP_NET_ADMIN: give it to the program, or run it as root"
+        "changing addresses needs the capability CAP_NET_ADMIN: grant it to the process, or run it as root"
     )]
     MayNotChange(#[source] io::Error),
     /// The capability `CAP_NET_RAW` is missing.
     #[error(
-        "announcing addresses needs the capability CAP_NET_RAW: give it to the program, or run it as root"
+        "announcing addresses needs the capability CAP_NET_RAW: grant it to the process, or run it as root"
     )]
     MayNotAnnounce(#[source] io::Error),
-    /// The kernel does not say which addresses the machine has.
+    /// Reading the machine's addresses from the kernel failed.
     #[error("reading the addresses of this machine")]
     Read(#[source] io::Error),
-    /// The kernel refuses a change.
+    /// The kernel refused to add or remove an address.
     #[error("changing {address} on {interface}")]
     Change {
-        /// The address.
+        /// The virtual IP.
         address: IpNet,
-        /// The interface that has it, or should.
+        /// The interface that has the address, or should get it.
         interface: String,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// The network card or its driver takes no further hardware address, or Linux lacks its module `macvlan`.
+    /// The network card or its driver accepts no additional MAC address, or the kernel lacks the `macvlan` module.
     #[error(
-        "{interface} takes no further hardware address: name another interface, or leave the virtual hardware address out"
+        "{interface} accepts no additional MAC address: name another interface, or turn the virtual MAC address off"
     )]
     Hardware {
-        /// The interface that has the network.
+        /// The parent interface.
         interface: String,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// Neighbours are not told which machine has the address.
+    /// Sending the ARP announcement or neighbour advertisement failed.
     #[error("announcing {address} on {interface}")]
     Announce {
-        /// The address.
+        /// The virtual IP.
         address: IpAddr,
-        /// The interface that has it.
+        /// The interface that has the address.
         interface: String,
-        /// What the kernel says.
+        /// The kernel's error.
         source: io::Error,
     },
 }
 
-/// What has to be done so that `machine` holds `address`, with a hardware address of its own if `own` says so.
+/// Plans the changes that make `machine` hold `address`, with a virtual MAC address if `own` is set.
 pub(crate) fn plan(address: IpNet, machine: &Machine, own: bool) -> Result<Plan<'_>, Obstacle> {
     let (same, others): (Vec<_>, Vec<_>) = machine
         .present
@@ -151,7 +151,7 @@ pub(crate) fn plan(address: IpNet, machine: &Machine, own: bool) -> Result<Plan<
             interface: foreign.interface.name.clone(),
         });
     }
-    // Addresses that follow a leader, of this group or of another one, may go at any time.
+    // Ignore virtual IPs of this or any other group, because they may disappear at any time.
     let mut neighbours: Vec<&Interface> = others
         .iter()
         .filter(|present| !present.follows() && present.network.trunc() == address.trunc())
@@ -192,7 +192,7 @@ pub(crate) fn plan(address: IpNet, machine: &Machine, own: bool) -> Result<Plan<
     })
 }
 
-/// What a member, this one or a killed one before it, has left of `addresses`.
+/// Returns those of `addresses` that this process, or a killed predecessor, has left on the machine.
 pub(crate) fn left_over<'a>(addresses: &[IpNet], machine: &'a Machine) -> Vec<&'a Present> {
     let ours = |present: &&Present| {
         let address = present.network.addr();
@@ -201,7 +201,7 @@ pub(crate) fn left_over<'a>(addresses: &[IpNet], machine: &'a Machine) -> Vec<&'
     machine.present.iter().filter(ours).collect()
 }
 
-/// The networks in which `address` could be, in words.
+/// Formats the machine's subnets of the same IP family as `address`, for an error message.
 fn networks(machine: &Machine, address: IpNet) -> String {
     let mut networks: Vec<_> = machine
         .present
@@ -210,7 +210,7 @@ fn networks(machine: &Machine, address: IpNet) -> String {
         .filter(|present| !is_of_one_link(present.network.addr()))
         .map(|present| format!("{} on {}", present.network.trunc(), present.interface.name))
         .collect();
-    // IPv6 often gives several addresses in one network.
+    // With IPv6, an interface often has several addresses in one subnet.
     networks.sort();
     networks.dedup();
     if networks.is_empty() {
@@ -219,7 +219,7 @@ fn networks(machine: &Machine, address: IpNet) -> String {
     list(networks.into_iter())
 }
 
-/// Whether clients elsewhere could not use such an address: every interface has its own.
+/// Whether the address is loopback or link-local, and so useless to clients elsewhere.
 fn is_of_one_link(address: IpAddr) -> bool {
     address.is_loopback() || matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
@@ -246,7 +246,7 @@ mod tests {
         }
     }
 
-    /// Lines such as `eth0 10.0.0.1/24`, with the seconds for which the address still lives.
+    /// Builds a machine from lines such as `eth0 10.0.0.1/24`, optionally followed by the address's TTL in seconds.
     fn machine(lines: &[&str]) -> Machine {
         let present = lines.iter().map(|line| {
             let words: Vec<_> = line.split(' ').collect();
@@ -305,7 +305,7 @@ mod tests {
         );
         let none = text("fd00::100/64", &machine(&["lo ::1/128", "eth0 fe80::1/64"]));
         assert!(none.contains("networks are none"), "{none}");
-        // The address itself, and others that may go at any time, are no network.
+        // Virtual IPs may disappear at any time, so they do not count as the machine's subnets.
         let only_ours = ["eth0 10.0.0.100/24 1", "eth0 10.0.0.101/24 0"];
         assert!(text("10.0.0.100/24", &machine(&only_ours)).contains("networks are none"));
     }

@@ -1,7 +1,7 @@
-//! How a process that begins as root goes on as another user, and may still change addresses.
+//! Drops root privileges while keeping the capabilities to change addresses.
 //!
-//! Kubernetes adds capabilities to a container, but a program that does not begin as root gets none of them. Members
-//! must not stay root either: their files belong to another user.
+//! Kubernetes adds capabilities to a container, but a process gets them only if it starts as root. Members must not
+//! stay root either, because their files belong to another user.
 
 use std::convert::Infallible;
 use std::io;
@@ -14,18 +14,18 @@ use rustix::thread::{
     set_keep_capabilities, set_thread_uid,
 };
 
-/// What a member keeps, if it has it: to change addresses, to announce them, and to open ports below 1024.
+/// Capabilities that a member keeps: to change addresses, to announce them, and to bind ports below 1024.
 const KEPT: [CapabilitySet; 3] = [
     CapabilitySet::NET_ADMIN,
     CapabilitySet::NET_RAW,
     CapabilitySet::NET_BIND_SERVICE,
 ];
 
-/// If this process is root, starts its program once more in its place, as the user with this id. Arguments, environment
-/// and groups stay the same. Without a new start only one thread would change.
+/// If this process runs as root, re-executes its binary as the user with this id. Arguments, environment and groups
+/// stay the same. Without the `exec`, only the calling thread would change its user.
 ///
 /// # Errors
-/// When the program cannot be started as that user. The process is of no use then.
+/// When the binary cannot be executed as that user. The process must exit then.
 pub fn go_on_as(user: u32) -> io::Result<()> {
     if getuid().is_root() {
         match start_as(Uid::from_raw(user))? {}
@@ -41,7 +41,7 @@ fn start_as(user: Uid) -> io::Result<Infallible> {
         .into_iter()
         .filter(|capability| permitted.contains(*capability));
     let all = kept.clone().collect();
-    // They would end with the change of the user.
+    // Without this, changing the user would clear the capabilities.
     set_keep_capabilities(true)?;
     set_thread_uid(user)?;
     set_capabilities(
@@ -52,7 +52,7 @@ fn start_as(user: Uid) -> io::Result<Infallible> {
             inheritable: all,
         },
     )?;
-    // Only the ambient ones pass to a program that is started by another user than root (capabilities(7)).
+    // Only ambient capabilities survive an `exec` by a user other than root (capabilities(7)).
     for capability in kept {
         configure_capability_in_ambient_set(capability, true)?;
     }

@@ -20,20 +20,20 @@ use tokio::sync::{oneshot, watch};
 /// the copy writes once it has passed.
 const INSIDE: &str = "QUORATE_ADDRESS_INSIDE";
 
-/// Environment variable that makes a copy of this program a member. It holds the member's addresses, such as
-/// `10.0.0.2/24 fd00::2/64`, and may end with an interface, such as ` on eth0`.
+/// Environment variable that makes a copy of this test binary act as a member. It holds the member's virtual IPs, such
+/// as `10.0.0.2/24 fd00::2/64`, and may end with an interface, such as ` on eth0`.
 const MEMBER: &str = "QUORATE_ADDRESS_MEMBER";
 
-/// Environment variable with the id of the user that a member goes on as.
+/// Environment variable with the id of the user that a member switches to.
 const USER: &str = "QUORATE_ADDRESS_USER";
 
-/// Environment variable that gives a member's addresses hardware addresses of their own.
+/// Environment variable that enables virtual MAC addresses.
 const OWN_HARDWARE: &str = "QUORATE_ADDRESS_OWN_HARDWARE";
 
-/// Longest wait for anything.
+/// Timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Time between two looks at what is waited for.
+/// Polling interval.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// The group's addresses.
@@ -43,7 +43,7 @@ const IPV6: &str = "fd00::2/64";
 /// Runs the body of a test in network, mount and process namespaces of its own. What it starts ends with it.
 fn isolated(test: &str, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     if let Some(passed) = std::env::var_os(INSIDE) {
-        // Names of networks are files below /run, and those of the machine are not ours.
+        // Named network namespaces are files below /run. Hide those of the host.
         run("mount -t tmpfs none /run")?;
         machines()?;
         body()?;
@@ -115,7 +115,7 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Looks again and again until `probe` finds something.
+/// Polls until `probe` returns a value.
 fn eventually<T>(what: &str, mut probe: impl FnMut() -> anyhow::Result<Option<T>>) -> anyhow::Result<T> {
     let start = now();
     while start.elapsed() < PATIENCE {
@@ -127,7 +127,7 @@ fn eventually<T>(what: &str, mut probe: impl FnMut() -> anyhow::Result<Option<T>
     bail!("{what} did not happen within {PATIENCE:?}")
 }
 
-/// A member on one of the machines. It ends with this value.
+/// A member process on one of the machines. It is killed on drop.
 struct Member {
     machine: &'static str,
     process: Child,
@@ -145,7 +145,7 @@ impl Member {
         Self::start_program(&std::env::current_exe()?, machine, addresses, wrapper)
     }
 
-    /// `program` is this one, or a copy.
+    /// `program` is this test binary, or a copy of it.
     fn start_program(
         program: &Path,
         machine: &'static str,
@@ -164,7 +164,7 @@ impl Member {
         let orders = process.stdin.take().context("it has an input")?;
         let output = BufReader::new(process.stdout.take().context("it has an output")?);
         let (tell, lines) = mpsc::channel();
-        // Ends with the member's output.
+        // The thread ends when the member closes its output.
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
                 eprintln!("{machine}: {line}");
@@ -185,7 +185,7 @@ impl Member {
         writeln!(self.orders, "{what}").with_context(|| format!("telling {} to {what}", self.machine))
     }
 
-    /// Waits until it prints a line with these words, and returns that line. A warning before it is an error.
+    /// Waits until the member prints a line with these words, and returns that line. Fails if it logs a warning first.
     fn says(&self, words: &str) -> anyhow::Result<String> {
         let deadline = now() + PATIENCE;
         loop {
@@ -206,7 +206,7 @@ impl Member {
         run(&format!("kill -{name} {}", self.process.id())).map(drop)
     }
 
-    /// Ends it as an operator does, and waits for its end.
+    /// Stops the member gracefully, and waits for it to exit.
     fn stop(mut self) -> anyhow::Result<()> {
         self.order("stop")?;
         let status = self.process.wait()?;
@@ -217,13 +217,13 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // It has ended already, or it must.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// No test, but the member that tests start.
+/// Not a test: the entry point of the member processes that the tests start.
 #[test]
 fn member() -> anyhow::Result<()> {
     let Some(addresses) = std::env::var_os(MEMBER).map(OsString::into_string) else {
@@ -265,7 +265,7 @@ fn member() -> anyhow::Result<()> {
             leads.send_replace((order != "follow").then_some(term));
         }
         drop(stop);
-        // Kept until the end: without its sender, the member would end as well.
+        // Keep the sender alive, because dropping it would stop the member.
         std::thread::park();
         drop(leads);
     });
@@ -296,7 +296,7 @@ async fn print<T: std::fmt::Debug>(name: &str, mut report: watch::Receiver<T>) {
     }
 }
 
-/// How a machine has the group's address: the words of `ip`, or none.
+/// Returns the line that `ip` prints for the virtual IP on this machine, if the machine has it.
 fn on(machine: &str, network: &str) -> anyhow::Result<Option<String>> {
     let address = network.split('/').next().unwrap_or_default();
     let found = run(&format!("ip -n {machine} -o address show to {address}"))?;
@@ -309,7 +309,7 @@ fn gone(machine: &str, network: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Whether a machine with this address answers the client. The port is closed, which is an answer.
+/// Checks that a machine with this address responds to the client. "Connection refused" counts as a response.
 fn answers(network: &str) -> anyhow::Result<()> {
     let address: IpAddr = network.split('/').next().unwrap_or_default().parse()?;
     eventually(&format!("{address} answers"), || {
@@ -330,7 +330,7 @@ fn word_after(text: &str, key: &str) -> Option<String> {
 fn client_believes(network: &str, machine: &str) -> anyhow::Result<()> {
     let address = network.split('/').next().unwrap_or_default();
     let hardware = word_after(&run(&format!("ip -n {machine} -o link show eth0"))?, "link/ether");
-    ensure!(hardware.is_some(), "{machine} has no hardware address");
+    ensure!(hardware.is_some(), "{machine} has no MAC address");
     eventually(&format!("the client takes {machine} for {address}"), || {
         let neighbour = run(&format!("ip neighbour show {address}"))?;
         Ok((word_after(&neighbour, "lladdr") == hardware).then_some(()))
@@ -374,7 +374,7 @@ fn address_moves_with_leadership_and_neighbours_hear_of_it() -> anyhow::Result<(
     })
 }
 
-/// GRUB asks once which machine has an address, and not again before the file's end.
+/// GRUB resolves the server's MAC address once, and not again before the download ends.
 #[test]
 fn hardware_address_moves_with_the_address() -> anyhow::Result<()> {
     isolated("hardware_address_moves_with_the_address", || {
@@ -391,13 +391,13 @@ fn hardware_address_moves_with_the_address() -> anyhow::Result<()> {
             ))
         };
         ensure!(hardware("10.0.0.2")?.as_deref() == Some("02:51:0a:00:00:02"));
-        // From here on the client hears of no other.
+        // From here on the client ignores ARP updates.
         run("ip neighbour replace 10.0.0.2 lladdr 02:51:0a:00:00:02 dev client nud permanent")?;
         first.order("follow")?;
         first.says("holds []")?;
         second.order("lead")?;
         answers(IPV4)?;
-        // The machine's own address keeps its hardware.
+        // The machine's own address keeps its physical MAC address.
         answers("10.0.0.12/24")?;
         client_believes("10.0.0.12/24", "second")?;
         second.signal("KILL")?;
@@ -413,15 +413,15 @@ fn hardware_address_moves_with_the_address() -> anyhow::Result<()> {
     })
 }
 
-/// Another member may have led in between, and neighbours may believe that one.
+/// Another member may have led in between, and neighbours may have cached its MAC address.
 #[test]
 fn address_is_announced_anew_in_each_term() -> anyhow::Result<()> {
     isolated("address_is_announced_anew_in_each_term", || {
         let mut first = Member::start("first", IPV4)?;
         for _ in 0..3 {
-            // The next term each time.
+            // Each order starts a new term.
             first.order("lead")?;
-            first.says("this machine has an address of the group")?;
+            first.says("this machine acquired a virtual IP")?;
         }
         Ok(())
     })
@@ -444,12 +444,14 @@ fn machine_connects_to_others_from_its_own_address() -> anyhow::Result<()> {
 #[test]
 fn renewals_keep_the_address_and_the_route_of_its_network() -> anyhow::Result<()> {
     isolated("renewals_keep_the_address_and_the_route_of_its_network", || {
-        // As from a router. Linux gives the route to the network the lifetime of the latest address in it.
+        // Use an address with a TTL, as from a router. Linux gives a subnet's route the TTL of the newest address in
+        // it.
         run("ip -n first address del fd00::11/64 dev eth0")?;
         run("ip -n first address add fd00::11/64 dev eth0 nodad valid_lft 3600 preferred_lft 3600")?;
         let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;
         first.order("lead")?;
-        // It asks five times for each renewal of two addresses, and warns if one was gone meanwhile.
+        // The member checks its lease five times per renewal of two addresses, and warns if an address expired
+        // meanwhile.
         first.says("asked 50 times")?;
         first.stop()?;
         let routes = run("ip -n first -6 route show fd00::/64")?;
@@ -488,7 +490,7 @@ fn address_ends_by_itself_when_its_process_stands_still() -> anyhow::Result<()> 
             );
         }
         first.signal("CONT")?;
-        first.says("is there again")?;
+        first.says("added a virtual IP again")?;
         answers(IPV4)
     })
 }
@@ -511,7 +513,7 @@ fn address_of_a_killed_process_is_taken_over_by_the_next_one() -> anyhow::Result
     )
 }
 
-/// UEFI gives up when it hears that the port is closed, though the next leader is about to answer.
+/// UEFI clients abort on ICMP "port unreachable", although the next leader is about to respond.
 #[test]
 fn killed_process_leaves_no_closed_port() -> anyhow::Result<()> {
     isolated("killed_process_leaves_no_closed_port", || {
@@ -535,7 +537,7 @@ fn killed_process_leaves_no_closed_port() -> anyhow::Result<()> {
             own.set_read_timeout(Some(PATIENCE))?;
             let refused = own.recv(&mut [0]).map_err(|error| error.kind());
             ensure!(refused == Err(ErrorKind::ConnectionRefused), "{refused:?}");
-            // An answer to the first question would have come before.
+            // An ICMP error for the first packet would have arrived by now.
             group.set_nonblocking(true)?;
             let silence = group.recv(&mut [0]).map_err(|error| error.kind());
             ensure!(silence == Err(ErrorKind::WouldBlock), "{silence:?}");
@@ -549,11 +551,11 @@ fn killed_process_leaves_no_closed_port() -> anyhow::Result<()> {
     })
 }
 
-/// So it is in pods: capabilities are only for who begins as root.
+/// As in a pod, only a process that starts as root gets capabilities.
 #[test]
 fn member_that_gave_up_root_holds_addresses() -> anyhow::Result<()> {
     isolated("member_that_gave_up_root_holds_addresses", || {
-        // Others than root may not go where this program was built.
+        // Other users may be unable to read the build directory.
         let place = tempfile::tempdir()?;
         std::fs::set_permissions(place.path(), Permissions::from_mode(0o755))?;
         let copy = place.path().join("member");
@@ -609,7 +611,7 @@ fn address_that_a_person_configured_stays() -> anyhow::Result<()> {
         let mut first = Member::start("first", IPV4)?;
         first.order("lead")?;
         first.says("holds [10")?;
-        // While it is held, somebody makes it permanent.
+        // An administrator makes the address permanent while the member holds it.
         run("ip -n first address replace 10.0.0.2/24 dev eth0")?;
         first.says("10.0.0.2 is configured on eth0: remove it there")?;
         first.stop()?;

@@ -1,14 +1,14 @@
-//! Measures what members of an idle group send: `cargo run --release -p gossip --example traffic -- 5 50`.
+//! Measures the gossip traffic of an idle group: `cargo run --release -p gossip --example traffic -- 5 50`.
 
 use std::time::Duration;
 
 use gossip::{Facts, Gossip, Lifecycle, Options, Secret, Traffic};
 use tokio::time::{Instant, sleep};
 
-/// IPv4 and UDP. With IPv6 it is 20 bytes more.
+/// Size of the IPv4 and UDP headers. IPv6 needs 20 bytes more.
 const HEADER_BYTES: u64 = 28;
 
-/// For some seconds, datagrams introduce the members to each other.
+/// Time excluded from the measurement, while members exchange their full ids.
 const SETTLING: Duration = Duration::from_secs(15);
 
 const MEASURED: Duration = Duration::from_secs(20);
@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Members that see each other, like those of an idle group on as many machines.
+/// Starts an idle group and waits until all members see each other.
 async fn start(members: u16) -> Result<Vec<Gossip>, Box<dyn std::error::Error>> {
     let mut group: Vec<Gossip> = Vec::new();
     for number in 0..members {

@@ -1,16 +1,16 @@
-//! What authenticates a datagram, and keeps recorded ones from being used again. Pure.
+//! Authenticates gossip datagrams and protects against replay. Pure.
 //!
 //! ```text
 //!  1 byte   4 bytes        4 bytes        4 bytes                        16 bytes
 //! | form=1 | sender token | target token | number  | body (may be empty) | HMAC-SHA-256, truncated |
 //! ```
-//! Integers are little-endian. The key follows from the secret and the group's name, so other groups are
-//! strangers.
+//! Integers are little-endian. The key is derived from the secret and the group's name, so datagrams of other groups
+//! fail authentication.
 //!
-//! A token stands for one run of one member. A datagram counts only for the run that it was written for, and
-//! only once: its number must exceed all that this sender has used. So a recording is worthless, also against a
-//! member that has just started and knows nobody. Who does not know its target's token gets it in answer to
-//! a datagram with a wrong one. That answer has no body and is smaller than any question.
+//! A token identifies one incarnation of a member: it changes when the process restarts. A datagram is valid only for
+//! the target's current incarnation, and only once: its sequence number must exceed all earlier ones of its sender. A
+//! replay therefore fails even against a member that has just started. A sender learns the target's token from the
+//! response to a datagram with a wrong token. That response has no body, so it cannot amplify traffic.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +20,12 @@ use subtle::ConstantTimeEq as _;
 
 use crate::Secret;
 
-/// Stands for one run of one member: the beginning of a hash of its name and generation.
+/// Identifies one incarnation of a member: the first four bytes of a hash of its name and generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Token(u32);
 
 impl Token {
-    /// Whose token is not known yet.
+    /// Placeholder for a member whose token is not known yet.
     pub(crate) const UNKNOWN: Self = Self(0);
 
     pub(crate) fn of(id: &ChitchatId) -> Self {
@@ -44,24 +44,25 @@ impl Token {
     }
 }
 
-/// Writes and checks this member's datagrams.
+/// Signs outgoing datagrams and verifies incoming ones.
 pub(crate) struct Seal {
     key: hmac::Key,
     own: Token,
-    /// Of the last datagram written. At a hundred datagrams a second it lasts for a year.
+    /// Sequence number of the last datagram sent. At 100 datagrams a second, it lasts for a year.
     number: u32,
     senders: BTreeMap<Token, Sender>,
 }
 
-/// Someone whose datagrams were accepted.
+/// Replay protection state for one sender.
 struct Sender {
-    /// The highest number that it has used.
+    /// Highest sequence number accepted from this sender.
     number: u32,
-    /// How many datagrams had been accepted when it was last heard.
+    /// Value of a counter of accepted datagrams when this sender last sent one. The sender with the lowest is evicted
+    /// first.
     heard: u64,
 }
 
-/// An authentic datagram that was written for this member and is new.
+/// An authenticated datagram that is addressed to this member and is not a replay.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Opened<'a> {
     pub(crate) from: Token,
@@ -70,13 +71,13 @@ pub(crate) struct Opened<'a> {
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Refusal {
-    /// No datagram of this crate.
+    /// The datagram does not have our gossip format.
     Foreign,
-    /// The sender has another secret, or its group another name.
+    /// The sender uses a different secret or group name.
     Unauthenticated,
-    /// Written for another run of this member, or by someone who does not know its token yet.
+    /// The target token belongs to an earlier incarnation of this member, or the sender does not know the token yet.
     Misdirected { from: Token, wants_answer: bool },
-    /// Seen before, overtaken by a newer one, or sent by this member itself.
+    /// The datagram is a replay, was overtaken by a newer one, or comes from this member itself.
     Repeated,
 }
 
@@ -96,7 +97,7 @@ impl Seal {
         }
     }
 
-    /// A datagram for the member with the token `to`.
+    /// Builds a signed datagram for the member with the token `to`.
     pub(crate) fn seal(&mut self, to: Token, body: &[u8]) -> Vec<u8> {
         self.number = self.number.saturating_add(1);
         let mut datagram = Vec::with_capacity(OVERHEAD_BYTES + body.len());
@@ -125,7 +126,7 @@ impl Seal {
             return Err(Refusal::Repeated);
         }
         if to != self.own {
-            // An answer to an answer would have no end.
+            // Never respond to a response, or two members would exchange datagrams forever.
             let is_answer = to != Token::UNKNOWN && body.is_empty();
             return Err(Refusal::Misdirected {
                 from,
@@ -138,7 +139,7 @@ impl Seal {
         Ok(Opened { from, body })
     }
 
-    /// Notes a datagram, and whether it is newer than all others of its sender.
+    /// Records a sequence number, and returns whether it is the highest from this sender so far.
     fn is_new(&mut self, from: Token, number: u32) -> bool {
         let heard = self.senders.values().map(|sender| sender.heard).max();
         let heard = heard.unwrap_or_default() + 1;
@@ -150,7 +151,8 @@ impl Seal {
             return new;
         }
         if self.senders.len() == SENDERS_MAX {
-            // This run ended long ago. Heartbeats and versions in its datagrams are older than those known.
+            // The evicted incarnation ended long ago. Replays of its datagrams carry only outdated heartbeats and
+            // versions.
             let oldest = self.senders.iter().min_by_key(|(_, sender)| sender.heard);
             let oldest = oldest.map(|(token, _)| *token);
             self.senders.remove(&oldest.unwrap_or_default());
@@ -165,17 +167,17 @@ fn number(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes.expect("the range has 4 bytes"))
 }
 
-/// Separates this key from others that follow from the same secret.
+/// HKDF salt that separates the gossip key from other keys derived from the same secret.
 const LABEL: &[u8] = b"quorate gossip 1";
 
 const FORM: u8 = 1;
 const HEADER_BYTES: usize = 13;
 const CODE_BYTES: usize = 16;
 
-/// What authentication adds to a body.
+/// Bytes that the header and the HMAC add to a body.
 pub(crate) const OVERHEAD_BYTES: usize = HEADER_BYTES + CODE_BYTES;
 
-/// Twice as many as members: some restart.
+/// Maximum number of senders tracked: twice the member limit, because each restart adds a token.
 const SENDERS_MAX: usize = 2 * crate::MEMBERS_MAX;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Runs gossip on a thread of its own: publishes what this member says, and builds its view.
+//! Runs gossip on a dedicated thread: publishes this member's metadata and builds its view of the group.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use crate::socket::{Ears, Network, SealedSocket};
 use crate::view::{self, View};
 use crate::{Facts, GOSSIP_EVERY, Gossip, Lifecycle, Options, StartError, seeds};
 
-/// Starts the thread. `through` puts something between chitchat and the socket; tests lose datagrams there.
+/// Starts the gossip thread. `through` wraps the socket; tests use it to drop datagrams.
 pub(crate) async fn start(
     options: Options,
     facts: Facts,
@@ -44,11 +44,11 @@ pub(crate) async fn start(
                         driver.run().await;
                     }
                 }
-                // Nobody waits any more if this fails.
+                // Sending fails only if the caller has stopped waiting.
                 Err(error) => drop(tell_start.send(Err(error))),
             }
         });
-        // A name is perhaps still being looked up.
+        // Do not wait for a DNS lookup that may still be running.
         runtime.shutdown_background();
     };
     std::thread::Builder::new()
@@ -64,27 +64,27 @@ struct Driver {
     chitchat: ChitchatHandle,
     ears: Ears,
     seeds: Vec<String>,
-    /// What members say, also of those that chitchat has forgotten.
+    /// Metadata of each member, including members that chitchat has already evicted.
     published: BTreeMap<ChitchatId, Published>,
-    /// When the applied index was published last.
+    /// When the applied index was last published.
     index_said: Instant,
     farewell: Option<Farewell>,
     facts: watch::Receiver<Facts>,
-    /// Whether this member leaves, and whether all others know.
+    /// Whether this member is leaving, and whether all others have learned that.
     leaving: watch::Receiver<bool>,
     left: watch::Sender<bool>,
-    /// Addresses to speak to soon.
+    /// Newly discovered addresses to gossip with soon.
     found: mpsc::Receiver<SocketAddr>,
     tell_found: mpsc::Sender<SocketAddr>,
     view: watch::Sender<Arc<View>>,
     changes: watch::Sender<()>,
 }
 
-/// This member has said that it leaves.
+/// State of a graceful leave that this member has announced.
 struct Farewell {
-    /// The version of what it says that has the news.
+    /// Version of this member's metadata that contains the announcement.
     version: u64,
-    /// When it stops to wait for those that do not know yet.
+    /// Deadline for the other members to learn of the leave.
     until: Instant,
 }
 
@@ -145,7 +145,7 @@ impl Driver {
         Ok((driver, gossip))
     }
 
-    /// Until the last [`Gossip`] is dropped.
+    /// Runs until the last [`Gossip`] handle is dropped.
     async fn run(mut self) {
         let seeds = std::mem::take(&mut self.seeds);
         let (ears, found) = (self.ears.clone(), self.tell_found.clone());
@@ -179,7 +179,7 @@ impl Driver {
         }
     }
 
-    /// Publishes what is new, and looks at the others.
+    /// Publishes changed metadata and updates the view of the other members.
     async fn refresh(&mut self) {
         let chitchat = self.chitchat.chitchat();
         let mut chitchat = chitchat.lock().await;
@@ -234,8 +234,8 @@ impl Driver {
         }
     }
 
-    /// What this member says of itself now, after it has said `said`. A new applied index alone has to wait: it
-    /// changes all the time, and each change goes to everybody.
+    /// Returns the metadata to publish, given the previously published `said`. A change of only the applied index is
+    /// rate-limited, because it changes constantly and each change goes to all members.
     fn facts_to_say(&mut self, said: &Facts) -> Facts {
         let mut facts = self.facts.borrow_and_update().clone();
         if *self.leaving.borrow_and_update() {
@@ -252,7 +252,7 @@ impl Driver {
         facts
     }
 
-    /// Whether someone waits until all know that this member leaves.
+    /// Whether a caller is waiting for all members to learn that this one is leaving.
     fn is_awaited(&self) -> bool {
         *self.leaving.borrow() && !*self.left.borrow()
     }
@@ -265,22 +265,21 @@ impl Driver {
     }
 
     fn speak_to(&self, address: SocketAddr) {
-        // An error means that chitchat has ended, and this thread is about to.
+        // An error means that chitchat has stopped, and this thread is about to stop too.
         self.chitchat.gossip(address).ok();
     }
 }
 
-/// How chitchat works here.
 fn config(own: ChitchatId) -> ChitchatConfig {
     ChitchatConfig {
         listen_addr: own.gossip_advertise_addr,
         chitchat_id: own,
-        // Other groups fail authentication.
+        // No cluster id is needed: datagrams of other groups fail authentication.
         cluster_id: String::new(),
         gossip_interval: GOSSIP_EVERY,
-        // `seeds.rs` looks for them.
+        // `seeds.rs` contacts the seeds instead of chitchat.
         seed_nodes: Vec::new(),
-        // Decides only whom it prefers to speak to.
+        // chitchat's own failure detector only influences which members it picks for gossip.
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: 40.0,
             sampling_window_size: 100,
@@ -288,35 +287,37 @@ fn config(own: ChitchatId) -> ChitchatConfig {
             initial_interval: GOSSIP_EVERY,
             dead_node_grace_period: DEAD_SHARED_FOR * 2,
         },
-        // Nothing is ever deleted: a fact without a value is empty.
+        // Keys are never deleted: an absent value is published as an empty string.
         marked_for_deletion_grace_period: Duration::from_secs(3600),
         catchup_callback: None,
         extra_liveness_predicate: None,
     }
 }
 
-/// Distinguishes the runs of a member. Later runs have higher numbers, unless the clock was set back.
+/// Returns a number that distinguishes this member's incarnations. It grows with each restart, unless the clock was set
+/// back.
 #[expect(clippy::disallowed_methods, reason = "this is the driver")]
 fn generation() -> u64 {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     u64::try_from(since_1970.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How late a silence is noticed at worst.
+/// Interval between failure detector runs, and so the longest delay before a failure is noticed.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What an index would cost with each look is more than all the rest.
+/// Minimum interval between updates of the applied index. Sending it on every refresh would exceed all other traffic.
 const INDEX_SAID_EVERY: Duration = Duration::from_secs(10);
 
-/// New members are told of dead ones for this long. So a member that fails again and again does not fill all
-/// datagrams with its former runs.
+/// How long dead members are still gossiped to new ones. The limit keeps a crash-looping member from filling all
+/// datagrams with its old incarnations.
 const DEAD_SHARED_FOR: Duration = Duration::from_secs(120);
 
-/// Found addresses that wait. More are found again.
+/// Capacity of the queue of discovered addresses. Dropped addresses are discovered again later.
 const FOUND_MAX: usize = 64;
 
-/// Who leaves does not wait longer for the others to know.
+/// Longest time that a leaving member waits for the others to learn of it.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// A member learns the news with the third datagram after being asked, and says so with the next two.
+/// Gossip interval while leaving. A peer receives the announcement with the third datagram, and confirms it with the
+/// next two.
 const ASK_EVERY: Duration = Duration::from_millis(50);

@@ -1,60 +1,59 @@
-//! What a member says of itself, and how it is written. Pure.
+//! The metadata that a member publishes about itself, and its encoding. Pure.
 //!
-//! Each fact is a key with a text of its own. Members ignore keys that they do not know, and a missing or
-//! unreadable value is as if nothing was said. So later versions may add keys, but must not give one a new
-//! meaning.
+//! Each field is a key with a text value. Members ignore unknown keys, and treat a missing or unreadable value as
+//! unset. Later versions may therefore add keys, but must not change the meaning of a key.
 
 use std::fmt::Display;
 
-/// What a member says of itself. All members learn it.
+/// Metadata that a member publishes about itself to all other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Whether it comes, is there, or goes.
+    /// Whether the member is joining, up or leaving.
     pub state: Lifecycle,
-    /// Of its program.
+    /// Version of the member's binary.
     pub version: String,
-    /// Where its Raft takes calls, as `host:port`.
+    /// Address of the member's Raft port, as `host:port`.
     pub peer_address: String,
-    /// Where its admin API is, as `host:port`.
+    /// Address of the member's admin API, as `host:port`.
     pub admin_address: String,
-    /// The Raft group that it belongs to.
+    /// UUID of the member's Raft group.
     pub group_id: Option<String>,
-    /// Its number in that group.
+    /// The member's Raft node id.
     pub node_id: Option<u64>,
-    /// What it does in Raft, such as `leader`.
+    /// The member's Raft role, such as `leader`.
     pub role: String,
-    /// The Raft term that it is in.
+    /// The member's current Raft term.
     pub term: u64,
-    /// The node id of the leader that it follows.
+    /// Node id of the leader, if the member knows one.
     pub leader: Option<u64>,
-    /// Up to where it has applied the log. A new index is told every 10 seconds, or with the next other change.
+    /// Last log index that the member has applied. It is published every 10 seconds, or together with another change.
     pub applied_index: u64,
 }
 
-/// Whether a member comes, is there, or goes.
+/// Lifecycle phase that a member reports for itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lifecycle {
-    /// It has started, and does not serve yet.
+    /// The member has started but does not serve yet.
     #[default]
     Joining,
-    /// It serves.
+    /// The member serves.
     Up,
-    /// It goes on purpose.
+    /// The member is shutting down gracefully.
     Leaving,
 }
 
-/// All that a member publishes: its facts, and what it sees of the others.
+/// Everything that a member publishes: its own metadata and its view of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Published {
     pub(crate) facts: Facts,
-    /// Hash of the names of the members that it sees up.
+    /// Hash of the names of the members that this member considers up.
     pub(crate) sees: String,
-    /// Members that it does not hear directly, though they live.
+    /// Members that are alive, but from which this member receives no datagrams directly.
     pub(crate) unheard: Vec<String>,
 }
 
 impl Published {
-    /// The keys and their values. Nothing to say is an empty value.
+    /// Encodes the metadata as key-value pairs. An unset field has an empty value.
     pub(crate) fn write(&self) -> [(&'static str, String); 12] {
         let facts = &self.facts;
         let state = match facts.state {
@@ -82,14 +81,14 @@ impl Published {
         values.map(|(key, value)| (key, if is_readable(&value) { value } else { String::new() }))
     }
 
-    /// `None` until the member has said anything.
+    /// Decodes the metadata. Returns `None` until the member has published any.
     pub(crate) fn read<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let value = |key| value(key).filter(|value| !value.is_empty() && is_readable(value));
         let text = |key| value(key).unwrap_or_default().to_owned();
         let state = match value(STATE)? {
             "joining" => Lifecycle::Joining,
             "leaving" => Lifecycle::Leaving,
-            // Also words of later versions: the member lives and says how it is.
+            // An unknown state from a later version counts as up, since the member is evidently alive.
             _ => Lifecycle::Up,
         };
         let facts = Facts {
@@ -112,7 +111,7 @@ impl Published {
         })
     }
 
-    /// As many names as fit. Who does not hear more than these has a problem that these show.
+    /// Lists as many unreachable members as fit into a value. A truncated list still shows the problem.
     fn unheard_text(&self) -> String {
         let mut names = String::new();
         for name in &self.unheard {
@@ -128,13 +127,13 @@ impl Published {
     }
 }
 
-/// Whether this can be a member's name: names are listed with spaces between them, and shown to people.
+/// Whether `name` is a valid member name. Names appear in space-separated lists and are shown to users.
 pub(crate) fn is_name(name: &str) -> bool {
     let forbidden = |char: char| char.is_whitespace() || char.is_control();
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(forbidden)
 }
 
-/// Whether a value is short enough, and can be shown to people.
+/// Whether a value is within the size limit and safe to display.
 fn is_readable(value: &str) -> bool {
     value.len() <= VALUE_BYTES_MAX && !value.contains(char::is_control)
 }
@@ -147,13 +146,13 @@ fn text(value: Option<impl Display>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-/// The one key that every member has.
+/// The only key that every member always publishes.
 const STATE: &str = "state";
 
 /// Names of Kubernetes objects have up to 253 bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 253;
 
-/// Four of the longest names.
+/// Maximum size of a value: room for four names of maximum length.
 const VALUE_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
@@ -185,7 +184,7 @@ mod tests {
         Published::read(|key| values.get(key).map(String::as_str))
     }
 
-    /// Members of different versions speak with each other: a key must keep its name and meaning.
+    /// Members of different versions gossip with each other, so a key must keep its name and meaning.
     #[test]
     fn keys_and_values_stay() {
         let written = full().write().map(|(key, value)| format!("{key}={value}"));

@@ -1,16 +1,16 @@
-//! The members of a group tell each other who there is and how they are.
+//! Gossip-based member discovery and failure detection.
 //!
-//! Every member knows all others, what they say of themselves ([`Facts`]), and how long they have been silent.
-//! This informs people and helps members find each other. It never decides who leads or what is committed.
+//! Each member learns of all others, their metadata ([`Facts`]), and the time since their last heartbeat. This feeds
+//! status output and helps members find each other. It never decides who leads or what is committed.
 //!
-//! Members gossip: twice a second, each one compares notes with three others (Scuttlebutt, by the crate
-//! `chitchat`), over UDP. The files, from below:
+//! Twice a second, each member exchanges state with three others over UDP (Scuttlebutt, implemented by the crate
+//! `chitchat`). The modules, from the bottom up:
 //!
-//! - `datagram.rs` authenticates datagrams, `strangers.rs` remembers whose were refused.
-//! - `message.rs` packs chitchat's messages, and limits what others can make this member store.
-//! - `phi.rs` judges the silence of one member, `sightings.rs` keeps all members, `facts.rs` writes and reads what
-//!   they say, `view.rs` puts it together. These and the former are pure.
-//! - `socket.rs` is the socket below chitchat. `driver.rs` runs everything, `seeds.rs` looks for members.
+//! - `datagram.rs` authenticates datagrams, and `rejected.rs` records senders that fail authentication.
+//! - `message.rs` encodes chitchat's messages, and limits what other members can make this one store.
+//! - `phi.rs` is the failure detector for one member, and `peers.rs` tracks all members. `facts.rs` encodes their
+//!   metadata, and `view.rs` combines both. All modules up to here are pure.
+//! - `socket.rs` is the socket below chitchat, `driver.rs` runs the thread, and `seeds.rs` contacts the seeds.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,37 +33,37 @@ mod view;
 pub use facts::{Facts, Lifecycle};
 pub use view::{Conflict, Member, Silence, State, Traffic, View};
 
-/// How many members a group can have here. More are ignored.
+/// Maximum number of members that gossip tracks. Further members are ignored.
 pub const MEMBERS_MAX: usize = 256;
 
-/// How often a member speaks to others. The limits for an idle group follow from it: 2 KB/s for each of 5 members,
-/// 10 KB/s for each of 50 (`examples/traffic.rs` measures both).
+/// Gossip interval. It determines the traffic of an idle group: 2 KB/s per member with 5 members, and 10 KB/s per
+/// member with 50 (`examples/traffic.rs` measures both).
 const GOSSIP_EVERY: Duration = Duration::from_millis(500);
 
-/// What a member of a gossiping group needs to know.
+/// Configuration of one member's gossip.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Unique in the group, and the same after a restart. Up to 253 bytes, without spaces.
+    /// The member's name: unique in the group and stable across restarts. Up to 253 bytes, without spaces.
     pub name: String,
-    /// The UDP address to listen at.
+    /// The UDP address to listen on.
     pub listen: SocketAddr,
     /// The address at which the others reach this member. Port 0 stands for the port of `listen`.
     pub advertise: SocketAddr,
-    /// Some members to begin with, as `host:port`. Names are looked up again and again. This member itself may be
-    /// among them.
+    /// Members to contact first, as `host:port`. Host names are resolved periodically. The list may include this
+    /// member.
     pub seeds: Vec<String>,
-    /// All members of a group share it.
+    /// The secret that all members of the group share.
     pub secret: Secret,
-    /// Groups with other names do not mix, even if they share a secret.
+    /// The group's name. Groups with different names stay separate even if they share a secret.
     pub group: String,
 }
 
-/// What all members of a group share, and nobody else knows.
+/// The shared secret that authenticates a group's gossip.
 #[derive(Clone)]
 pub struct Secret(Arc<[u8]>);
 
 impl Secret {
-    /// Any bytes that cannot be guessed, such as 32 random ones.
+    /// Creates a secret from unguessable bytes, such as 32 random ones.
     pub fn new(bytes: impl AsRef<[u8]>) -> Self {
         Self(bytes.as_ref().into())
     }
@@ -78,29 +78,29 @@ impl std::fmt::Debug for Secret {
 /// Why gossip did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The name cannot be shown in a list.
-    #[error("a member's name has 1 to 253 bytes and no spaces, and this one is {0:?}")]
+    /// The member's name is empty, too long, or contains whitespace.
+    #[error("invalid member name {0:?}: it must have 1 to 253 bytes and no spaces")]
     Name(String),
-    /// Anyone could take part.
+    /// The secret is empty, so any host could join.
     #[error("the secret is empty")]
     EmptySecret,
-    /// The address is in use, or is not one of this machine.
-    #[error("cannot listen at {address}/UDP")]
+    /// The listen address is in use, or does not belong to this machine.
+    #[error("cannot listen on {address}/UDP")]
     Bind {
-        /// Where it should have listened.
+        /// The listen address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
-    /// The system has no thread, random numbers or memory left.
+    /// The operating system could not provide a thread, random numbers or memory.
     #[error("cannot start gossip")]
     System(#[source] io::Error),
 }
 
-/// This member's part in the gossip. It ends when the last clone is dropped.
+/// Handle to this member's gossip, which stops when the last clone is dropped.
 ///
-/// Gossip has a thread of its own, so that a busy service does not make its member look dead.
+/// Gossip runs on a dedicated thread, so that a busy service does not make its member look dead.
 #[derive(Clone, Debug)]
 pub struct Gossip {
     address: SocketAddr,
@@ -112,7 +112,7 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Starts to listen, and to look for the others. Returns as soon as the port is open.
+    /// Starts listening and contacting the seeds. Returns as soon as the port is open.
     pub async fn start(options: Options, facts: Facts) -> Result<Self, StartError> {
         driver::start(options, facts, |network| Box::new(network)).await
     }
@@ -122,7 +122,7 @@ impl Gossip {
         self.address
     }
 
-    /// Tells all members what this one says of itself from now on. Costs nothing if it is the same as before.
+    /// Publishes this member's metadata. Unchanged metadata causes no traffic.
     pub fn say(&self, facts: Facts) {
         self.facts.send_if_modified(|said| {
             let is_new = *said != facts;
@@ -131,22 +131,21 @@ impl Gossip {
         });
     }
 
-    /// What this member sees, at most a quarter of a second ago.
+    /// Returns this member's view of the group, at most 250 ms old.
     pub fn view(&self) -> Arc<View> {
         self.view.borrow().clone()
     }
 
-    /// Tells when [`view`](Self::view) has changed in more than phi, durations and traffic.
+    /// Notifies when [`view`](Self::view) changes in anything but phi values, durations and traffic counters.
     pub fn changed(&self) -> watch::Receiver<()> {
         self.changes.clone()
     }
 
-    /// Tells the others that this member goes on purpose, so that nobody suspects it. Returns when all living
-    /// members know, after 2 seconds at most. The member goes on to gossip until it is dropped, but keeps saying
-    /// that it leaves.
+    /// Announces a graceful leave, so that the other members do not suspect a failure. Returns when all live members
+    /// know, or after 2 seconds. The member continues to gossip as "leaving" until it is dropped.
     pub async fn leave(&self) {
         self.leaving.send_replace(true);
-        // An error means that gossip has stopped, and nobody can be told.
+        // An error means that gossip has stopped, so the leave cannot be announced.
         self.left.clone().wait_for(|left| *left).await.ok();
     }
 }

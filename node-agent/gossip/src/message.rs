@@ -1,29 +1,29 @@
-//! How messages of chitchat travel, and what this member takes in of them. Pure.
+//! The wire encoding of chitchat's messages, and limits on what this member accepts. Pure.
 //!
 //! ```text
 //!  1 byte   number of members   for each member
 //! | kind   | varint            | who | heartbeat | version | collected | ...   SYN, SYN-ACK
 //! | kind   |                                                             ...   ACK
 //! ```
-//! A SYN and a SYN-ACK say whom the sender knows, and how new its knowledge is. What members say of themselves
-//! follows in chitchat's own compressed blocks (SYN-ACK, ACK).
+//! A SYN and a SYN-ACK carry a digest: the members that the sender knows, and its version of their metadata. In a
+//! SYN-ACK and an ACK, metadata updates follow in compressed blocks.
 //!
-//! `who` is a token, or 0 and the full id. Chitchat always writes the full id, which is most of the traffic of an
-//! idle group. So it is left out where the receiver should know it. Who does not know a token leaves the member out,
-//! and learns of it later: the sender writes all ids now and then.
+//! `who` is a token, or 0 followed by the full id. chitchat always writes the full id, which would be most of the
+//! traffic of an idle group, so it is omitted where the receiver should know it. A receiver skips unknown tokens and
+//! learns them later, because the sender periodically sends all ids.
 
 use chitchat::{ChitchatId, Deserializable, Serializable};
 
 use crate::datagram::Token;
 
-/// What a message says of one member.
+/// One member's entry in a message's digest.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Mention {
     pub(crate) who: Who,
     pub(crate) heartbeat: u64,
-    /// How much the sender knows of what this member says of itself.
+    /// Latest version of this member's metadata that the sender has.
     pub(crate) version: u64,
-    /// Up to which version deletions are forgotten.
+    /// Version up to which deleted keys have been garbage-collected.
     collected: u64,
 }
 
@@ -45,7 +45,8 @@ pub(crate) enum Who {
     Id(ChitchatId),
 }
 
-/// Packs a message as chitchat writes it. `short` has the tokens of the members whose ids can be left out.
+/// Converts a message from chitchat's encoding to the wire encoding. `short` returns the token of a member whose full
+/// id can be omitted.
 pub(crate) fn pack(message: &[u8], short: impl Fn(&ChitchatId) -> Option<Token>) -> Option<Vec<u8>> {
     let (header, mut rest) = message.split_at_checked(HEADER.len())?;
     let kind = header[HEADER.len() - 1];
@@ -73,8 +74,8 @@ pub(crate) fn pack(message: &[u8], short: impl Fn(&ChitchatId) -> Option<Token>)
     Some(body)
 }
 
-/// The message for chitchat. Has only those members for which `take` returns an id. `None` if the message cannot be
-/// read or is too large.
+/// Converts a received message to chitchat's encoding, keeping only members for which `take` returns an id. Returns
+/// `None` if the message is malformed or too large.
 pub(crate) fn unpack(body: &[u8], mut take: impl FnMut(&Mention) -> Option<ChitchatId>) -> Option<Vec<u8>> {
     let (&kind, mut rest) = body.split_first()?;
     let mut message = HEADER.to_vec();
@@ -94,7 +95,7 @@ pub(crate) fn unpack(body: &[u8], mut take: impl FnMut(&Mention) -> Option<Chitc
         message.extend(entries);
     }
     match kind {
-        // Chitchat's name of the group. It is a part of the key here.
+        // chitchat's cluster id is empty, because the group's name is part of the authentication key.
         SYN => "".serialize(&mut message),
         _ if has_few_blocks(rest) => message.extend(rest),
         _ => return None,
@@ -117,7 +118,7 @@ fn read_mention(rest: &mut &[u8]) -> Option<Mention> {
     })
 }
 
-/// Seven bits in each byte, the lowest first. The highest bit says that more follow.
+/// Writes a varint: seven bits per byte, lowest first, with the high bit set if more bytes follow.
 fn write(mut number: u64, bytes: &mut Vec<u8>) {
     while number >= 0x80 {
         bytes.push(number.to_le_bytes()[0] | 0x80);
@@ -157,7 +158,7 @@ fn has_few_blocks(mut blocks: &[u8]) -> bool {
     false
 }
 
-/// What all messages of chitchat begin with. The last byte is the kind.
+/// Header of every chitchat message. The last byte is the message kind.
 const HEADER: [u8; 4] = [0x53, 0xb0, 0, 0];
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
@@ -178,7 +179,7 @@ mod tests {
         ChitchatId::new(name, 7, ([10, 0, 0, 1], 9300).into())
     }
 
-    /// A message that names these members, as chitchat writes it.
+    /// Builds a message in chitchat's encoding whose digest lists these members.
     fn message(kind: u8, names: &[&str], rest: &[u8]) -> Vec<u8> {
         let mut message = vec![0x53, 0xb0, 0, kind];
         u16::try_from(names.len()).unwrap().serialize(&mut message);
@@ -196,7 +197,7 @@ mod tests {
         message(SYN, names, &[0, 0])
     }
 
-    /// Takes in members by their ids, and `a` by its token.
+    /// Accepts any member by its full id, and only `a` by its token.
     fn take(mention: &Mention) -> Option<ChitchatId> {
         match &mention.who {
             Who::Id(id) => Some(id.clone()),

@@ -1,20 +1,18 @@
-//! How sure this member is that a silent one is dead: phi accrual failure detection (Hayashibara et al. 2004).
-//! Pure.
+//! Phi accrual failure detection (Hayashibara et al. 2004). Pure.
 //!
-//! Phi is the negative decimal logarithm of the probability that a living member is silent for this long. So at
-//! phi 3, one of a thousand such silences is a false alarm.
+//! Phi is the negative decimal logarithm of the probability that a live member sends no heartbeat for this long. At phi
+//! 3, one in a thousand such gaps is a false alarm.
 //!
-//! The intervals between heartbeats are taken as normally distributed, as in the paper. An exponential
-//! distribution knows only their mean, which falls as members are added. The longest interval does not, since
-//! it follows from the time between two rounds of gossip. The deviation says how much longer than the mean an
-//! interval gets.
+//! Heartbeat intervals are modelled as normally distributed, as in the paper. An exponential distribution would use
+//! only their mean, which falls as members are added. The longest interval does not fall, because it depends on the
+//! gossip interval. The standard deviation captures that difference.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// When the heartbeat of one member was seen to grow.
+/// Heartbeat arrival history of one member.
 pub(crate) struct Arrivals {
-    /// Up to when it surely lived.
+    /// Latest time at which the member is known to have been alive.
     last: Duration,
     recent: VecDeque<Interval>,
     /// Sums over `recent`: microseconds, their squares, and beats.
@@ -33,7 +31,7 @@ impl Interval {
 }
 
 impl Arrivals {
-    /// The first heartbeat came at `now`.
+    /// Starts a history whose first heartbeat arrived at `now`.
     pub(crate) fn new(now: Duration) -> Self {
         let mut arrivals = Self {
             last: now,
@@ -46,10 +44,10 @@ impl Arrivals {
         arrivals
     }
 
-    /// The heartbeat has grown by `beats` at `now`.
+    /// Records that the heartbeat counter grew by `beats` at `now`.
     ///
-    /// Members pass heartbeats on, also after a death. Then a long interval brings only a few beats. They prove
-    /// life for about as long as so many usually take, and not until now.
+    /// Other members relay heartbeats even after their sender has died. A long interval with few beats therefore proves
+    /// liveness only for the time that so many beats usually take, not until `now`.
     pub(crate) fn heard(&mut self, now: Duration, beats: u64) {
         let beats = beats.min(BEATS_MAX);
         let [micros, _, usual_beats] = self.sums;
@@ -76,12 +74,12 @@ impl Arrivals {
         self.recent.push_back(interval);
     }
 
-    /// Up to when the member surely lived.
+    /// Latest time at which the member is known to have been alive.
     pub(crate) fn last(&self) -> Duration {
         self.last
     }
 
-    /// How suspicious the silence is at `now`.
+    /// Returns the suspicion level at `now`.
     pub(crate) fn phi(&self, now: Duration) -> f64 {
         let (mean, deviation) = self.normal();
         let silence = now.saturating_sub(self.last).as_secs_f64();
@@ -107,26 +105,27 @@ impl Arrivals {
     }
 }
 
-/// Members of five hear of each other about ten times a second. So this is the recent past, and long enough to
-/// hold a few lost datagrams.
+/// Size of the sliding window of intervals. In a group of five, heartbeats arrive about ten times a second, so it
+/// covers ten seconds: recent, yet long enough to include a few lost datagrams.
 const INTERVALS_MAX: usize = 100;
 
-/// What is assumed until intervals are known: those of two members that only have each other.
+/// Initial intervals, used until real ones are measured. They are typical of a group of two.
 const MICROS_AT_FIRST: [u64; 8] = [50_000, 450_000, 50_000, 450_000, 50_000, 450_000, 50_000, 450_000];
 
-/// A longer interval was an absence, and says nothing of how often a living member is heard.
+/// Longer intervals are outages, and are left out of the statistics.
 const INTERVAL_MAX: Duration = Duration::from_secs(3);
 
-/// Beats are not quite regular: a member has one for each datagram. Tried with the simulation in the tests.
+/// Tolerance for irregular heartbeats: a member increments its counter once per datagram. Tuned with the simulation in
+/// the tests.
 const BEAT_WORTH: f64 = 1.5;
 
-/// More than a member has in [`INTERVAL_MAX`].
+/// Upper limit on the beats counted per interval: more than a member produces in [`INTERVAL_MAX`].
 const BEATS_MAX: u64 = 100_000;
 
-/// In seconds. A living process may stand still this long without notice, because of a slow disk or a busy machine.
+/// Acceptable heartbeat pause in seconds. A live process may stall this long because of a slow disk or a busy machine.
 const PAUSE: f64 = 0.25;
 
-/// In seconds. Heartbeats that come like clockwork must not make a small delay suspicious.
+/// Minimum standard deviation in seconds, so that very regular heartbeats do not make a small delay suspicious.
 const DEVIATION_MIN: f64 = 0.15;
 
 /// Beyond this, `ln(1 + exp(x))` is `x` in an `f64`.
@@ -180,7 +179,7 @@ mod tests {
     fn old_news_proves_little() {
         let mut arrivals = regular(Duration::from_millis(100));
         let death = arrivals.last();
-        // A second later, someone passes on two beats that this member had missed.
+        // A second later, another member relays two heartbeats that this member had missed.
         arrivals.heard(death + Duration::from_secs(1), 2);
         assert_eq!(arrivals.last(), death + Duration::from_millis(300));
     }

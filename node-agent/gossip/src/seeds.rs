@@ -1,4 +1,4 @@
-//! Looks for members at the configured addresses, for as long as some of them are silent.
+//! Contacts the configured seed addresses for as long as some of them do not respond.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use tracing::debug;
 
 use crate::socket::Ears;
 
-/// Calls `speak_to` for each seed's address at which no member is known to live. If that returns false, it is called
-/// again later, as for all that stay silent. Never returns.
+/// Calls `speak_to` for each seed address at which no live member is known, and retries with backoff, also when it
+/// returns false. Never returns.
 ///
-/// Chitchat has seeds, too, but looks names up only once a minute. The name of a new pod appears some seconds after
-/// its start.
+/// chitchat supports seeds too, but resolves names only once a minute. The DNS name of a new pod appears a few seconds
+/// after it starts.
 pub(crate) async fn search(seeds: &[String], ears: &Ears, speak_to: impl Fn(SocketAddr) -> bool) {
     let mut pause = PAUSE_MIN;
     loop {
@@ -44,24 +44,24 @@ async fn addresses(seed: &str) -> Vec<SocketAddr> {
     match timeout(LOOKUP_MAX, lookup_host(seed)).await {
         Ok(Ok(addresses)) => addresses.take(ADDRESSES_MAX).collect(),
         Ok(Err(error)) => {
-            debug!(seed, %error, "a seed has no address");
+            debug!(seed, %error, "the seed's name does not resolve");
             Vec::new()
         }
         Err(_) => {
-            debug!(seed, "looking up a seed takes too long");
+            debug!(seed, "the DNS lookup of a seed timed out");
             Vec::new()
         }
     }
 }
 
-/// At first members start together, and miss each other by a moment.
+/// First retry delay. It is short because members often start together and narrowly miss each other.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// A separated part of the group, or a member with a new address, is found again after this time at the latest.
+/// Longest retry delay. It bounds the time to rediscover a partitioned member, or one with a new address.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-/// The system asks name servers for up to 10 seconds by default. Other seeds need not wait for that.
+/// Timeout of a DNS lookup. The system's default of 10 seconds would delay the other seeds.
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
-/// A name may stand for a whole group. Some members know the rest.
+/// Maximum number of addresses used per seed name. A name may resolve to a whole group, and gossip finds the rest.
 const ADDRESSES_MAX: usize = 16;

@@ -1,6 +1,6 @@
-//! Who has been heard of, when, and from where. Pure.
+//! Tracks the other members: their heartbeats, addresses and liveness. Pure.
 //!
-//! Times are those of [`Clock`].
+//! All times come from [`Clock`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use crate::message::{Mention, Who};
 use crate::phi::Arrivals;
 use crate::{GOSSIP_EVERY, MEMBERS_MAX};
 
-/// Time that this process was awake.
+/// Measures the time during which this process was running.
 ///
-/// After a pause of the whole process, all others seem silent until their waiting datagrams are read. So a
-/// pause counts only a little.
+/// After the whole process was paused, all other members look unreachable until their queued datagrams are read. So
+/// only a small part of a pause is counted.
 pub(crate) struct Clock {
     last: Instant,
     awake: Duration,
@@ -38,33 +38,34 @@ impl Clock {
     }
 }
 
-/// All members that this one has heard of. Each run of a member is one of its own.
+/// All other members known to this one, with one entry per incarnation.
 pub(crate) struct Sightings {
     own: ChitchatId,
     own_token: Token,
     seen: BTreeMap<ChitchatId, Sighting>,
-    /// Who is at which address, to the last knowledge.
+    /// Token of the member last seen at each address.
     tokens: BTreeMap<SocketAddr, Token>,
 }
 
-/// One run of one member.
+/// State of one incarnation of another member.
 pub(crate) struct Sighting {
     token: Token,
     heartbeat: u64,
-    /// When it was first heard of.
+    /// When this member first learned of the peer.
     pub(crate) first: Duration,
-    /// `None` until its heartbeat has grown: digests also name members that died some minutes ago.
+    /// Heartbeat history. `None` until the heartbeat has grown, because digests also list members that died minutes
+    /// ago.
     arrivals: Option<Arrivals>,
-    /// When a datagram of its own came last, and from where.
+    /// Arrival time and source address of the last datagram received directly from the peer.
     direct: Option<(Duration, SocketAddr)>,
-    /// Up to which version it knows what this member says of itself.
+    /// Latest version of this member's metadata that the peer has.
     knows: u64,
 }
 
-/// What the heartbeats of a member say.
+/// Liveness of a member, judged by its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Life {
-    /// Only heard of so far.
+    /// The member appears in digests, but its heartbeat has not grown yet.
     Unproven,
     Alive,
     Suspected,
@@ -95,7 +96,7 @@ impl Sighting {
         }
     }
 
-    /// When it last showed that it lives.
+    /// Latest time at which the peer is known to have been alive.
     pub(crate) fn last(&self) -> Duration {
         self.arrivals.as_ref().map_or(self.first, Arrivals::last)
     }
@@ -114,12 +115,12 @@ impl Sighting {
         }
     }
 
-    /// Where its last own datagram came from.
+    /// Source address of the last datagram received directly from the peer.
     pub(crate) fn source(&self) -> Option<SocketAddr> {
         self.direct.map(|(_, source)| source)
     }
 
-    /// Whether no own datagram came for too long, at `now` in a group of `members`.
+    /// Whether the peer has sent no direct datagram for longer than is plausible in a group of `members`.
     pub(crate) fn is_unheard(&self, members: usize, now: Duration) -> bool {
         let last = self.direct.map_or(self.first, |(last, _)| last);
         now.saturating_sub(last) > unheard_after(members)
@@ -140,7 +141,7 @@ impl Sightings {
         &self.own
     }
 
-    /// All others, in the order of their names and generations.
+    /// Iterates over all other members, ordered by name and generation.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ChitchatId, &Sighting)> {
         self.seen.iter()
     }
@@ -149,7 +150,8 @@ impl Sightings {
         self.seen.contains_key(id)
     }
 
-    /// The member `from` mentions a member. Returns that one's id, unless it is unknown and not taken in.
+    /// Records a digest entry sent by `from`. Returns the id of the member that it names, or `None` if that member is
+    /// unknown and cannot be added.
     pub(crate) fn mention(&mut self, from: Token, mention: &Mention, now: Duration) -> Option<ChitchatId> {
         let id = match &mention.who {
             Who::Id(id) => id.clone(),
@@ -171,7 +173,7 @@ impl Sightings {
         Some(id)
     }
 
-    /// The token of this member, if everybody should know by now who it stands for.
+    /// Returns the token of `id` if that member has been known for so long that all members should recognize it.
     pub(crate) fn settled(&self, id: &ChitchatId, now: Duration) -> Option<Token> {
         let (token, first) = if *id == self.own {
             (self.own_token, Duration::ZERO)
@@ -182,7 +184,7 @@ impl Sightings {
         (now.saturating_sub(first) > SETTLED_AFTER).then_some(token)
     }
 
-    /// Whose token this is.
+    /// Returns the id that a token stands for.
     pub(crate) fn id(&self, token: Token) -> Option<&ChitchatId> {
         if token == self.own_token {
             return Some(&self.own);
@@ -191,7 +193,7 @@ impl Sightings {
         seen.map(|(id, _)| id)
     }
 
-    /// An authentic datagram came from `source`.
+    /// Records an authenticated datagram from `source`.
     pub(crate) fn hear(&mut self, from: Token, source: SocketAddr, now: Duration) {
         self.learn(source, from);
         if let Some(sender) = self.by_token(from) {
@@ -199,10 +201,10 @@ impl Sightings {
         }
     }
 
-    /// The one at `address` has this token.
+    /// Records the token of the member at `address`.
     pub(crate) fn learn(&mut self, address: SocketAddr, token: Token) {
         if self.tokens.len() >= ADDRESSES_MAX && !self.tokens.contains_key(&address) {
-            // The next datagrams bring those that matter.
+            // Later datagrams restore the entries that are still needed.
             self.tokens.clear();
         }
         self.tokens.insert(address, token);
@@ -213,7 +215,7 @@ impl Sightings {
         self.tokens.get(&address).copied().unwrap_or(Token::UNKNOWN)
     }
 
-    /// Whether a living member is at this address.
+    /// Whether a live member is at this address.
     pub(crate) fn lives_at(&self, address: SocketAddr, now: Duration) -> bool {
         address == self.own.gossip_advertise_addr
             || self.living(now).any(|(id, sighting)| {
@@ -221,8 +223,8 @@ impl Sightings {
             })
     }
 
-    /// Members that should be asked directly whether they live: those silent the longest, so that lost datagrams
-    /// alone make nobody suspicious.
+    /// Returns the members to probe directly: those with the oldest heartbeats. Probing keeps packet loss alone from
+    /// causing suspicion.
     pub(crate) fn questionable(&self, now: Duration) -> Vec<SocketAddr> {
         let mut silent: Vec<_> = self
             .iter()
@@ -235,7 +237,7 @@ impl Sightings {
         silent.into_iter().map(|(_, address)| address).collect()
     }
 
-    /// Living members that do not know yet what this one has said up to `version`.
+    /// Returns the live members that do not have `version` of this member's metadata yet.
     pub(crate) fn behind(&self, version: u64, now: Duration) -> Vec<SocketAddr> {
         self.living(now)
             .filter(|(_, sighting)| sighting.knows < version)
@@ -252,8 +254,8 @@ impl Sightings {
         self.seen.values_mut().find(|sighting| sighting.token == token)
     }
 
-    /// Makes room for one more member if it can: the one that is down the longest goes, and first of all former
-    /// runs of members that have restarted.
+    /// Makes room for one more member if possible. It evicts old incarnations of restarted members first, then the
+    /// member that has been down longest.
     fn has_room(&mut self, now: Duration) -> bool {
         if self.seen.len() < MEMBERS_MAX {
             return true;
@@ -274,17 +276,17 @@ impl Sightings {
         gone.is_some_and(|id| self.seen.remove(&id).is_some())
     }
 
-    /// Forgets who has been silent for a day.
+    /// Removes members that have sent no heartbeat for a day.
     pub(crate) fn forget(&mut self, now: Duration) {
         self.seen
             .retain(|_, sighting| now.saturating_sub(sighting.last()) < FORGOTTEN_AFTER);
     }
 }
 
-/// How long two living members of so many may not hear each other directly.
+/// Returns how long two live members may plausibly exchange no direct datagram in a group of this size.
 ///
-/// In each round a member speaks to 3 others, and they answer. One of two that hear each other in one direction
-/// only is heard just when it speaks first. The result is exceeded by chance in one of a million cases.
+/// In each gossip round a member contacts 3 others, which respond. If a link works in one direction only, a datagram
+/// arrives only when the sender initiates. Chance exceeds the result in one of a million cases.
 pub(crate) fn unheard_after(members: usize) -> Duration {
     let others = u32::try_from(members.saturating_sub(1)).unwrap_or(u32::MAX);
     let heard_in_round = (SPOKEN_TO / f64::from(others).max(SPOKEN_TO)) * (1.0 - LOSS);
@@ -292,34 +294,35 @@ pub(crate) fn unheard_after(members: usize) -> Duration {
     GOSSIP_EVERY.mul_f64(rounds.ceil())
 }
 
-/// Phi from which on a member is suspected. A dead one is after 1.0 to 1.7 s, and an hour of bad links raises no
-/// false alarm (see the tests).
+/// Phi threshold for suspecting a member. A dead member reaches it after 1.0 to 1.7 s, and an hour of lossy links
+/// raises no false alarm (see the tests).
 const PHI_SUSPECTED: f64 = 4.5;
 
-/// Most members of an idle group are heard of sooner.
+/// Heartbeat age after which a member is probed directly. In an idle group, most heartbeats arrive sooner.
 const ASKED_AFTER: Duration = Duration::from_millis(550);
 
-/// For each look around, so that large groups do not send much more.
+/// Maximum number of probes per failure detector run, which limits the extra traffic in large groups.
 const ASKED_MAX: usize = 2;
 
-/// News of a new member need 2 or 3 seconds to reach everybody.
+/// Time after which all members are assumed to know a new member's token. Propagation takes 2 to 3 seconds.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
-/// After a silence this long, nobody should wait for a member.
+/// Time without a heartbeat after which a member counts as down.
 const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// Longer than the driver sleeps, and shorter than what makes a silence suspicious.
+/// Longest part of a process pause that [`Clock`] counts: more than the driver sleeps, and less than what causes
+/// suspicion.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(300);
 
-/// Each member has one address for others, and may send from a second one.
+/// Maximum number of addresses tracked. A member advertises one address, and may send from a second one.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
-/// How many others chitchat speaks to in each round.
+/// Number of members that chitchat contacts in each gossip round.
 const SPOKEN_TO: f64 = 3.0;
 
-/// Of datagrams, on a bad link.
+/// Assumed share of lost datagrams on a bad link.
 const LOSS: f64 = 0.1;
 
 const CHANCE: f64 = 1e-6;

@@ -1,4 +1,4 @@
-//! The UDP socket below chitchat: packs and authenticates its messages, and notes who is heard.
+//! The UDP socket below chitchat: encodes and authenticates its messages, and records their senders.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -19,7 +19,7 @@ use crate::sightings::{Clock, Sightings};
 use crate::strangers::Strangers;
 use crate::view::Traffic;
 
-/// What the socket hears and the driver reads. Both run on one thread, so nobody waits for it.
+/// Observations that the socket records and the driver reads. Both run on one thread, so the lock is never contended.
 #[derive(Clone)]
 pub(crate) struct Ears(Arc<Mutex<Heard>>);
 
@@ -40,7 +40,7 @@ impl Ears {
         })))
     }
 
-    /// What has been heard, and the time.
+    /// Returns the observations and the current time.
     pub(crate) fn lock(&self) -> (MutexGuard<'_, Heard>, Duration) {
         let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = heard.clock.at(Instant::now().into_std());
@@ -48,7 +48,8 @@ impl Ears {
     }
 }
 
-/// Opens one socket, which is bound already: its port is a part of the member's address.
+/// A chitchat transport that hands out one socket. The socket is bound in advance, because its port is part of the
+/// member's address.
 pub(crate) struct Network(Mutex<Option<SealedSocket>>);
 
 impl Network {
@@ -66,16 +67,16 @@ impl Transport for Network {
     }
 }
 
-/// Sends and receives authentic messages.
+/// Sends and receives authenticated messages.
 pub(crate) struct SealedSocket {
     socket: UdpSocket,
     takes_ipv4_as_ipv6: bool,
     seal: Seal,
     ears: Ears,
-    /// Tells the driver of addresses where a member has just been found.
+    /// Notifies the driver of addresses at which a member was just discovered.
     found: mpsc::Sender<SocketAddr>,
     received: Vec<u8>,
-    /// How many messages were sent.
+    /// Number of messages sent.
     count: u64,
 }
 
@@ -97,7 +98,7 @@ impl SealedSocket {
         })
     }
 
-    /// The message in a datagram, unless it only served to get to know its sender.
+    /// Decodes a received datagram. Returns `None` if it is rejected, or only carries the sender's token.
     fn read(&mut self, length: usize, source: SocketAddr) -> Option<ChitchatMessage> {
         let (mut heard, now) = self.ears.lock();
         let Opened { from, body } = match self.seal.open(&self.received[..length]) {
@@ -123,23 +124,24 @@ impl SealedSocket {
         };
         heard.sightings.hear(from, source, now);
         if body.is_empty() {
-            // It answers a datagram that was lost because of a wrong token. The next one will do.
+            // An empty body is the response to a datagram with a wrong token. The token is known now, so the driver can
+            // retry.
             self.found.try_send(source).ok();
             return None;
         }
         let sightings = &mut heard.sightings;
         let message = unpack(body, |mention| sightings.mention(from, mention, now));
-        // The first datagram of a member is also the first that names it.
+        // Record the sender again: its first datagram is also the first that carries its id.
         sightings.hear(from, source, now);
         let message = message.and_then(|message| ChitchatMessage::deserialize(&mut &message[..]).ok());
         if message.is_none() {
             heard.traffic.refused += 1;
-            debug!(%source, "a datagram cannot be read: its sender may run a later version");
+            debug!(%source, "cannot decode a gossip datagram: its sender may run a later version");
         }
         message
     }
 
-    /// Sends without waiting. What does not go out is as good as lost on the way, and gossip repeats itself.
+    /// Sends without blocking. A failed send is treated as packet loss, which the next gossip round repairs.
     fn send_now(&mut self, to: Token, body: &[u8], target: SocketAddr) {
         let datagram = self.seal.seal(to, body);
         match self.socket.try_send_to(&datagram, self.reachable(target)) {
@@ -148,11 +150,11 @@ impl SealedSocket {
                 heard.traffic.sent += 1;
                 heard.traffic.sent_bytes += bytes as u64;
             }
-            Err(error) => debug!(%target, %error, "a datagram was not sent"),
+            Err(error) => debug!(%target, %error, "cannot send a gossip datagram"),
         }
     }
 
-    /// The address as this socket needs it: an IPv6 socket writes IPv4 addresses in its own way.
+    /// Converts an address for this socket: an IPv6 socket needs IPv4 addresses in their IPv4-mapped form.
     fn reachable(&self, address: SocketAddr) -> SocketAddr {
         match address.ip() {
             IpAddr::V4(ip) if self.takes_ipv4_as_ipv6 => (ip.to_ipv6_mapped(), address.port()).into(),
@@ -169,14 +171,15 @@ impl Socket for SealedSocket {
         if is_ack && message.len() <= EMPTY_ACK_BYTES {
             return Ok(());
         }
-        // A new socket counts as busy until someone has asked.
+        // tokio treats a new socket as not writable until its readiness has been polled once.
         self.socket.writable().await.ok();
         let (heard, now) = self.ears.lock();
         let sightings = &heard.sightings;
         let token = sightings.token(to);
         if token == Token::UNKNOWN {
             drop(heard);
-            // The message would be refused. Its target answers, and `found` repeats the message then.
+            // The target would reject the message without its token. Request the token; the driver retries through
+            // `found`.
             self.send_now(token, &[], to);
             return Ok(());
         }
@@ -194,7 +197,7 @@ impl Socket for SealedSocket {
         Ok(())
     }
 
-    /// Loses nothing when it is dropped: it waits only for the socket.
+    /// Cancel-safe: it only waits for the socket.
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
             match self.socket.recv_from(&mut self.received).await {
@@ -205,7 +208,7 @@ impl Socket for SealedSocket {
                     }
                 }
                 Err(error) => {
-                    debug!(%error, "receiving failed; trying again");
+                    debug!(%error, "receiving failed; retrying");
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
             }
@@ -213,14 +216,15 @@ impl Socket for SealedSocket {
     }
 }
 
-/// More than any datagram has.
+/// Size of the receive buffer: larger than any UDP datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_535;
 
-/// An ACK that brings nothing new: 4 bytes of header, and the end of no blocks. Every third datagram would be one.
+/// Size of an ACK without updates: a 4-byte header and the end marker. Such ACKs are not sent, which saves a third of
+/// all datagrams.
 const EMPTY_ACK_BYTES: usize = 5;
 
-/// How often a message has the full ids of all members, for those that have missed some. In a group of 50 everybody
-/// gets one every few seconds.
+/// Every this many messages, the full ids of all members are sent, for receivers that missed some. In a group of 50,
+/// each member gets such a message every few seconds.
 const FULL_EVERY: u64 = 64;
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);

@@ -1,10 +1,10 @@
-//! Who sends datagrams that fail authentication. Pure.
+//! Records the senders of datagrams that fail authentication. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The latest senders. Anyone can add to it, so it is small, and says little in the log.
+/// Recent senders that failed authentication. Any host can add entries, so both the list and its logging are limited.
 #[derive(Default)]
 pub(crate) struct Strangers(BTreeMap<IpAddr, Stranger>);
 
@@ -14,7 +14,7 @@ struct Stranger {
 }
 
 impl Strangers {
-    /// Notes a datagram. Returns whether the log should mention it.
+    /// Records a rejected datagram. Returns whether it should be logged.
     pub(crate) fn note(&mut self, address: IpAddr, now: Duration) -> bool {
         self.0
             .retain(|_, stranger| now.saturating_sub(stranger.last) < REPORTED_EVERY);
@@ -37,7 +37,7 @@ impl Strangers {
         is_noted
     }
 
-    /// Who was there in the last minute.
+    /// Returns the senders of the last minute.
     pub(crate) fn recent(&self, now: Duration) -> Vec<IpAddr> {
         let recent = self
             .0
@@ -47,7 +47,7 @@ impl Strangers {
     }
 }
 
-/// Enough to see that a secret differs.
+/// Maximum number of senders kept: enough to diagnose a wrong secret.
 const STRANGERS_MAX: usize = 16;
 const REPORTED_EVERY: Duration = Duration::from_secs(600);
 const SHOWN_FOR: Duration = Duration::from_secs(60);

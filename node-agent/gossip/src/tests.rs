@@ -12,7 +12,7 @@ use crate::socket::Network;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A busy machine needs some of it.
+/// Generous, because the machine may be busy.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 fn options(name: &str, seeds: &[&Gossip]) -> Options {
@@ -38,7 +38,7 @@ async fn start(name: &str, seeds: &[&Gossip]) -> Gossip {
     Gossip::start(options(name, seeds), up()).await.unwrap()
 }
 
-/// Returns when the member sees this; meanwhile nothing that it sees may be `forbidden`.
+/// Waits until the member's view is as expected, and fails if a view matches `forbidden` meanwhile.
 async fn sees_without(
     gossip: &Gossip,
     what: &str,
@@ -147,7 +147,7 @@ async fn nobody_suspects_a_member_that_has_left() {
     c.leave().await;
     drop(c);
     sees(&a, "c leaving", |view| state(view, "c") == Some(State::Leaving)).await;
-    // When b is down, the silence of c was long enough to tell, too.
+    // By the time b counts as down, c has been unreachable long enough to be judged too.
     drop(b);
     let is_down = |view: &View| state(view, "b") == Some(State::Down);
     sees_without(&a, "b down", is_down, |view| {
@@ -204,7 +204,7 @@ async fn a_name_used_twice_is_a_conflict() {
     }
 }
 
-/// Loses what a member sends to one other.
+/// A transport that drops all datagrams to one other member.
 struct Mute {
     network: Network,
     to: SocketAddr,
@@ -250,7 +250,7 @@ async fn silence_in_one_direction_is_named() {
         is_mutual: false,
     };
     for member in [&a, &b, &c] {
-        // Others carry the news between the two.
+        // The third member relays gossip between the two.
         let is_there = |view: &View| view.silences == [expected.clone()] && all_up(view, &["a", "b", "c"]);
         sees(member, "b deaf to a", is_there).await;
     }

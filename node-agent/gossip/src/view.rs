@@ -1,4 +1,4 @@
-//! What one member sees of its group. Pure.
+//! One member's view of its group. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,71 +11,71 @@ use ring::digest;
 use crate::facts::{Facts, Lifecycle, Published};
 use crate::sightings::{Life, Sighting, Sightings};
 
-/// What this member sees of its group.
+/// This member's view of its group.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// All members in the order of their names, this one included.
     pub members: Vec<Member>,
-    /// Whether all members that are up see the same members up. For some seconds after a change they differ.
+    /// Whether all live members agree on which members are up. They disagree for a few seconds after a change.
     pub is_agreed: bool,
-    /// Pairs of living members that do not hear each other directly.
+    /// Pairs of live members that cannot reach each other directly.
     pub silences: Vec<Silence>,
-    /// Names that several living processes use.
+    /// Names that are used by several live processes.
     pub conflicts: Vec<Conflict>,
-    /// Who sent datagrams without the right code in the last minute. Another secret is the likely reason.
+    /// Hosts whose datagrams failed authentication in the last minute, most likely because of a different secret.
     pub strangers: Vec<IpAddr>,
-    /// What this member has sent and refused since it started.
+    /// This member's datagram counters since it started.
     pub traffic: Traffic,
 }
 
 /// A member, as this one sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// Unique in the group.
+    /// The member's name, unique in the group.
     pub name: String,
-    /// What it says of itself.
+    /// The metadata that the member publishes.
     pub facts: Facts,
-    /// Where its last datagram came from, or what it advertises if none came directly.
+    /// Source address of the member's last datagram, or its advertised address if none arrived directly.
     pub address: SocketAddr,
-    /// How it is.
+    /// The member's liveness.
     pub state: State,
-    /// How suspicious its silence is: the negative decimal logarithm of the probability that a living member is
-    /// silent for so long. 0 for this member itself.
+    /// Suspicion level: the negative decimal logarithm of the probability that a live member sends no heartbeat for
+    /// this long. 0 for this member itself.
     pub phi: f64,
-    /// How long nothing has been heard of it.
+    /// Time since the member's last heartbeat.
     pub silent_for: Duration,
 }
 
-/// How a member is.
+/// Liveness of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It lives, and does not serve yet.
+    /// The member is alive but does not serve yet.
     Joining,
-    /// It lives and serves.
+    /// The member is alive and serves.
     Up,
-    /// It went on purpose, or is about to.
+    /// The member has left gracefully, or is about to.
     Leaving,
-    /// It is silent for longer than a living member should be.
+    /// The member's heartbeat is overdue.
     Suspected,
-    /// It is silent for 5 seconds or longer.
+    /// The member has sent no heartbeat for 5 seconds or longer.
     Down,
 }
 
 impl State {
-    /// Whether the member is there.
+    /// Whether the member is joining or up.
     pub fn is_alive(self) -> bool {
         matches!(self, Self::Joining | Self::Up)
     }
 }
 
-/// `listener` does not hear `speaker` directly, though both live and others hear them.
+/// A broken link: `listener` receives no datagrams directly from `speaker`, although both are alive and reach others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Silence {
-    /// Who does not hear.
+    /// The member that receives nothing.
     pub listener: String,
-    /// Who is not heard.
+    /// The member whose datagrams do not arrive.
     pub speaker: String,
-    /// Whether `speaker` does not hear `listener` either. Such a pair is listed once.
+    /// Whether the link is broken in both directions. Such a pair is listed once.
     pub is_mutual: bool,
 }
 
@@ -83,38 +83,38 @@ impl fmt::Display for Silence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (listener, speaker) = (&self.listener, &self.speaker);
         if self.is_mutual {
-            write!(f, "{listener} and {speaker} do not hear each other")
+            write!(f, "{listener} and {speaker} cannot reach each other")
         } else {
             write!(
                 f,
-                "{listener} does not hear {speaker}, though {speaker} hears {listener}"
+                "{speaker} cannot reach {listener}, though {listener} can reach {speaker}"
             )
         }
     }
 }
 
-/// Several living processes use one name.
+/// A member name that several live processes use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
-    /// The name.
+    /// The conflicting name.
     pub name: String,
-    /// Where they are. The first one is listed as the member.
+    /// Addresses of the processes. The first one is listed as the member.
     pub addresses: Vec<SocketAddr>,
 }
 
-/// Datagrams since the start.
+/// Datagram counters since the member started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Datagrams sent.
     pub sent: u64,
-    /// Their bytes, without UDP and IP headers.
+    /// Bytes sent, without UDP and IP headers.
     pub sent_bytes: u64,
-    /// Datagrams that came without the right code, were repeated, or could not be read.
+    /// Datagrams rejected because they failed authentication, were replays, or were malformed.
     pub refused: u64,
 }
 
 impl View {
-    /// Whether a caller that has seen `earlier` need not look again.
+    /// Whether this view equals `earlier`, apart from values that change constantly.
     pub(crate) fn is_like(&self, earlier: &Self) -> bool {
         let essence = |member: &Member| {
             (
@@ -137,7 +137,7 @@ impl View {
     }
 }
 
-/// One run of a member.
+/// One incarnation of a member.
 struct Run<'a> {
     id: &'a ChitchatId,
     published: &'a Published,
@@ -182,8 +182,8 @@ impl Run<'_> {
     }
 }
 
-/// What this member sees at `now`, when the runs of members say what is in `published`. Also notes in `published`
-/// what this member has to say of the others.
+/// Builds the view at `now` from the metadata in `published`. Also stores this member's own observations of the others
+/// in `published`.
 pub(crate) fn build(
     sightings: &Sightings,
     published: &mut BTreeMap<ChitchatId, Published>,
@@ -230,7 +230,7 @@ pub(crate) fn build(
     }
 }
 
-/// The runs of each member, the one to show first.
+/// Groups incarnations by member name, with the one to display first.
 fn runs<'a>(
     sightings: &'a Sightings,
     published: &'a BTreeMap<ChitchatId, Published>,
@@ -254,7 +254,8 @@ fn runs<'a>(
         }
     }
     for runs in runs.values_mut() {
-        // The newest one, unless it is silent: a restarted member whose clock was set back has an older number.
+        // Prefer the newest live incarnation. Liveness comes first because a member whose clock was set back restarts
+        // with a lower generation.
         runs.sort_by_key(|run| {
             let is_own = run.sighting.is_none();
             std::cmp::Reverse((is_own, run.life(now) == Life::Alive, run.id.generation_id))
@@ -263,7 +264,7 @@ fn runs<'a>(
     runs
 }
 
-/// Whether others use the name, too, and still did some seconds after the last one had come.
+/// Reports a conflict if several incarnations are still alive some seconds after the newest one appeared.
 fn conflict(runs: &[Run<'_>], now: Duration) -> Option<Conflict> {
     let last_came = runs.iter().map(Run::first).max()?;
     let living = runs
@@ -276,7 +277,7 @@ fn conflict(runs: &[Run<'_>], now: Duration) -> Option<Conflict> {
     })
 }
 
-/// Who does not hear whom, of those that live; `deaf` has whom each of them does not hear.
+/// Lists the broken links between live members. `deaf` maps each member to those that it receives nothing from.
 fn silences(deaf: &BTreeMap<&str, &Vec<String>>) -> Vec<Silence> {
     let is_deaf_to = |listener: &str, speaker: &str| {
         let unheard = deaf.get(listener);
@@ -301,7 +302,7 @@ fn silences(deaf: &BTreeMap<&str, &Vec<String>>) -> Vec<Silence> {
     silences
 }
 
-/// Stands for a set of names.
+/// Hashes a set of member names.
 fn hash(names: &BTreeSet<&str>) -> String {
     let mut hash = digest::Context::new(&digest::SHA256);
     for name in names {
@@ -315,10 +316,10 @@ fn hash(names: &BTreeSet<&str>) -> String {
         .collect()
 }
 
-/// Who left is of interest for this long.
+/// How long a member that left gracefully stays in the view.
 const LEFT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
-/// For this long after a member has restarted, heartbeats of its former run may still go round.
+/// How long heartbeats of a restarted member's previous incarnation may still circulate.
 const RESTART_MAX: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
@@ -327,7 +328,7 @@ mod tests {
     use crate::datagram::Token;
     use crate::message::{Mention, Who};
 
-    /// What the member `own` has heard.
+    /// The observations of the member `own`.
     struct Ears {
         sightings: Sightings,
         published: BTreeMap<ChitchatId, Published>,
@@ -344,7 +345,7 @@ mod tests {
             }
         }
 
-        /// Lets seconds pass in which heartbeats of these runs come, and datagrams of `direct`.
+        /// Advances time, with relayed heartbeats of `heard` and direct datagrams from `direct`.
         fn pass(&mut self, seconds: u32, heard: &[&ChitchatId], direct: &[&ChitchatId]) {
             for _ in 0..4 * seconds {
                 self.now += Duration::from_millis(250);
@@ -424,7 +425,7 @@ mod tests {
         ears.pass(30, &[&new], &[]);
         assert_eq!(ears.view().conflicts, []);
 
-        // Its clock was set back, so the next run has a smaller number.
+        // The member's clock was set back, so its next incarnation has a lower generation.
         let back = id("a", 0, 4);
         ears.pass(3, &[&back], &[]);
         assert_eq!(ears.states(), [row("a", State::Up, 4), own]);
@@ -457,9 +458,9 @@ mod tests {
         let silences = ears.view().silences;
         let silences: Vec<String> = silences.iter().map(ToString::to_string).collect();
         let expected = [
-            "a does not hear c, though c hears a",
-            "b and own do not hear each other",
-            "own does not hear c, though c hears own",
+            "c cannot reach a, though a can reach c",
+            "b and own cannot reach each other",
+            "c cannot reach own, though own can reach c",
         ];
         assert_eq!(silences, expected);
         let own = &ears.published[ears.sightings.own()];

@@ -1,13 +1,13 @@
-//! Gives memory that a program has freed back to the machine.
+//! Returns freed heap memory to the operating system.
 //!
-//! glibc keeps freed memory that lies below memory in use. A key-value member that had stored 250,000 values and
-//! compacted them kept 110 MiB, of which it used 50.
+//! glibc keeps freed memory that lies below memory in use. A key-value member that had stored and compacted 250,000
+//! values kept 110 MiB, of which it used 50.
 
-/// Gives back what is free. Threads that allocate memory meanwhile may wait: about 10 ms with 100 MiB in use, and a tenth
-/// of a second with a gigabyte. Does nothing without glibc: other allocators do this by themselves.
+/// Returns free memory to the operating system. Threads that allocate meanwhile may block: about 10 ms with 100 MiB in
+/// use, and 100 ms with 1 GiB. Does nothing without glibc, since other allocators do this themselves.
 pub fn give_back() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: it takes no pointer, and glibc locks what it changes.
+    // SAFETY: `malloc_trim` takes no pointer, and glibc locks the arenas that it changes.
     unsafe {
         libc::malloc_trim(0);
     }

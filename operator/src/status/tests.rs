@@ -170,7 +170,7 @@ fn group_whose_members_do_not_hear_each_other_is_degraded() {
     assert!(degraded(["up", "up"], &[]).0.contains("AsWanted"));
     let (found, members) = degraded(
         ["up", "suspected"],
-        &["boot-0 does not hear boot-1, though boot-1 hears boot-0"],
+        &["boot-1 cannot reach boot-0, though boot-0 can reach boot-1"],
     );
     assert_eq!(
         found,
@@ -178,10 +178,10 @@ fn group_whose_members_do_not_hear_each_other_is_degraded() {
          `kubectl quorate -n racks replace boot boot-2`"
     );
     assert_eq!(members.last().unwrap().state.as_deref(), Some("suspected"));
-    let (found, _) = degraded(["up", "leaving"], &["boot-1 and boot-2 do not hear each other"]);
+    let (found, _) = degraded(["up", "leaving"], &["boot-1 and boot-2 cannot reach each other"]);
     assert_eq!(
         found,
-        "Degraded True MembersDisconnected: boot-1 and boot-2 do not hear each other"
+        "Degraded True MembersDisconnected: boot-1 and boot-2 cannot reach each other"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Interfaces with a hardware address of their own (macvlan, ip-link(8)).
+//! Creates and removes the macvlan interfaces that carry virtual MAC addresses (ip-link(8)).
 
 use std::fs;
 use std::io;
@@ -12,31 +12,32 @@ use super::{Kernel, is};
 use crate::hardware::OwnInterface;
 use crate::plan::{Interface, Obstacle};
 
-// Of linux/if_link.h.
+// Constants from linux/if_link.h.
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
 const IFLA_MACVLAN_MODE: u16 = 1;
 const MACVLAN_MODE_BRIDGE: u32 = 4;
 const IFLA_INET_CONF: u16 = 1;
 
-/// Settings of IPv4 (ip-sysctl), by their names and by their numbers in linux/ip.h.
+/// IPv4 settings (ip-sysctl), with their names and their numbers in linux/ip.h.
 const RP_FILTER: (&str, u16) = ("rp_filter", 8);
 const ARP_ANNOUNCE: (&str, u16) = ("arp_announce", 18);
 const ARP_IGNORE: (&str, u16) = ("arp_ignore", 19);
 
-/// Linux has no IPv6 on an interface whose packets are smaller than this (RFC 8200 §5), and this one must not take addresses
-/// from routers. What leaves the machine goes through the interface below, in packets of the usual size.
+/// An MTU below 1280 disables IPv6 (RFC 8200 §5), which keeps the macvlan interface from autoconfiguring addresses.
+/// Outgoing packets use the parent interface and its normal MTU.
 const TOO_SMALL_FOR_IPV6: u32 = 1279;
 
 impl Kernel {
-    /// Makes an interface on the one `below` it. That one answers for its own addresses only from now on.
+    /// Creates a macvlan interface on the parent `below`. From then on, the parent responds to ARP only for its own
+    /// addresses.
     pub(crate) fn make(&mut self, own: &OwnInterface, below: &Interface) -> Result<Interface, Obstacle> {
         let made = self.remake(own, below);
         made.map_err(|source| obstacle(source, &below.name))
     }
 
     fn remake(&mut self, own: &OwnInterface, below: &Interface) -> io::Result<Interface> {
-        // One of a killed process may be on another interface.
+        // A killed process may have left this interface on a different parent.
         self.delete(own)?;
         let kind = [
             DefaultNla::new(IFLA_INFO_KIND, b"macvlan".to_vec()),
@@ -59,15 +60,15 @@ impl Kernel {
             index: netdevice::name_to_index(&self.socket, &own.name)?,
             name: own.name.clone(),
         };
-        // Packets come in here, and answers leave below.
+        // Use loose reverse path filtering: requests arrive on this interface, but responses leave through the parent.
         self.raise(&made, &[(RP_FILTER, 2), (ARP_IGNORE, 1)])?;
-        // Otherwise neighbours are told two hardware addresses for one address.
+        // Otherwise neighbours would learn two MAC addresses for the virtual IP.
         self.raise(below, &[(ARP_IGNORE, 1), (ARP_ANNOUNCE, 2)])?;
         self.link(libc::RTM_SETLINK, 0, (made.index, true), &[])?;
         Ok(made)
     }
 
-    /// Removes an interface that [`Self::make`] made, if it is there.
+    /// Removes an interface that [`Self::make`] created, if it exists.
     pub(crate) fn unmake(&mut self, own: &OwnInterface) -> Result<(), Obstacle> {
         let removed = self.delete(own);
         removed.map_err(|source| obstacle(source, &own.name))
@@ -84,7 +85,7 @@ impl Kernel {
         }
     }
 
-    /// Sets what is lower than these values.
+    /// Raises each of the interface's settings to at least the given value.
     fn raise(&mut self, interface: &Interface, least: &[((&str, u16), u32)]) -> io::Result<()> {
         let lower = least.iter().filter(|((name, _), least)| {
             let file = format!("/proc/sys/net/ipv4/conf/{}/{name}", interface.name);
@@ -98,7 +99,7 @@ impl Kernel {
         if settings.is_empty() {
             return Ok(());
         }
-        // Not by writing the files: a sandbox may forbid that.
+        // Use netlink, because a sandbox may forbid writing to /proc/sys.
         let ipv4 = nest(AddressFamily::INET.as_raw(), &[nest(IFLA_INET_CONF, &settings)?])?;
         self.link(
             libc::RTM_SETLINK,
@@ -108,7 +109,7 @@ impl Kernel {
         )
     }
 
-    /// Sends a request about the interface with this index, which is switched on if `on`.
+    /// Sends a request for the interface with this index, and brings the interface up if `on`.
     fn link(
         &mut self,
         kind: u16,
@@ -141,7 +142,7 @@ fn number(kind: u16, value: u32) -> DefaultNla {
     DefaultNla::new(kind, value.to_ne_bytes().to_vec())
 }
 
-/// An attribute that holds others.
+/// Builds a nested netlink attribute.
 fn nest(kind: u16, attributes: &[DefaultNla]) -> io::Result<DefaultNla> {
     let mut value = Vec::new();
     attributes.emit(&mut value).map_err(io::Error::other)?;

@@ -13,7 +13,7 @@ use super::link;
 use crate::duplicate::{Mac, arp_probe, claimant, solicitation};
 use crate::plan::Interface;
 
-/// Most packets that are read for one probe. The socket's buffer holds fewer.
+/// Maximum number of packets read per probe. The socket's buffer holds fewer.
 const PACKETS_MAX: usize = 1024;
 
 /// A probe that was sent. Its socket queues the ARP or `ICMPv6` packets that arrive until it is dropped.
@@ -44,7 +44,7 @@ impl Probe {
             }
             IpAddr::V6(address) => {
                 let socket = open(AddressFamily::INET6, ipproto::ICMPV6)?;
-                // Neighbours believe only what no router has passed on (RFC 4861 §7.1.1).
+                // Neighbours accept only packets with hop limit 255, which no router has forwarded (RFC 4861 §7.1.1).
                 set_ipv6_multicast_hops(&socket, 255)?;
                 set_ipv6_multicast_loop(&socket, false)?;
                 let (message, group) = solicitation(address, mac);

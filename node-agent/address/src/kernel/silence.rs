@@ -1,7 +1,7 @@
-//! Silence about ports that a killed process has left (ip-rule(8)).
+//! A routing rule that suppresses ICMP "port unreachable" from a virtual IP (ip-rule(8)).
 //!
-//! Its machine has the address for up to a second more, and Linux would tell clients that the port is closed. UEFI's client
-//! gives up then, though the next leader is about to answer.
+//! After the leader's process is killed, its machine keeps the address for up to a second and would report the port as
+//! closed. UEFI clients abort on that, although the next leader is about to respond.
 
 use std::io;
 use std::net::IpAddr;
@@ -13,35 +13,35 @@ use rustix::net::AddressFamily;
 
 use super::{Kernel, is};
 
-// Of linux/fib_rules.h.
+// Constants from linux/fib_rules.h.
 const FRA_SRC: u16 = 2;
 const FRA_PRIORITY: u16 = 6;
 const FRA_IP_PROTO: u16 = 22;
 const FRA_DPORT_RANGE: u16 = 24;
 const FR_ACT_BLACKHOLE: u8 = 6;
 
-// Protocols (RFC 792, RFC 4443).
+// IP protocol numbers (RFC 792, RFC 4443).
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 
-/// Right behind the rule for the machine's own addresses, which is 0.
+/// Priority of the rule: directly after the rule for local addresses, which has priority 0.
 const PRIORITY: u32 = 1;
 
 impl Kernel {
-    /// Lets Linux send nobody a "port unreachable" from `address`.
+    /// Suppresses ICMP "port unreachable" messages from `address`.
     pub(crate) fn hush(&mut self, address: IpAddr) -> io::Result<()> {
         let added = self.rule(libc::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, address);
         unless(added, Errno::EXIST)
     }
 
-    /// Undoes [`Self::hush`], also that of a killed process.
+    /// Removes the rule that [`Self::hush`] added, even if a killed process added it.
     pub(crate) fn unhush(&mut self, address: IpAddr) -> io::Result<()> {
         let removed = self.rule(libc::RTM_DELRULE, 0, address);
         unless(removed, Errno::NOENT)
     }
 
     fn rule(&mut self, kind: u16, flags: u16, address: IpAddr) -> io::Result<()> {
-        // Where Linux looks for a route, type and code of an ICMP message stand in the place of a port.
+        // In a route lookup, Linux puts the type and code of an ICMP message where the port would be.
         let (family, bytes, protocol, unreachable) = match address {
             IpAddr::V4(address) => (AddressFamily::INET, address.octets().to_vec(), ICMP, [3, 3]),
             IpAddr::V6(address) => (AddressFamily::INET6, address.octets().to_vec(), ICMPV6, [1, 4]),

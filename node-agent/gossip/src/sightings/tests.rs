@@ -16,18 +16,18 @@ fn id(name: &str, generation: u64, port: u16) -> ChitchatId {
     ChitchatId::new(name, generation, ([10, 0, 0, 1], port).into())
 }
 
-/// Lets a stranger mention this member. Returns whether it is taken in.
+/// Feeds in a digest entry from an unknown sender. Returns whether the member was accepted.
 fn mention(sightings: &mut Sightings, id: &ChitchatId, heartbeat: u64, now: Duration) -> bool {
     let mention = Mention::new(Who::Id(id.clone()), heartbeat);
     sightings.mention(Token::UNKNOWN, &mention, now).is_some()
 }
 
-/// Members as chitchat and the driver let them talk, in virtual time. Heartbeats travel with every datagram.
+/// Simulates the gossip of chitchat and the driver in virtual time. Every datagram carries heartbeats.
 struct Group {
     rng: StdRng,
     link: Link,
     events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
-    /// How many events there were.
+    /// Number of events so far.
     count: u64,
     members: Vec<Talker>,
 }
@@ -35,7 +35,7 @@ struct Group {
 struct Link {
     loss: f64,
     delay: [u64; 2],
-    /// Each member stands still for 300 ms every 10 s on average.
+    /// Whether each member stalls for 300 ms every 10 s on average.
     pauses: bool,
 }
 
@@ -43,15 +43,15 @@ struct Talker {
     heartbeats: Vec<u64>,
     arrivals: Vec<Option<Arrivals>>,
     paused_until: Duration,
-    /// The highest phi that it saw of anyone.
+    /// The highest phi that this member computed for any other.
     suspicion: f64,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    /// Speaks to others.
+    /// The member starts a gossip round.
     Round(usize),
-    /// Looks at the others, and asks the silent ones.
+    /// The member runs its failure detector and probes overdue members.
     Look(usize),
     Datagram {
         from: usize,
@@ -95,7 +95,7 @@ impl Group {
         self.events.push(Reverse((time, self.count, event)));
     }
 
-    /// Lets them talk until `end`, without the member `dead`.
+    /// Runs the simulation until `end`, without the member `dead`.
     fn run(&mut self, end: Duration, dead: Option<usize>) {
         while self.events.peek().is_some_and(|event| event.0.0 < end) {
             let Reverse((now, _, event)) = self.events.pop().unwrap();
@@ -244,7 +244,7 @@ fn a_member_is_alive_when_its_heartbeat_grows() {
     let mut sightings = Sightings::new(own);
     let life = |sightings: &Sightings, now| sightings.seen[&other].life(now);
 
-    // A member that has just started hears of all who died lately.
+    // A member that has just started also learns of members that died recently.
     assert!(mention(&mut sightings, &other, 70, ms(0)));
     assert_eq!(life(&sightings, ms(10)), Life::Unproven);
     mention(&mut sightings, &other, 70, ms(500));
@@ -253,7 +253,7 @@ fn a_member_is_alive_when_its_heartbeat_grows() {
 
     mention(&mut sightings, &other, 71, ms(6_000));
     assert_eq!(life(&sightings, ms(6_100)), Life::Alive);
-    // An old recording changes nothing.
+    // A replayed old heartbeat changes nothing.
     mention(&mut sightings, &other, 70, ms(7_900));
     assert_eq!(life(&sightings, ms(8_000)), Life::Suspected);
     assert_eq!(life(&sightings, ms(11_000)), Life::Down);

@@ -1,4 +1,4 @@
-//! Points in time as people read them. Pure.
+//! Formats timestamps for users. Pure.
 
 /// Days from 0000-03-01 to 1970-01-01 in the Gregorian calendar.
 const DAYS_BEFORE_1970: u64 = 719_468;
@@ -9,7 +9,7 @@ const DAYS_OF_400_YEARS: u64 = 146_097;
 #[must_use]
 pub fn utc(unix_s: u64) -> String {
     let (hour, minute) = (unix_s / 3600 % 24, unix_s / 60 % 60);
-    // Years that begin in March have their odd day at the end.
+    // Counting years from March puts the leap day at the end of the year.
     let days = unix_s / 86_400 + DAYS_BEFORE_1970;
     let (era, day) = (days / DAYS_OF_400_YEARS, days % DAYS_OF_400_YEARS);
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;

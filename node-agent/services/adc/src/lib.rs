@@ -1,14 +1,17 @@
-//! An ADC hub whose community survives the loss of a member.
+//! A highly available Direct Connect hub (ADC protocol), whose users stay online when a member fails.
+//!
+//! The *directory* is the replicated state: users, accounts, bans, topic and chat history. A *front* is the part of a
+//! member that holds client connections.
 //!
 //! | file | role | I/O? |
 //! |---|---|---|
-//! | `message.rs` | lines as clients send them | no |
-//! | `session.rs` | one client's conversation, a state machine | no |
-//! | `vault.rs` | passwords at rest | no |
-//! | `state.rs` | the directory, on every member: who is here, accounts, bans, topic, history | no |
-//! | `peer.rs` | what members ask each other | no |
-//! | `date.rs` | points in time as people read them | no |
-//! | `server.rs` | sockets, tasks, timers: drives the others | yes |
+//! | `message.rs` | parses and builds ADC lines | no |
+//! | `session.rs` | the state machine of one client connection | no |
+//! | `vault.rs` | encrypts passwords at rest | no |
+//! | `state.rs` | the directory | no |
+//! | `peer.rs` | requests between members | no |
+//! | `date.rs` | formats timestamps | no |
+//! | `server.rs` | the front: sockets, tasks and timers | yes |
 
 pub mod date;
 pub mod message;

@@ -41,10 +41,10 @@ pub struct Message<'a> {
     params: &'a str,
 }
 
-/// The type of a message, with what its header says.
+/// The message type and its header fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Header<'a> {
-    /// `B`: to everybody.
+    /// `B`: broadcast to all users.
     Broadcast(Sid),
     /// `D`: to one user.
     Direct {
@@ -60,7 +60,7 @@ pub enum Header<'a> {
         /// The receiver.
         to: Sid,
     },
-    /// `F`: to those with all `+` features and no `-` feature.
+    /// `F`: broadcast to users that have all `+` features and no `-` feature.
     Feature {
         /// The sender.
         from: Sid,
@@ -75,15 +75,15 @@ pub enum Header<'a> {
     Clients,
 }
 
-/// The selection of a feature cast: `+TCP4-NAT0`.
+/// The feature selector of a feature broadcast, such as `+TCP4-NAT0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Features<'a>(&'a str);
 
 impl<'a> Features<'a> {
-    /// Reads a selection.
+    /// Parses a feature selector.
     ///
     /// # Errors
-    /// When the text is no selection.
+    /// When the text is not a valid selector.
     pub fn new(list: &'a str) -> Result<Self, ParseError> {
         let is_choice = |choice: &[u8]| {
             matches!(choice[0], b'+' | b'-')
@@ -97,12 +97,12 @@ impl<'a> Features<'a> {
         valid.then_some(Self(list)).ok_or(ParseError::Features)
     }
 
-    /// The selection as it was written.
+    /// The selector's original text.
     #[must_use]
     pub const fn as_str(&self) -> &'a str {
         self.0
     }
-    /// Whether a client is selected that announced `supported`: the value of its `SU`, a comma list.
+    /// Whether the selector matches a client whose `SU` field, a comma-separated list, is `supported`.
     #[must_use]
     pub fn select(&self, supported: &str) -> bool {
         self.0.as_bytes().chunks_exact(5).all(|choice| {
@@ -115,7 +115,7 @@ impl<'a> Features<'a> {
 }
 
 impl Features<'_> {
-    /// Whether a client with these features is selected.
+    /// Whether the selector matches a client with these features.
     #[must_use]
     pub fn select_among(&self, supported: &[[u8; 4]]) -> bool {
         self.0.as_bytes().chunks_exact(5).all(|choice| {
@@ -125,20 +125,20 @@ impl Features<'_> {
     }
 }
 
-/// A line that is no message.
+/// Why a line is not a valid ADC message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// Not UTF-8 (RFC 3629).
     #[error("not UTF-8")]
     Utf8,
     /// Does not begin with a type and a command.
-    #[error("no type and command")]
+    #[error("the line has no message type and command")]
     Command,
-    /// A SID of the header is missing or is none.
-    #[error("no SID where the header has one")]
+    /// A SID in the header is missing or malformed.
+    #[error("a SID in the header is missing or malformed")]
     Sid,
-    /// A feature cast without a selection.
-    #[error("no features where the header has them")]
+    /// A feature broadcast has no selector.
+    #[error("the feature selector is missing or malformed")]
     Features,
     /// A backslash with anything but `s`, `n` or `\` after it.
     #[error("unknown escape")]
@@ -190,13 +190,13 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// The line as it was.
+    /// The original line.
     #[must_use]
     pub fn raw(&self) -> &'a str {
         self.raw
     }
 
-    /// The first four letters.
+    /// The message type and command: the first four letters.
     #[must_use]
     pub fn fourcc(&self) -> &'a str {
         &self.raw[..4]
@@ -214,13 +214,13 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Everything after the header, escaped as it came, without the space before it.
+    /// Everything after the header, still escaped, without the leading space.
     #[must_use]
     pub fn params_raw(&self) -> &'a str {
         self.params
     }
 
-    /// The parameters after the header, escaped as they came.
+    /// The parameters after the header, still escaped.
     pub fn params(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         fields(self.params)
     }
@@ -295,12 +295,12 @@ pub fn escape(value: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Builds one line.
+/// Builds one ADC line.
 #[derive(Debug, Clone)]
 pub struct Line(String);
 
 impl Line {
-    /// Begins with type, command and header, as they are written: `"ISUP"`, `"BMSG AAAB"`.
+    /// Starts a line with its type, command and header, such as `"ISUP"` or `"BMSG AAAB"`.
     #[must_use]
     pub fn new(head: &str) -> Self {
         Self(head.to_owned())

@@ -1,7 +1,6 @@
-//! Questions that the members of a hub ask each other outside the log, and their answers. Pure.
+//! Requests that the members of a hub send each other outside the Raft log, and their responses. Pure.
 //!
-//! Encoded with postcard; variants and fields are only appended, since members of two versions talk during an
-//! upgrade.
+//! Encoded with postcard. Only append variants and fields, because different versions run together during an upgrade.
 
 use std::net::IpAddr;
 
@@ -11,44 +10,43 @@ use crate::message::{Cid, Sid};
 use crate::session::{Reach, Unproved};
 use crate::state::{Command, Front, LinkId};
 
-/// A question to another member.
+/// A request to another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// To the leader: propose this command to the log.
+    /// Asks the leader to propose this command to the log.
     Order(Command),
-    /// Whether the service of the asked member runs. Answered with [`Reply::Here`].
+    /// Checks that the other member's hub is running. The response is [`Reply::Here`].
     Ping,
-    /// Lines of the asker's users for users of the asked member.
+    /// Lines from the sender's users for the receiver's users.
     Relay {
-        /// The run of the asker's front. Each run numbers its lines anew.
+        /// Epoch of the sender's front. Line numbers restart in each epoch.
         epoch: u64,
-        /// Number of the first line. Lines that have come already are skipped.
+        /// Sequence number of the first line. The receiver skips lines that it already has.
         first: u64,
-        /// Number of the next effect at the asker when it sent this. The lines are delivered once the asked
-        /// member has told its users all effects before that one, so that they know the senders.
+        /// Number of the sender's next effect. The receiver delivers the lines only after all earlier effects, so that
+        /// its users know who sent them.
         seen: u64,
-        /// Node id of the asker.
+        /// Node id of the sender.
         from: u64,
         /// The lines, numbered from `first` on.
         lines: Vec<Relayed>,
     },
-    /// A client proves, by a connection to the asker, the second address of a user of the asked member.
+    /// A client has connected to the sender to validate the second IP address of a user of the receiver.
     Prove(Proof),
-    /// The client of a user of the asked member has connected again at the asker, and proved its CID. So the
-    /// asked member gives the old place up. Answered with [`Reply::Here`]. Members of older versions do
-    /// not know this question, nor the next one.
+    /// A user of the receiver has reconnected to the sender and proved its CID, so the receiver releases the old
+    /// session. The response is [`Reply::Here`]. Older versions know neither this request nor the next one.
     Release {
         /// The user whose client has connected again.
         sid: Sid,
         /// The user's old connection.
         link: LinkId,
     },
-    /// Somebody gave a wrong password at the asker. All members make further tries wait. Answered with
+    /// A client gave the sender a wrong password. All members throttle further attempts. The response is
     /// [`Reply::Here`].
     WrongPassword(Guess),
 }
 
-/// A wrong password, as members count it.
+/// A failed password attempt, as shared between members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guess {
     /// The address that the password came from.
@@ -59,12 +57,12 @@ pub struct Guess {
     pub nick: String,
 }
 
-/// What a user's further connection says to prove a second address (HBRI).
+/// The data with which a client validates its second IP address over an extra connection (HBRI).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
     /// The token that the user was given on its first connection.
     pub token: String,
-    /// The address that the further connection came from: the one to be proved.
+    /// Source address of the extra connection: the address to validate.
     pub address: IpAddr,
     /// The UDP port of the client at that address, if it has one.
     pub udp_port: Option<u16>,
@@ -79,21 +77,21 @@ pub struct Relayed {
     pub line: String,
 }
 
-/// The answer to a [`Question`].
+/// The response to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// The command is applied. If it came from a front, this is the front's new state.
     Ordered(Option<Front>),
-    /// The command was not applied, or nobody knows whether it was.
+    /// The command was not applied, or the outcome is unknown.
     NotOrdered,
-    /// The service runs, or has taken note.
+    /// The hub is running, or has received the notification.
     Here,
     /// The lines were delivered.
     Relayed {
-        /// Number of the next line that the asked member expects.
+        /// Sequence number of the next line that the receiver expects.
         next: u64,
     },
-    /// Whether the second address is proved.
+    /// Whether the second address was validated.
     Proved(bool),
     /// The second address is banned, so the user is removed.
     Banned {
@@ -114,16 +112,16 @@ impl From<Result<(), Unproved>> for Reply {
     }
 }
 
-/// Encodes a question or an answer.
+/// Encodes a request or a response.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_allocvec(value).expect("a value in memory always serialises")
 }
 
-/// Reads a question or an answer.
+/// Decodes a request or a response.
 ///
 /// # Errors
-/// When this version does not know the question or the answer.
+/// When the bytes are malformed, or come from a later version.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     postcard::from_bytes(bytes)
 }

@@ -1,5 +1,5 @@
-//! The front: the part of a member that serves clients over TCP. Every member takes clients in, or the leader
-//! alone. No other part of the crate opens sockets.
+//! The front: the part of a member that serves clients over TCP. Either every member accepts clients, or only the
+//! leader. No other part of the crate opens sockets.
 
 mod accept;
 mod conveyor;
@@ -36,7 +36,7 @@ use counters::Counters;
 use link::Link;
 use worker::{Common, TO_HUB_MAX, WorkerHandle};
 
-/// Maximum number of threads that serve connections if the number follows from the processors.
+/// Maximum number of worker threads when their number is derived from the CPU count.
 const THREADS_MAX: usize = 8;
 
 /// Options of the service. Numbers are positive, unless 0 is said to have a meaning.
@@ -44,16 +44,15 @@ const THREADS_MAX: usize = 8;
 pub struct Options {
     /// The TCP address for clients.
     pub listen: SocketAddr,
-    /// A socket that is bound to `listen` already. A parent process holds it, so that the port is never
-    /// closed between two leaders.
+    /// A socket already bound to `listen`. The parent process holds it, so that the port stays open during a failover.
     pub socket: Option<std::net::TcpListener>,
-    /// A further TCP address for clients that only this member serves.
+    /// An additional TCP address at which clients reach this particular member.
     pub member_listen: Option<SocketAddr>,
-    /// Only the leader takes users in.
+    /// Whether only the leader accepts clients.
     pub leader_only: bool,
-    /// Limits that the directory keeps to.
+    /// Limits that the replicated state enforces.
     pub limits: Limits,
-    /// What the sessions of all clients have in common.
+    /// Settings shared by all client sessions.
     pub settings: Settings,
     /// Maximum number of connections of this member at the same time.
     pub connections_max: u32,
@@ -64,20 +63,20 @@ pub struct Options {
     /// Maximum number of bytes that may wait to be sent to one user. In a large hub the limit is 4 KiB for
     /// each user of the hub.
     pub send_queue_bytes_max: usize,
-    /// A user that reads nothing for so long is dropped.
+    /// A user that reads nothing for this long is disconnected.
     pub slow_reader_max: Duration,
-    /// After so much silence a user is sent an empty line. A connection whose other end is gone is given up
-    /// after about as long.
+    /// Idle time after which a user is sent an empty keep-alive line. A dead connection is closed after about the same
+    /// time.
     pub keep_alive: Duration,
-    /// Lines of the chat history that each newcomer is sent.
+    /// Number of chat history lines sent to each user at login.
     pub history_lines_on_join: usize,
-    /// The key of passwords at rest. Without it nobody can be registered.
+    /// The key that encrypts passwords at rest. Without it, no account can be registered.
     pub password_key: Option<PasswordKey>,
-    /// Networks of load balancers, which begin each connection with a PROXY header.
+    /// Networks of load balancers, whose connections start with a PROXY header.
     pub proxies: Vec<BanTarget>,
     /// The certificate for `adcs://`. Without it only plain connections are served.
     pub tls: Option<Tls>,
-    /// Threads that serve connections; 0: one for each processor, at most 8.
+    /// Number of worker threads that serve connections; 0: one per CPU, at most 8.
     pub threads: usize,
     /// Counters of this member for Prometheus.
     pub metrics: Metrics,
@@ -165,7 +164,7 @@ fn threads(options: &Options) -> usize {
     }
 }
 
-/// What the status page shows of the hub at this member.
+/// Returns this member's hub details for the status page.
 pub fn detail(
     replica: &Replica<AdcState>,
     member_address: Option<SocketAddr>,

@@ -1,12 +1,12 @@
-//! One client's conversation, from its first line to its end: a state machine. Pure.
+//! The state machine of one client connection. Pure.
 //!
 //! ```text
-//! PROTOCOL --HSUP--> (a SID is asked for) --> IDENTIFY --BINF--> (the account is looked up)
-//!     --> VERIFY --HPAS--> (the claim is ordered) --> NORMAL        ADC 1.0.3, "State management"
+//! PROTOCOL --HSUP--> (a SID is requested) --> IDENTIFY --BINF--> (the account is looked up)
+//!     --> VERIFY --HPAS--> (the login is committed) --> NORMAL      ADC 1.0.3, "State management"
 //!     '------ no account ------^
 //! ```
-//! In brackets the session waits for its driver, and takes no lines: see [`Session::is_waiting`]. A session
-//! that ends says so with [`Output::Close`], last.
+//! At the steps in parentheses, the session waits for its driver and accepts no lines: see [`Session::is_waiting`]. The
+//! last output of a session is [`Output::Close`].
 
 pub mod bot;
 mod flood;
@@ -33,46 +33,45 @@ pub use hybrid::{Hybrid, Unproved};
 pub use login::Login;
 pub use refusal::Barred;
 
-/// Bad lines that a client may send before it is let in.
+/// Number of invalid lines tolerated before the login completes.
 const SETUP_ERRORS_MAX: u32 = 8;
-/// What all sessions of a hub have in common.
+/// Settings shared by all sessions of a hub.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The hub's name.
     pub name: String,
     /// The hub's description, which clients show.
     pub description: String,
-    /// The message of the day: sent to each who comes in, line by line.
+    /// The message of the day, sent to each user at login.
     pub motd: String,
-    /// What `+rules` answers, line by line.
+    /// The response to `+rules`.
     pub rules: String,
     /// Users may register their own nick.
     pub self_registration: bool,
     /// Where a client is sent when the hub is full. Several addresses are separated by commas: the client may
     /// choose.
     pub redirect_when_full: Option<String>,
-    /// Maximum number of users of the hub, as pingers are told it.
+    /// Maximum number of users, as reported to hub list pingers.
     pub users_max: u32,
-    /// What else pingers are told.
+    /// Further hub information for hub list pingers.
     pub about: About,
-    /// The hub's addresses at which clients prove a second address of their own. Without them nobody can.
+    /// The hub's addresses at which dual-stack clients validate their second IP address. `None` disables HBRI.
     pub hybrid: Option<Hybrid>,
-    /// How long a client may take until it is let in.
+    /// Login timeout.
     pub setup_max: Duration,
     /// Bytes that a guest must share. Registered users need not.
     pub share_bytes_min: u64,
     /// Upload slots that a guest must offer. Registered users need not.
     pub slots_min: u32,
-    /// Hubs where a guest may be an unregistered user, this one included.
+    /// Maximum number of hubs, including this one, in which a guest may be an unregistered user.
     pub hubs_max: u32,
-    /// Characters that a search must have, unless it is for a hash. Chinese characters and Korean syllables
-    /// count twice.
+    /// Minimum length of a search that is not for a hash. Chinese characters and Korean syllables count twice.
     pub search_chars_min: u32,
-    /// How much a user may send. Operators are not limited.
+    /// Rate limits for users. Operators are exempt.
     pub rates: Rates,
 }
 
-/// What pingers are told of a hub (ADC-EXT, PING); what is empty is left out.
+/// Hub information for hub list pingers (ADC-EXT, PING). Empty fields are omitted.
 #[derive(Debug, Clone, Default)]
 pub struct About {
     /// The hub's public address.
@@ -81,11 +80,11 @@ pub struct About {
     pub website: String,
     /// Name of the network that the hub belongs to.
     pub network: String,
-    /// Name of whoever runs the hub.
+    /// Name of the hub's owner.
     pub owner: String,
 }
 
-/// How large a hub is, for pingers.
+/// Hub statistics for hub list pingers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Census {
     /// Users of the hub, on all members.
@@ -101,48 +100,48 @@ pub struct Census {
 /// Where a client connects from.
 #[derive(Debug, Clone, Copy)]
 pub struct Origin {
-    /// The client's address. IPv4 addresses that came in IPv6 form are IPv4.
+    /// The client's address. IPv4-mapped IPv6 addresses are converted to IPv4.
     pub address: IpAddr,
 }
 
-/// What the driver tells the session.
+/// An event that the driver passes to the session.
 #[derive(Debug)]
 pub enum Input<'a> {
     /// A line without its `\n`.
     Line(&'a [u8]),
     /// A line that was too long was dropped.
     LineTooLong,
-    /// The answer to [`Output::NeedSid`].
+    /// The response to [`Output::NeedSid`].
     Sid(Sid),
-    /// The answer to [`Output::NeedSid`] of a client that offered `PING`.
+    /// The response to [`Output::NeedSid`] for a client that offered `PING`.
     SidForPinger(Sid, Census),
-    /// The answer to [`Output::LookUp`]: the password, if the nick is registered, and a fresh challenge.
+    /// A response to [`Output::LookUp`]: the password, if the nick is registered, and a fresh challenge.
     Account(Option<(String, Salt)>),
-    /// The other answer to [`Output::LookUp`]: the client may not have this nick, or not now.
+    /// A response to [`Output::LookUp`]: the client may not use this nick, or must wait.
     Barred(Barred),
-    /// The claim succeeded, and these are the client's rights: an answer to [`Output::Claim`].
+    /// A response to [`Output::Claim`]: the login succeeded, with these rights.
     Admitted(Class),
-    /// The claim did not succeed: the other answer to [`Output::Claim`].
+    /// A response to [`Output::Claim`]: the login was refused.
     Refused(Refusal),
-    /// The answer to [`Output::Prove`].
+    /// The response to [`Output::Prove`].
     Proved(Result<(), Unproved>),
-    /// The user has proved its second address, so it may announce what belongs to that address.
+    /// The user has validated its second IP address, and may now announce that address's ports and features.
     Hybrid,
     /// [`Session::deadline`] has passed.
     Deadline,
 }
 
-/// What the session asks of its driver.
+/// An action that the session requests from its driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send this to the client.
     Send(String),
-    /// Give the client a SID; answered by [`Input::Sid`] or [`Input::SidForPinger`].
+    /// Assign the client a SID. The response is [`Input::Sid`] or [`Input::SidForPinger`].
     NeedSid {
         /// The features that the client offered in `SUP`, separated by spaces.
         offer: String,
     },
-    /// Look the account of a nick up; answered by [`Input::Account`] or [`Input::Barred`].
+    /// Look up the account of a nick. The response is [`Input::Account`] or [`Input::Barred`].
     LookUp {
         /// The nick as the client wrote it, unescaped.
         nick: String,
@@ -151,9 +150,9 @@ pub enum Output {
     },
     /// The client gave a wrong password for that nick.
     WrongPassword,
-    /// Ask the directory for a place; answered by [`Input::Admitted`] or [`Input::Refused`].
+    /// Commit the login to the replicated state. The response is [`Input::Admitted`] or [`Input::Refused`].
     Claim(Box<Login>),
-    /// Check this connection's proof of a second address; answered by [`Input::Proved`].
+    /// Validate a second IP address with this connection's token. The response is [`Input::Proved`].
     Prove {
         /// The token that the user was given on its first connection.
         token: String,
@@ -182,12 +181,12 @@ pub enum Output {
     Close(Departure),
 }
 
-/// Whom a relayed line is for.
+/// The recipients of a relayed line.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Reach {
-    /// Everybody, the sender included.
+    /// All users, including the sender.
     All,
-    /// Everybody with these features, the sender included: a selection like `+TCP4-NAT0`.
+    /// All users that match a feature selector such as `+TCP4-NAT0`, including the sender.
     Selected(String),
     /// One user.
     One(Sid),
@@ -195,7 +194,7 @@ pub enum Reach {
     Echo(Sid),
 }
 
-/// Whether a client that announced these features is meant by a selection like `+TCP4-NAT0`.
+/// Whether a feature selector such as `+TCP4-NAT0` matches a client that announced these features.
 #[must_use]
 pub fn selects_among(selection: &str, supported: &[[u8; 4]]) -> bool {
     Features::new(selection).is_ok_and(|features| features.select_among(supported))
@@ -223,7 +222,7 @@ enum Phase {
     Closed,
 }
 
-/// One client's conversation.
+/// The protocol state of one client connection.
 pub struct Session {
     settings: Arc<Settings>,
     origin: Origin,
@@ -232,7 +231,7 @@ pub struct Session {
     errors: u32,
     /// Whether the client shows the commands that a hub offers (ADC-EXT, UCMD).
     has_menus: bool,
-    /// Where the client can be sent (ADC-EXT, RDEX).
+    /// The protocols to which the client can be redirected (ADC-EXT, RDEX).
     redirects: Redirects,
     is_hybrid: bool,
     buckets: flood::Buckets,
@@ -257,7 +256,7 @@ impl Session {
         }
     }
 
-    /// Whether the driver has to answer before the session takes another line.
+    /// Whether the session waits for a response from the driver before it accepts another line.
     #[must_use]
     pub const fn is_waiting(&self) -> bool {
         matches!(
@@ -266,7 +265,7 @@ impl Session {
         )
     }
 
-    /// Whether the client is let in.
+    /// Whether the client is logged in.
     #[must_use]
     pub const fn is_normal(&self) -> bool {
         matches!(self.phase, Phase::Normal { .. })
@@ -278,7 +277,7 @@ impl Session {
         matches!(self.phase, Phase::Closed)
     }
 
-    /// Takes the client's address from a load balancer, before the client has said anything.
+    /// Sets the client's address from a load balancer's PROXY header, before the first line.
     pub const fn set_address(&mut self, address: IpAddr) {
         self.origin.address = address;
     }
@@ -295,8 +294,8 @@ impl Session {
         (self.sid != Sid::NOBODY).then_some(self.sid)
     }
 
-    /// When [`Input::Deadline`] is due, counted from the start of the connection. None once the client is let
-    /// in, or the session is over.
+    /// When [`Input::Deadline`] is due, measured from the start of the connection. `None` after login, or when the
+    /// session is over.
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
         (!self.is_normal() && !self.is_closed()).then_some(self.settings.setup_max)
@@ -345,12 +344,12 @@ impl Session {
         let is_setup = !self.is_normal();
         let Ok(message) = Message::parse(line) else {
             if matches!(self.phase, Phase::Protocol) {
-                // HTTP, NMDC, TLS without a listener for it, garbage.
+                // The client speaks another protocol: HTTP, NMDC, or TLS on a hub without a certificate.
                 self.close(Departure::Dropped {
                     reason: "not ADC".to_owned(),
                 });
             } else if is_setup {
-                self.setup_error(Line::new("ISTA 140").arg("That line is no ADC message"));
+                self.setup_error(Line::new("ISTA 140").arg("That line is not a valid ADC message"));
             }
             return;
         };
@@ -381,7 +380,7 @@ impl Session {
 
     fn wrong_state(&mut self, message: &Message<'_>) {
         let status = Line::new("ISTA 144")
-            .arg("This command is not for now")
+            .arg("This command is not allowed at this stage of the login")
             .named("FC", message.fourcc());
         self.setup_error(status);
     }
@@ -436,7 +435,7 @@ impl Session {
         self.out.push(Output::Claim(login));
     }
 
-    /// Handles a line in the state VERIFY, which expects the answer to the password challenge.
+    /// Handles a line in the state VERIFY, which expects the response to the password challenge.
     fn verified(&mut self, message: &Message<'_>) {
         if message.header != Header::Hub || &message.command != b"PAS" {
             self.wrong_state(message);

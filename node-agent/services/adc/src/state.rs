@@ -1,12 +1,12 @@
-//! The directory, as every member holds it: who is here, accounts, bans, topic, history. Pure.
+//! The directory: the hub's replicated state of users, accounts, bans, topic and chat history. Pure.
 //!
-//! A member's *front* owns the sockets of its users and orders what they do in batches, numbered, so that a
-//! batch that is sent twice counts once. What a command changes for users comes out as numbered [`Effect`]s:
-//! each front reads them in order and tells its own users, each effect exactly once.
+//! A member's *front* owns the sockets of its users and proposes their actions in numbered batches, so that a retried
+//! batch is applied once. Applying a command yields numbered [`Effect`]s. Each front reads them in order and notifies
+//! its own users of each exactly once.
 //!
-//! A user whose front is gone is an *orphan* for a grace period: it keeps SID, nick and CID, nobody is told,
-//! and the same CID takes the place over. A live user is never taken over: its front lets it go first, once
-//! its client has proved its CID on another connection.
+//! A user whose front has failed is an *orphan* for a grace period. It keeps its SID, nick and CID, other users are not
+//! notified, and a client with the same CID resumes the session. A connected user is never taken over directly: its
+//! front releases it first, once the client has proved its CID on another connection.
 
 mod claims;
 mod command;
@@ -43,9 +43,9 @@ const SNAPSHOT_VERSION_LISTED: u8 = 2;
 pub const INF_BYTES_MAX: usize = 4096;
 /// Maximum number of lines of chat in the history, even if a command's [`Limits`] allow more.
 pub const HISTORY_LINES_MAX: u16 = 1000;
-/// Maximum number of fronts that are remembered, lost ones included: many more than a group has members.
+/// Maximum number of fronts recorded, including lost ones. It is far more than a group has members.
 const FRONTS_MAX: usize = 1024;
-/// Maximum number of SIDs that one [`Event::Borrow`] gets.
+/// Maximum number of SIDs allocated by one [`Event::Borrow`].
 pub const SIDS_LENT_MAX: u32 = 4096;
 
 /// The hub's replicated state: users, accounts, bans, mutes, topic, chat history and audit.
@@ -67,10 +67,10 @@ pub struct AdcState {
     by_nick: BTreeMap<String, Sid>,
     by_cid: BTreeMap<Cid, Sid>,
     orphans: u32,
-    /// How often accounts changed since this directory was made or restored.
+    /// Number of account changes since this directory was created or restored.
     account_changes: u64,
-    /// A snapshot has only the number of the next effect. A front whose state was restored from a snapshot
-    /// compares the directory with what it has told its users.
+    /// Recent effects. A snapshot stores only the next effect's number, so after a restore a front compares the whole
+    /// directory with what its users have been sent.
     effects: Effects,
 }
 
@@ -119,13 +119,13 @@ impl AdcState {
         self.orphans
     }
 
-    /// The front of that member; none if it never opened, or is forgotten.
+    /// The front of that member; `None` if it never opened, or was evicted.
     #[must_use]
     pub fn front(&self, front: NodeId) -> Option<Front> {
         self.fronts.get(&front).copied()
     }
 
-    /// All fronts that were ever open and are not forgotten.
+    /// All recorded fronts, including lost ones.
     pub fn fronts(&self) -> impl Iterator<Item = (NodeId, Front)> + Clone + '_ {
         self.fronts.iter().map(|(id, front)| (*id, *front))
     }
@@ -141,8 +141,8 @@ impl AdcState {
         self.accounts.values()
     }
 
-    /// Encrypts every password anew. `reseal` gets the folded nick and the old encrypted password, and
-    /// returns the new one.
+    /// Re-encrypts every password. `reseal` gets the folded nick and the old encrypted password, and returns the new
+    /// one.
     ///
     /// # Errors
     /// The first error of `reseal`.
@@ -189,7 +189,7 @@ impl AdcState {
         self.history.iter()
     }
 
-    /// The audit: what operators did, oldest first.
+    /// The audit log of operators' actions, oldest first.
     pub fn audit(&self) -> impl ExactSizeIterator<Item = &AuditEntry> + DoubleEndedIterator {
         self.audit.iter()
     }
@@ -203,7 +203,7 @@ impl AdcState {
     /// The effects from that number on.
     ///
     /// # Errors
-    /// When some of them are forgotten.
+    /// When some of them are no longer retained.
     pub fn effects_since(&self, number: u64) -> Result<impl Iterator<Item = &Effect>, EffectsGone> {
         self.effects.since(number)
     }
@@ -227,7 +227,7 @@ impl AdcState {
         }
         self.orphan_all_of(at, front, limits);
         if self.fronts.len() >= FRONTS_MAX && !self.fronts.contains_key(&front) {
-            // Node ids only grow: the smallest is the one that is gone for longest.
+            // Node ids only grow, so the smallest belongs to the oldest member.
             self.fronts.pop_first();
         }
         let next = self
@@ -330,7 +330,7 @@ impl AdcState {
             Event::Order { sid, order } if is_home(&sid) => {
                 self.order_from_inside(at, front, sid, order, limits)
             }
-            // The user left, or its place is another front's by now.
+            // The user has left, or has moved to another front.
             _ => {}
         }
     }
@@ -463,7 +463,7 @@ impl State for AdcState {
             Some((&SNAPSHOT_VERSION_LISTED, body)) => postcard::take_from_bytes(body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "ADC state has version {version}, this program reads {SNAPSHOT_VERSION} and \
+                    "ADC state has version {version}, this binary reads {SNAPSHOT_VERSION} and \
                      {SNAPSHOT_VERSION_LISTED}"
                 )));
             }

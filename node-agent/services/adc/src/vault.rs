@@ -1,12 +1,12 @@
-//! Passwords at rest. Pure.
+//! Encrypts passwords at rest. Pure.
 //!
-//! ADC proves a password by a hash of it with a challenge, so the hub needs the password itself: it cannot
-//! keep a one-way hash. What the log and the snapshots hold is sealed with ChaCha20-Poly1305 under the
-//! group's key, which lives in a file that every member is given (in pods: a Secret) and never in the log. A
-//! seal belongs to its nick: it does not open under another.
+//! ADC authenticates by hashing the password with a challenge, so the hub needs the password itself and cannot store a
+//! one-way hash. The log and snapshots hold it encrypted with ChaCha20-Poly1305 under the group's key. Every member
+//! gets that key from a file (a Secret, in pods), never from the log. The nick is the associated data, so a password
+//! does not decrypt under another nick.
 //!
 //! ```text
-//! | nonce, 12 bytes | sealed password | tag, 16 bytes |
+//! | nonce, 12 bytes | encrypted password | tag, 16 bytes |
 //! ```
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -16,15 +16,15 @@ use crate::state::SealedPassword;
 /// Bytes of the group's key.
 pub const KEY_BYTES: usize = 32;
 
-/// A nonce; never the same twice under one key, so drawn at random.
+/// A nonce. It must never repeat under one key, so it is drawn at random.
 pub type NonceBytes = [u8; NONCE_LEN];
 
-/// Seals and opens passwords.
+/// Encrypts and decrypts passwords.
 pub struct Vault(LessSafeKey);
 
 /// An encrypted password that cannot be read: it has another key, belongs to another nick, or is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the password does not open with this group's key")]
+#[error("the password cannot be decrypted with this group's key")]
 pub struct SealBroken;
 
 impl Vault {
@@ -36,7 +36,7 @@ impl Vault {
         Self(LessSafeKey::new(key))
     }
 
-    /// Seals a password for a nick, in the form in which nicks are compared.
+    /// Encrypts a password for a folded nick.
     #[must_use]
     pub fn seal(&self, folded_nick: &str, password: &str, nonce: NonceBytes) -> SealedPassword {
         let mut sealed = password.as_bytes().to_vec();

@@ -20,7 +20,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use uuid::Uuid;
 
-/// Long enough for any machine; reaching it is a failure, not a measurement.
+/// Timeout of every wait. It is generous enough for any machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn settings() -> Settings {

@@ -1,4 +1,4 @@
-//! Arbitrary bytes never panic the reader, and what it read is written back as it was.
+//! Arbitrary bytes never panic the parser, and a parsed message serializes to the same bytes.
 
 #![no_main]
 

@@ -1,8 +1,8 @@
-//! Swaps SIDs in the lines of a client that has another SID for itself than for everybody else.
+//! Swaps SIDs for a client that knows itself by a different SID than the other users do.
 //!
-//! A client is given its SID before it says who it is. When it turns out to be somebody whose place is kept
-//! under another SID, it keeps both: on its own connection the two are swapped, and nobody notices.
-//! So users behind one address do not wait for each other.
+//! The hub must assign a SID before the client identifies itself. If the client then turns out to resume a session with
+//! another SID, the two SIDs are swapped on its own connection only. Users behind one IP address can therefore
+//! reconnect at the same time.
 
 use bytes::Bytes;
 use memchr::memmem;
@@ -20,8 +20,8 @@ pub fn swap_sids(lines: &[u8], one: Sid, other: Sid) -> Vec<u8> {
     swapped
 }
 
-/// As [`swap_sids`], for lines that many clients are sent. Lines are only copied if one of the SIDs is in
-/// them, which is so for nearly none of the list of users.
+/// Like [`swap_sids`], for lines shared by many clients. It copies the lines only if they contain one of the SIDs,
+/// which is rare in the user list.
 #[must_use]
 pub fn swap_shared_sids(lines: Bytes, one: Sid, other: Sid) -> Bytes {
     let is_in = |sid: Sid| memmem::find(&lines, &sid.text()).is_some();

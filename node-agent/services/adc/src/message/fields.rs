@@ -3,9 +3,8 @@
 /// The name of a field: `[A-Z][A-Z0-9]`.
 pub type Tag = [u8; 2];
 
-/// Whether only the hub may say this of a user, since it is about what the user is to the hub. These are `CT`
-/// (ADC 1.0.3, INF), and fields of ADC's drafts in which clients of the DC++ family still believe: bot,
-/// hidden, hub, operator, registered.
+/// Whether only the hub may set this `INF` field, because it states the user's role. These are `CT` (ADC 1.0.3, INF),
+/// and fields from draft versions of ADC that DC++ clients still honour: bot, hidden, hub, operator, registered.
 #[must_use]
 pub const fn is_hubs_to_say(tag: &Tag) -> bool {
     matches!(tag, b"CT" | b"BO" | b"HI" | b"HU" | b"OP" | b"RG")
@@ -28,7 +27,7 @@ pub fn feature_list(value: &str) -> impl Iterator<Item = &str> + use<'_> {
     })
 }
 
-/// The fields without those that `drop` names, in their order. Parameters that are no fields are left out.
+/// Returns the fields that `drop` does not match, in order. Malformed parameters are omitted.
 #[must_use]
 pub fn without_tags(text: &str, drop: impl Fn(&Tag) -> bool) -> String {
     let mut kept = String::with_capacity(text.len());
@@ -44,7 +43,7 @@ pub fn without_tags(text: &str, drop: impl Fn(&Tag) -> bool) -> String {
     kept
 }
 
-/// The name of a field; none when the parameter is no field.
+/// The name of a field; `None` if the parameter is malformed.
 pub(crate) fn tag(field: &str) -> Option<Tag> {
     let tag: Tag = field.as_bytes().get(..2)?.try_into().ok()?;
     let valid = tag[0].is_ascii_uppercase() && (tag[1].is_ascii_uppercase() || tag[1].is_ascii_digit());

@@ -1,4 +1,4 @@
-//! Who a client is: SID, CID, PID, nick, and the proof of a password.
+//! A client's identity: SID, CID, PID, nick and password authentication.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,12 +21,12 @@ const NICK_BYTES_MAX: usize = 64;
 /// A challenge of `GPA`.
 pub type Salt = [u8; SALT_BYTES];
 
-/// Text that is no SID, CID or PID.
+/// The text is not a valid SID, CID or PID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not an id in base32")]
 pub struct ParseIdError;
 
-/// A session's id: 20 bits, four characters of base32. 0 is nobody.
+/// A session id: 20 bits, written as four base32 characters. 0 means "no session".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sid(u32);
 
@@ -94,7 +94,7 @@ impl FromStr for Sid {
     }
 }
 
-/// SIDs with consecutive numbers, lent to one member.
+/// A range of consecutive SIDs, allocated to one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SidBlock {
     /// The number of the first SID; see [`Sid::from_number`].
@@ -127,7 +127,7 @@ impl FromStr for Cid {
     }
 }
 
-/// A client's secret: who knows it owns the CID. Never shown, logged, stored or sent on.
+/// A client's private id, which proves that it owns its CID. Never shown, logged, stored or forwarded.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pid([u8; HASH_BYTES]);
 
@@ -164,14 +164,14 @@ fn hash_from(text: &str) -> Result<[u8; HASH_BYTES], ParseIdError> {
     bytes.try_into().map_err(|_| ParseIdError)
 }
 
-/// What a client that knows the password answers to `GPA`: base32 of the Tiger hash of password and salt.
+/// The expected response to the `GPA` challenge: base32 of the Tiger hash of password and salt.
 #[must_use]
 pub fn password_answer(password: &str, salt: &Salt) -> String {
     let hash = Tiger::new().chain_update(password).chain_update(salt).finalize();
     BASE32_NOPAD.encode(&hash)
 }
 
-/// Why nobody may have a nick.
+/// Why a nick is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NickError {
     /// The nick is empty or longer than 64 bytes.
@@ -182,10 +182,10 @@ pub enum NickError {
     Characters,
 }
 
-/// Checks a nick, unescaped.
+/// Validates an unescaped nick.
 ///
 /// # Errors
-/// When nobody may have this nick.
+/// When the nick is invalid.
 pub fn check_nick(nick: &str) -> Result<(), NickError> {
     if nick.is_empty() || nick.len() > NICK_BYTES_MAX {
         return Err(NickError::Length);
@@ -207,12 +207,11 @@ pub fn fold_nick(nick: &str, exact: bool) -> String {
     UniCase::unicode(composed).to_folded_case().nfc().collect()
 }
 
-/// Whether a character takes no place on a screen, or is blank: with one of them a nick looks like another
-/// one.
+/// Whether a character is invisible or blank, and so could make one nick look like another.
 #[must_use]
 pub const fn is_invisible(character: char) -> bool {
-    // Unicode's Default_Ignorable_Code_Point, the blanks that are letters by their category, and the ends of
-    // annotations.
+    // Unicode's Default_Ignorable_Code_Point, blank characters in the letter category, and interlinear annotation
+    // marks.
     matches!(
         character,
         '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}'
@@ -222,8 +221,8 @@ pub const fn is_invisible(character: char) -> bool {
     )
 }
 
-/// What a nick looks like. Two nicks with the same look can be taken for each other. Invisible characters are
-/// left out, and wide and ornamental letters become ordinary ones; in one case unless `exact`.
+/// Reduces a nick to its appearance, to detect confusable nicks. Invisible characters are removed, and wide and
+/// ornamental letters become ordinary ones. Case is folded unless `exact`.
 #[must_use]
 pub fn look_of(nick: &str, exact: bool) -> String {
     let seen: String = nick.nfkc().filter(|letter| !is_invisible(*letter)).collect();

@@ -1,4 +1,4 @@
-//! Splits a stream of bytes into lines, however the stream is cut.
+//! Splits a byte stream into lines, regardless of how it is chunked.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ pub struct LineReader {
     buffer: Vec<u8>,
     /// Bytes at the start of the buffer that were returned as lines.
     taken: usize,
-    /// Where the search for the next `\n` goes on.
+    /// Offset at which the search for the next newline resumes.
     searched: usize,
     /// The line that is being read is too long already, and is skipped up to its end.
     skipping: bool,

@@ -1,5 +1,5 @@
-//! The header with which a load balancer says where a client connects from (HAProxy's PROXY protocol,
-//! versions 1 and 2).
+//! Parses the PROXY protocol header (HAProxy, versions 1 and 2), with which a load balancer passes on the client's
+//! address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -15,7 +15,7 @@ pub enum ProxyHeader {
     Incomplete,
     /// A whole header.
     Complete {
-        /// Where the client connects from; none when the balancer speaks for itself.
+        /// The client's address; `None` for the load balancer's own connections, such as health checks.
         address: Option<IpAddr>,
         /// Bytes of the header.
         length: usize,

@@ -1,21 +1,21 @@
-//! Where a client can be sent (ADC-EXT, RDEX).
+//! Redirects to other hubs (ADC-EXT, RDEX).
 
 use super::{Line, feature_list, fields};
 
-/// The protocols that this hub sends clients to, as `RP` says it: ADC, ADC over TLS, NMDC.
+/// The protocols that this hub redirects to, as bits of `RP`: ADC, ADC over TLS, NMDC.
 pub const PROTOCOLS: u8 = 7;
 
-/// How addresses begin, each with the bit of its protocol in `RP`.
+/// URL schemes, each with its protocol's bit in `RP`.
 const SCHEMES: [(&str, u8); 3] = [("adc://", 1), ("adcs://", 2), ("dchub://", 4)];
 /// Separates addresses, as in the field `FO`.
 const BETWEEN: char = ',';
 
-/// Where a client can be sent, as its `INF` says. This does not change during a session.
+/// The redirects that a client supports, according to its `INF`. They do not change during a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Redirects {
     /// The protocols that the client follows, as bits of `RP`.
     protocols: u8,
-    /// Whether the client has `RP`. If so, it also knows further addresses (`RX`) and redirects for good
+    /// Whether the client sent `RP`. If so, it also supports alternative addresses (`RX`) and permanent redirects
     /// (`PT`).
     is_extended: bool,
 }
@@ -53,8 +53,8 @@ impl Redirects {
         self.followed(list).next().is_some()
     }
 
-    /// Adds to a `QUI` the addresses of a comma list that the client follows. The first one is in `RD`, for
-    /// every client. Clients with `RP` also get the others (`RX`), and `PT1` if the redirect is for good.
+    /// Adds to a `QUI` those addresses of a comma-separated list that the client supports. Every client gets the first
+    /// one in `RD`. Clients with `RP` also get the others in `RX`, and `PT1` if the redirect is permanent.
     #[must_use]
     pub fn name(self, quit: Line, list: &str, is_for_good: bool) -> Line {
         let mut followed = self.followed(list);
@@ -86,7 +86,7 @@ fn addresses(list: &str) -> impl Iterator<Item = &str> + use<'_> {
     list.split(BETWEEN).map(str::trim)
 }
 
-/// The bit of an address's protocol; none if the text is no address.
+/// The bit of an address's protocol; `None` if the text is not a hub address.
 fn protocol_of(address: &str) -> Option<u8> {
     let is_it = |scheme: &str| {
         address
@@ -128,7 +128,7 @@ mod tests {
             ("RP12", "IQUI AAAB RDdchub://c.example PT1\n"),
             ("RP0", "IQUI AAAB\n"),
             ("RP8", "IQUI AAAB\n"),
-            // Junk is as good as nothing.
+            // A malformed `RP` is treated as absent.
             ("RPx", "IQUI AAAB RDadc://b.example:2\n"),
             ("RP-1", "IQUI AAAB RDadc://b.example:2\n"),
         ] {

@@ -14,9 +14,9 @@ use super::events::ToWorker;
 use super::{Counters, Options};
 use crate::state::{AdcState, LinkId};
 
-/// Name of the port that only this member serves, in its health.
+/// Name of the per-member port in health reports.
 const MEMBER_PORT: &str = "member port";
-/// What a client is told whose connection is beyond a limit.
+/// The response to a connection that exceeds a limit.
 const TOO_MANY: &[u8] =
     b"ISTA 230 Too\\smany\\sconnections\\sfrom\\syour\\saddress\nIQUI AAAA MSToo\\smany\\sconnections TL60\n";
 
@@ -25,7 +25,7 @@ const TOO_MANY: &[u8] =
 pub(super) struct Accepted {
     pub(super) link: LinkId,
     pub(super) stream: std::net::TcpStream,
-    /// The client's address. IPv4 addresses that came in IPv6 form are IPv4.
+    /// The client's address. IPv4-mapped IPv6 addresses are converted to IPv4.
     pub(super) address: IpAddr,
     /// Counts the connection as open until it is dropped.
     pub(super) open: Open,
@@ -54,7 +54,7 @@ impl Drop for Open {
     }
 }
 
-/// Takes connections in, on all ports of this member.
+/// Accepts connections on all ports of this member.
 pub(super) struct Acceptor {
     replica: Replica<AdcState>,
     limit: ConnectionLimit,
@@ -62,7 +62,7 @@ pub(super) struct Acceptor {
     /// Number of the next connection.
     next: AtomicU64,
     workers: Vec<mpsc::Sender<Vec<ToWorker>>>,
-    /// Whether the hub takes users in.
+    /// Whether the hub is ready for clients.
     is_ready: watch::Receiver<bool>,
 }
 
@@ -139,7 +139,7 @@ impl Acceptor {
         }
     }
 
-    /// Numbers a connection. One beyond the limits is told why it is refused, and closed.
+    /// Assigns an id to a connection. A connection that exceeds a limit gets an error message and is closed.
     fn let_in(&self, stream: TcpStream, address: IpAddr) -> Option<Accepted> {
         let mut stream = stream.into_std().ok()?;
         let Some(permit) = self.limit.permit(address) else {

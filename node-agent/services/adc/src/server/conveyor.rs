@@ -1,6 +1,6 @@
-//! The batcher of this member's front: it proposes the front's events at the leader, numbered and in order.
-//! Events that come while a batch is under way go together in the next one. A batch whose fate is unknown is
-//! sent again: it counts once.
+//! Batches the events of this member's front, and proposes them at the leader, numbered and in order. Events that
+//! arrive while a batch is in flight go into the next one. A batch with an unknown outcome is retried; its numbers make
+//! that idempotent.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,18 +17,19 @@ use crate::state::{Command, Event, Front, Limits};
 
 /// Maximum number of events in one log entry.
 const BATCH_EVENTS_MAX: usize = 1024;
-/// Bytes of one log entry, beyond which no further event is added.
+/// Size of a log entry, in bytes, beyond which no further event is added.
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// If so many events wait, further chat and updates are dropped. So many only wait without a leader.
+/// Queue length at which further chat lines and `INF` updates are dropped. The queue only grows this long without a
+/// leader.
 const EVENTS_MAX: usize = 16_384;
-/// How long after a failed try a batch is sent again.
+/// Delay before a failed batch is retried.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// The leader's answer to a command: the state of the front. The outer `None` means that the command was not
-/// applied, or that nobody knows.
+/// The leader's response to a command: the state of the front. The outer `None` means that the command was not applied,
+/// or that the outcome is unknown.
 pub(super) type Carried = Option<Option<Front>>;
 
-/// What follows from the leader's answer.
+/// What the hub must do after the leader's response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Opened {
     Unchanged,
@@ -43,19 +44,19 @@ pub(super) struct Conveyor {
     epoch: u64,
     limits: Limits,
     events: VecDeque<Event>,
-    /// Number of the first event that waits.
+    /// Number of the first queued event.
     first: u64,
     is_open: bool,
     is_busy: bool,
     retry_at: Option<Instant>,
-    /// Since when events wait without any of them being applied.
+    /// Since when events have been queued without any being applied.
     waits_since: Option<Instant>,
     carried: mpsc::Sender<Carried>,
     tasks: TaskTracker,
 }
 
 impl Conveyor {
-    /// A batcher for a front that is not open yet, and the channel for the leader's answers.
+    /// Creates a batcher for a front that is not open yet, and the channel for the leader's responses.
     pub(super) fn new(
         link: Arc<Link>,
         front: NodeId,
@@ -63,7 +64,7 @@ impl Conveyor {
         limits: Limits,
         tasks: TaskTracker,
     ) -> (Self, mpsc::Receiver<Carried>) {
-        // One command is under way at a time.
+        // Only one command is in flight at a time.
         let (carried, results) = mpsc::channel(1);
         let conveyor = Self {
             link,
@@ -91,7 +92,7 @@ impl Conveyor {
         }
     }
 
-    /// The users whose chat waits, if nothing was applied for the time `after`.
+    /// Returns the users with queued chat lines, if nothing has been applied for `after`.
     pub(super) fn unheard(&self, after: Duration) -> impl Iterator<Item = Sid> {
         let is_stuck = self.waits_since.is_some_and(|since| since.elapsed() >= after);
         let speaker = |event: &Event| match event {
@@ -102,8 +103,7 @@ impl Conveyor {
         events.into_iter().flatten().filter_map(speaker)
     }
 
-    /// Puts events before all that wait. Only allowed right after the front has opened, when nothing is under
-    /// way.
+    /// Puts events at the head of the queue. Only allowed right after the front has opened, when nothing is in flight.
     pub(super) fn put_first(&mut self, events: Vec<Event>) {
         debug_assert!(!self.is_busy, "the numbers of the events would change");
         for event in events.into_iter().rev() {
@@ -120,17 +120,17 @@ impl Conveyor {
         self.is_open
     }
 
-    /// Whether a directory has the front as open in this run. `front` is its state there.
+    /// Whether `front`, this front's state in a directory, is open in the current epoch.
     pub(super) fn is_open_in(&self, front: Option<Front>) -> bool {
         front.is_some_and(|front| front.epoch == self.epoch && !front.lost)
     }
 
-    /// Notes that the front was given up, so that it opens again.
+    /// Records that the leader declared this front lost, so that it opens again.
     pub(super) fn lost(&mut self) {
         self.is_open = false;
     }
 
-    /// Sends the next batch, or the command that opens the front, unless something is under way.
+    /// Sends the next batch, or the command that opens the front, unless a command is in flight.
     pub(super) fn start(&mut self) {
         let waits = self.retry_at.is_some_and(|at| at > Instant::now());
         if self.is_busy || waits || (self.is_open && self.events.is_empty()) {
@@ -168,7 +168,7 @@ impl Conveyor {
         taken.take_while(has_room).cloned().collect()
     }
 
-    /// Handles the leader's answer: forgets the events that were applied.
+    /// Handles the leader's response: removes the applied events from the queue.
     pub(super) fn carried(&mut self, carried: Carried) -> Opened {
         self.is_busy = false;
         let Some(front) = carried else {
@@ -197,7 +197,7 @@ impl Conveyor {
     }
 }
 
-/// About how many bytes an event takes in the log.
+/// Estimates the size of an event in the log, in bytes.
 fn size(event: &Event) -> usize {
     const FIXED: usize = 32;
     FIXED

@@ -4,10 +4,10 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 use crate::state::Refusal;
 
-/// Why clients are not let in: the values of the label `reason`.
+/// Why a login is refused: the values of the label `reason`.
 const REASONS: [&str; 7] = ["full", "nick", "cid", "sid", "password", "unregistered", "banned"];
 
-/// The counters of a member in Prometheus' terms. Clones share them.
+/// A member's Prometheus metrics. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     users: IntGauge,
@@ -28,23 +28,28 @@ impl Metrics {
         let counter = |name: &str, help: &str| IntCounter::new(format!("quorate_adc_{name}"), help);
         let gauge = |name: &str, help: &str| IntGauge::new(format!("quorate_adc_{name}"), help);
         let metrics = Self {
-            users: gauge("users", "Users of the hub, those included whose place is kept.")?,
+            users: gauge(
+                "users",
+                "Users of the hub, including those whose session is kept for a reconnect.",
+            )?,
             own_users: gauge("member_users", "Users that this member serves.")?,
             connections: gauge("connections", "Connections that this member has.")?,
             delivered: counter("delivered_lines_total", "Lines sent to users of this member.")?,
             refused: IntCounterVec::new(
-                Opts::new(
-                    "quorate_adc_refused_logins_total",
-                    "Clients that were not let in, by reason.",
-                ),
+                Opts::new("quorate_adc_refused_logins_total", "Refused logins, by reason."),
                 &["reason"],
             )?,
-            turned_away: counter("turned_away_connections_total", "Connections beyond a limit.")?,
-            slow_readers: counter("slow_readers_total", "Users dropped since they read too slowly.")?,
+            turned_away: counter(
+                "turned_away_connections_total",
+                "Connections refused because of a connection limit.",
+            )?,
+            slow_readers: counter(
+                "slow_readers_total",
+                "Users disconnected because they read too slowly.",
+            )?,
         };
         for reason in REASONS {
-            // The counter begins with 0. If it appeared with its first event, Prometheus would see no
-            // increase.
+            // Initialize the counter to 0. If it appeared only with its first event, Prometheus would see no increase.
             metrics.refused.with_label_values(&[reason]);
         }
         registry.register(Box::new(metrics.users.clone()))?;

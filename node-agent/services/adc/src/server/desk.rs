@@ -1,4 +1,4 @@
-//! Carries out orders from outside the hub: those of the admin port, and of the file of registered users.
+//! Executes moderation orders from outside the hub: from the admin API and from the file of registered users.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::vault::Vault;
 
 const PASSWORD_BYTES_MAX: usize = 256;
 
-/// Handle for orders from outside the hub. Cheap to clone.
+/// Handle for administering the hub. Cheap to clone.
 #[derive(Clone)]
 pub struct Desk {
     replica: Replica<AdcState>,
@@ -34,7 +34,7 @@ pub enum DeskError {
     /// The nick or the password is not valid, or the hub has no key for passwords.
     #[error("{0}")]
     Invalid(&'static str),
-    /// The member cannot propose the order, or nobody knows whether it was carried out.
+    /// The member cannot propose the order, or its outcome is unknown.
     #[error(transparent)]
     Unavailable(ProposeError),
 }
@@ -50,13 +50,13 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Checks nick and password by themselves, whoever is registered already.
+    /// Validates nick and password, without looking at existing accounts.
     ///
     /// # Errors
-    /// When nobody can have the nick, or the password does not have 1 to 256 bytes.
+    /// When the nick is invalid, or the password does not have 1 to 256 bytes.
     pub fn check(&self) -> Result<(), DeskError> {
         if crate::message::check_nick(&self.nick).is_err() {
-            return Err(DeskError::Invalid("nobody can have this nick"));
+            return Err(DeskError::Invalid("this nick is invalid"));
         }
         check_password(&self.password)
     }
@@ -85,11 +85,11 @@ impl Desk {
         self.replica.local(read)
     }
 
-    /// Carries an order out with the rights of an owner. Returns what was done, as a text. Only the leader
-    /// can.
+    /// Executes an order with the rights of an owner, and returns a description of the result. Only works on the
+    /// leader.
     ///
     /// # Errors
-    /// When the order was refused, or nobody knows whether it was carried out.
+    /// When the order was refused, or its outcome is unknown.
     pub async fn order(&self, by: &str, order: Order) -> Result<String, DeskError> {
         let orders = self
             .read(|state| state.orders_for(Class::Owner, order, &self.limits))
@@ -115,7 +115,7 @@ impl Desk {
         }
     }
 
-    /// The order that registers a nick by hand.
+    /// Builds the order that registers a nick manually.
     ///
     /// # Errors
     /// When there is no key for passwords, or the password does not have 1 to 256 bytes.
@@ -135,7 +135,7 @@ impl Desk {
     fn seal(&self, nick: &str, password: &str) -> Result<SealedPassword, DeskError> {
         check_password(password)?;
         let vault = self.vault.as_ref().ok_or(DeskError::Invalid(
-            "nobody can be registered: the configuration names no passwordKeyFile",
+            "accounts are disabled: the configuration names no passwordKeyFile",
         ))?;
         Ok(vault.seal(&folded(nick, &self.limits), password, rand::random()))
     }
@@ -180,7 +180,7 @@ impl Desk {
         self.is_registered(registration) && self.read(|state| state.is_listed(&key))
     }
 
-    /// The nicks whose accounts come from the file of registered users, without these.
+    /// Returns the accounts from the file of registered users that are not among `nicks`.
     #[must_use]
     pub fn listed_besides(&self, nicks: &[&str]) -> Vec<String> {
         let kept: BTreeSet<String> = nicks.iter().map(|nick| folded(nick, &self.limits)).collect();

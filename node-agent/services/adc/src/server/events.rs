@@ -12,12 +12,12 @@ use crate::state::{Class, Departure, Event, LinkId, Refusal};
 use super::accept::Accepted;
 use super::roster::PackedList;
 
-/// Orders of the hub to a thread that serves connections.
+/// Messages from the hub task to a worker thread.
 #[derive(Debug)]
 pub(super) enum ToWorker {
     /// Serve this new connection.
     Accept(Accepted),
-    /// The SID that a client is given, and for a pinger how large the hub is.
+    /// The SID assigned to a client, with hub statistics if the client is a hub list pinger.
     Sid {
         link: LinkId,
         sid: Sid,
@@ -28,18 +28,18 @@ pub(super) enum ToWorker {
         link: LinkId,
         account: Option<(String, Salt)>,
     },
-    /// A client may not have the nick that it wants, or not now.
+    /// The client may not use the requested nick, or must wait.
     Barred { link: LinkId, barred: Barred },
-    /// The client has got its place in the hub.
+    /// The client is logged in.
     Admitted(Box<Admitted>),
-    /// The directory does not let the client in.
+    /// The directory refused the login.
     Refused { link: LinkId, refusal: Refusal },
-    /// The answer to a connection that was made to prove a second address.
+    /// The result of validating a second IP address (HBRI).
     Proved {
         link: LinkId,
         result: Result<(), Unproved>,
     },
-    /// The user has proved its second address.
+    /// The user has validated its second IP address.
     Hybrid { link: LinkId },
     /// Lines for all users; `count` is the number of lines.
     All { lines: Bytes, count: u32 },
@@ -49,26 +49,26 @@ pub(super) enum ToWorker {
     One { link: LinkId, lines: Bytes },
     /// A user's features changed: the value of `SU`.
     Features { link: LinkId, features: String },
-    /// Send these lines, then close the connection. The hub has forgotten the client already.
+    /// Send these lines, then close the connection. The hub task has already removed the client.
     Close { link: LinkId, lines: Bytes },
-    /// Tell all clients to come back after 1 to 1 + `spread_s` seconds, and close their connections.
+    /// Ask all clients to reconnect after 1 to 1 + `spread_s` seconds, and close their connections.
     Drain { spread_s: u64 },
 }
 
-/// A client that is let in, and what it is sent then, in this order.
+/// A client that has logged in, and the lines that it is sent, in this order.
 #[derive(Debug)]
 pub(super) struct Admitted {
     pub(super) link: LinkId,
-    /// The SID that others know the client by. The client itself may have been given another one before.
+    /// The SID that other users know the client by. The client itself may have been assigned a different one.
     pub(super) sid: Sid,
     pub(super) class: Class,
     /// The `INF` lines of all other users.
     pub(super) list: Vec<Bytes>,
     /// The same list, compressed, if the client takes compressed lines.
     pub(super) packed: Option<PackedList>,
-    /// The client's own `INF` line, which tells it that it is in.
+    /// The client's own `INF` line, which completes the login.
     pub(super) own: Bytes,
-    /// What follows: the topic, the end of the chat history, a request to prove a second address.
+    /// Lines that follow the login: the topic, recent chat history, and a request to validate a second IP address.
     pub(super) welcome: Bytes,
     /// The features that the client announced: the value of `SU`.
     pub(super) features: String,
@@ -83,7 +83,7 @@ pub(super) enum ToHub {
         offer: String,
         address: IpAddr,
     },
-    /// A client wants this nick: is it registered?
+    /// Look up whether the requested nick is registered.
     LookUp {
         link: LinkId,
         nick: String,
@@ -91,13 +91,13 @@ pub(super) enum ToHub {
         cid: Cid,
         address: IpAddr,
     },
-    /// A client gave a wrong password for the nick that it was asked about.
+    /// The client gave a wrong password for the requested nick.
     WrongPassword { link: LinkId },
-    /// A client has said who it is, and asks for a place in the hub.
+    /// The client has identified itself and wants to log in.
     Claim { link: LinkId, login: Box<Login> },
-    /// A connection proves the second address of a user, of this member or another.
+    /// A connection validates the second IP address of a user of this or another member.
     Prove { link: LinkId, proof: Proof },
-    /// A user did something that everybody is told.
+    /// A user action that goes through the Raft log.
     Event(Event),
     /// A user typed a command to the hub, such as `+help`.
     Command { link: LinkId, text: String },
@@ -108,6 +108,6 @@ pub(super) enum ToHub {
         reach: Reach,
         line: String,
     },
-    /// A connection is closed, or will be once its client has read the last words.
+    /// A connection is closed, or will be once its client has read the last lines.
     Ended { link: LinkId, departure: Departure },
 }

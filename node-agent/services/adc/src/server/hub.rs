@@ -1,5 +1,5 @@
-//! The hub task: it owns everything that the connections of a member share. It proposes to the log what
-//! clients want, and tells clients each effect of the directory, once and in order.
+//! The hub task, which owns all state that a member's connections share. It proposes clients' actions to the Raft log,
+//! and sends each resulting effect to the clients, once and in order.
 
 mod bot;
 mod clients;
@@ -36,19 +36,19 @@ use crate::state::{AdcState, Claim, Event, Limits, LinkId};
 use crate::vault::Vault;
 use duties::Duties;
 
-/// How often the hub does what only depends on time.
+/// Interval of the hub task's periodic work.
 const TICK: Duration = Duration::from_millis(50);
 /// Longest time that a stopping member gives its clients to read the last lines.
 const DRAIN_MAX: Duration = Duration::from_millis(2500);
-/// How many users are told to come back in the same second after a planned stop: each of them is sent the
-/// whole list of users.
+/// Number of users per second that are asked to reconnect after a graceful stop. Each of them is sent the whole user
+/// list.
 const DRAIN_USERS_PER_SECOND: u64 = 500;
-/// How many SIDs are borrowed at once. More are borrowed when fewer than `BORROW_BELOW` are left. A restart
-/// loses borrowed SIDs, so a member has few of them.
+/// Number of SIDs allocated at once. More are allocated when fewer than `BORROW_BELOW` are left. A restart loses unused
+/// SIDs, so the number is small.
 const BORROW: u32 = 1024;
 const BORROW_BELOW: u64 = 512;
 
-/// What the hub is started with.
+/// Dependencies of the hub task.
 pub(super) struct Parts {
     pub(super) replica: Replica<AdcState>,
     pub(super) link: Arc<Link>,
@@ -65,18 +65,18 @@ pub(super) struct Parts {
     pub(super) tasks: TaskTracker,
 }
 
-/// A client that has asked for a place in the hub.
+/// Login state of a client.
 enum Client {
-    /// The claim is proposed, or will be again.
+    /// The login is proposed, or will be retried.
     Claiming {
         claim: Box<Claim>,
         since: Instant,
-        /// When to propose the claim again: the wanted place belongs to a front that may be gone.
+        /// When to retry the login, because the client's old session belongs to a front that may have failed.
         again_at: Option<Instant>,
         /// Whether the connection has ended meanwhile.
         is_gone: bool,
     },
-    /// The client is let in.
+    /// The client is logged in.
     User { sid: Sid },
 }
 
@@ -87,14 +87,14 @@ pub(super) struct Hub {
     workers: Vec<WorkerHandle>,
     clients: BTreeMap<LinkId, Client>,
     roster: Roster,
-    /// Number of the next effect to tell the users.
+    /// Number of the next effect to send to the users.
     cursor: u64,
-    /// Lines for all users that the threads have not been given yet.
+    /// Broadcast lines that have not been passed to the worker threads yet.
     lines: BytesMut,
     lines_count: u32,
     conveyor: Conveyor,
     relays: Relays,
-    /// Lines from other members whose senders this member's users may not know yet.
+    /// Relayed lines from other members, held until this member's users know their senders.
     held: Vec<Incoming>,
     sids: VecDeque<SidBlock>,
     is_borrowing: bool,
@@ -105,7 +105,7 @@ pub(super) struct Hub {
     rights: rights::Rights,
     guesses: guesses::Guesses,
     letters: letters::Letters,
-    /// Users who were told that their chat waits for a quorum.
+    /// Users who were notified that their chat lines wait for a quorum.
     waiting: BTreeSet<Sid>,
     heal_at: Instant,
     limits: Limits,
@@ -119,7 +119,7 @@ pub(super) struct Hub {
     ready: watch::Sender<bool>,
 }
 
-/// What comes to the hub task, except from the threads.
+/// Channels to the hub task, other than that from the worker threads.
 struct Results {
     carried: mpsc::Receiver<Carried>,
     passed: mpsc::Receiver<Passed>,
@@ -152,22 +152,22 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
             Some(result) = results.pulses.recv() => hub.duties.pulse(result),
             Some(lines) = results.incoming.recv() => hub.held.push(lines),
             Some(proved) = results.proved.recv() => hub.proved(proved),
-            // Fails when the peer has given up asking.
+            // Sending fails if the peer has stopped waiting.
             Some((proof, done)) = results.proofs.recv() => drop(done.send(hub.prove(&proof))),
             Some(news) = results.news.recv() => hub.learn(news),
             _ = tick.tick() => hub.tick(),
             () = until.requested(), if drained.is_none() => {
-                info!(users = hub.users(), "telling the users to come back");
+                info!(users = hub.users(), "asking the users to reconnect");
                 hub.drain();
                 drained = Some(Instant::now() + DRAIN_MAX);
             }
         }
-        // Handles everything that waits before the users are told what follows.
+        // Handle all queued requests before notifying the users, so that their effects share one write.
         while let Ok(batch) = from_workers.try_recv() {
             hub.hear(batch);
         }
         hub.go_on().await;
-        // Once ready, the hub takes newcomers in even while its front is given up by mistake.
+        // Once ready, the hub keeps accepting clients even if the leader wrongly declares its front lost.
         let is_ready = drained.is_none() && (*hub.ready.borrow() || hub.is_open_here());
         hub.ready
             .send_if_modified(|ready| std::mem::replace(ready, is_ready) != is_ready);
@@ -238,7 +238,7 @@ impl Hub {
         (hub, parts.from_workers, results)
     }
 
-    /// Handles news from another member.
+    /// Handles a notification from another member.
     fn learn(&mut self, news: News) {
         match news {
             News::Released(sid, link) => self.release(sid, link),
@@ -246,7 +246,7 @@ impl Hub {
         }
     }
 
-    /// Runs after every event: tells users what is new, and sends on what waits.
+    /// Runs after every event: sends new effects to the users, and starts queued batches and relays.
     async fn go_on(&mut self) {
         self.tell();
         self.follow_accounts();
@@ -263,8 +263,8 @@ impl Hub {
         self.flush().await;
     }
 
-    /// Whether the front is open, also in this member's copy of the directory. Only then that copy has the
-    /// users of the last run as orphans, and gives returning clients their old SIDs.
+    /// Whether the front is open in this member's own copy of the directory too. Only then does that copy list the
+    /// users from before a restart as orphans, so that returning clients get their old SIDs.
     fn is_open_here(&self) -> bool {
         let here = |state: &AdcState| self.conveyor.is_open_in(state.front(self.me));
         self.conveyor.is_open() && self.replica.local(here)
@@ -281,25 +281,25 @@ impl Hub {
     fn link_of(&self, sid: Sid) -> Option<LinkId> {
         let (front, link) = self.roster.get(sid)?.home?;
         let is_its = |client: &Client| matches!(client, Client::User { sid: user } if *user == sid);
-        // The number of a connection of this member's last run may be another connection's now.
+        // Check the SID too: a connection id from before this member's restart may have been reused.
         (front == self.me && self.clients.get(&link).is_some_and(is_its)).then_some(link)
     }
 
-    /// Queues an order for the thread that serves a connection.
+    /// Queues a message for the worker thread that serves a connection.
     fn order(&mut self, link: LinkId, order: ToWorker) {
         let threads = self.workers.len() as u64;
         let number = usize::try_from(link % threads).unwrap_or_default();
         self.workers[number].outbox.push(order);
     }
 
-    /// Queues lines for everybody.
+    /// Queues lines for all users.
     fn all(&mut self, lines: &[u8]) {
         self.lines.extend_from_slice(lines);
         self.lines_count += 1;
     }
 
-    /// Queues the collected lines for all users. Must come before any other order to the threads, so that
-    /// users get everything in order.
+    /// Passes the collected broadcast lines to the workers. Must precede any other message to them, so that users get
+    /// everything in order.
     fn seal(&mut self) {
         if self.lines.is_empty() {
             return;
@@ -314,8 +314,7 @@ impl Hub {
         }
     }
 
-    /// Sends the queued orders to the threads. They always take them, because a thread never waits for the
-    /// hub.
+    /// Sends the queued messages to the workers. This cannot deadlock, because a worker never waits for the hub task.
     async fn flush(&mut self) {
         self.seal();
         for worker in &mut self.workers {
@@ -328,7 +327,7 @@ impl Hub {
 
     fn carried(&mut self, carried: Carried) {
         if self.conveyor.carried(carried) == Opened::Anew {
-            info!(front = self.me, "users can come in at this member");
+            info!(front = self.me, "this member accepts users");
             let claims = self.claims_of_users();
             self.conveyor.put_first(claims);
             self.borrow();
@@ -365,8 +364,7 @@ impl Hub {
         self.counters.set_users(self.roster.len(), self.users());
     }
 
-    /// Tells all clients of this member to come back, and releases their places, which are kept for the grace
-    /// period.
+    /// Asks all clients of this member to reconnect, and releases their sessions, which are kept for the grace period.
     fn drain(&mut self) {
         self.seal();
         let spread_s = self.users() as u64 / DRAIN_USERS_PER_SECOND;

@@ -1,8 +1,7 @@
-//! Puts the key of passwords at rest into backups. A hub that is founded from a backup encrypts the passwords
-//! anew, with its own key.
+//! Stores the password key in backups. A hub that is restored from a backup re-encrypts the passwords with its own key.
 //!
-//! A backup is for the day when everything else is lost, and the Secret with the key is a part of that. Since
-//! the new hub has another key, an old backup does not open what is on the new hub's disks.
+//! The key must be in the backup because a disaster may also destroy the Secret that holds it. Since the new hub has a
+//! different key, an old backup cannot decrypt what is on the new hub's disks.
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use replication::State as _;
@@ -11,7 +10,7 @@ use super::PasswordKey;
 use crate::state::AdcState;
 use crate::vault::Vault;
 
-/// Knows this hub's key. Without one nobody can be registered.
+/// Adds this hub's password key to backups, and re-encrypts passwords on restore.
 pub struct Keeper(Option<PasswordKey>);
 
 impl Keeper {
@@ -35,8 +34,8 @@ impl replication::Keeper for Keeper {
         }
         let Some(own) = &self.0 else {
             return Err(format!(
-                "{accounts} users are registered in it, and this hub has no key for their passwords: name a \
-                 passwordKeyFile in its configuration"
+                "it has {accounts} accounts, and this hub has no key for their passwords: set passwordKeyFile in \
+                 the hub's configuration"
             ));
         };
         let old = match secret {
@@ -57,7 +56,7 @@ impl replication::Keeper for Keeper {
                 "the key of its passwords is not in it, and this hub has another one: give it the old hub's \
                  passwordKeyFile"
             }
-            Some(_) => "its passwords do not open with the key in it",
+            Some(_) => "its passwords cannot be decrypted with the key that it contains",
         })?;
         Ok(state.snapshot().into())
     }
@@ -118,7 +117,7 @@ mod tests {
         let adopted = keeper(Some(2)).adopt(state(1), secret.as_deref()).unwrap();
         assert_eq!(password(&adopted, 2).as_deref(), Some("geheim"));
         assert_eq!(password(&adopted, 1), None);
-        // A backup without its key is taken by a hub that has the same key.
+        // A backup without a key can be restored by a hub that has the same key.
         let adopted = keeper(Some(1)).adopt(state(1), None).unwrap();
         assert_eq!(password(&adopted, 1).as_deref(), Some("geheim"));
     }
@@ -128,9 +127,13 @@ mod tests {
         let key_of = |byte| keeper(Some(byte)).secret();
         for (own, secret, why) in [
             (Some(2), None, "give it the old hub's passwordKeyFile"),
-            (Some(2), key_of(3), "do not open with the key in it"),
+            (
+                Some(2),
+                key_of(3),
+                "cannot be decrypted with the key that it contains",
+            ),
             (Some(2), Some("oops".to_owned()), "64 hexadecimal digits"),
-            (None, key_of(1), "name a passwordKeyFile"),
+            (None, key_of(1), "set passwordKeyFile"),
         ] {
             let refused = keeper(own).adopt(state(1), secret.as_deref()).unwrap_err();
             assert!(refused.contains(why), "{refused}");

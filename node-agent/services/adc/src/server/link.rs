@@ -1,4 +1,4 @@
-//! Asks the leader and other members, and answers their questions.
+//! Sends requests to the leader and other members, and serves theirs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,22 +13,21 @@ use crate::peer::{self, Guess, Proof, Question, Relayed, Reply};
 use crate::session::Unproved;
 use crate::state::{AdcState, Command, Front, LinkId};
 
-/// Maximum number of bytes of another member's answer.
+/// Maximum size of another member's response, in bytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;
-/// How long the leader may take to apply another member's command, before its fate counts as unknown.
+/// Timeout for the leader to apply another member's command. After it, the outcome is unknown.
 const ORDER_WAIT: Duration = Duration::from_secs(3);
-/// How long a peer may take to answer a ping.
+/// Timeout of a ping.
 const PING_WAIT: Duration = Duration::from_millis(1500);
-/// How long a peer may take to deliver lines: it may have to learn of their senders first.
+/// Timeout for a peer to deliver relayed lines. It may first have to catch up with the log.
 const RELAY_WAIT: Duration = Duration::from_secs(5);
-/// How long a peer may take to say whether an address is proved.
+/// Timeout for a peer to validate a second IP address.
 const PROOF_WAIT: Duration = Duration::from_secs(3);
-/// Maximum number of proofs of second addresses that wait for the hub task, from other members.
+/// Capacity of the queue of address validations from other members.
 const PROOFS_MAX: usize = 64;
-/// Maximum number of news from other members that wait for the hub task.
+/// Capacity of the queue of notifications from other members.
 const NEWS_MAX: usize = 64;
-/// Maximum number of batches of lines from other members that wait to be delivered. Each member has one under
-/// way.
+/// Capacity of the queue of relayed batches from other members. Each member has at most one in flight.
 const INCOMING_MAX: usize = 64;
 
 /// Lines that came from another member.
@@ -39,17 +38,16 @@ pub(super) struct Incoming {
     pub(super) first: u64,
     pub(super) seen: u64,
     pub(super) lines: Vec<Relayed>,
-    /// Takes the number of the next line, once these lines are delivered.
+    /// Receives the next expected sequence number once these lines are delivered.
     pub(super) done: oneshot::Sender<u64>,
 }
 
-/// A proof of a second address that another member asks about, and the channel for the answer.
+/// An address validation that another member requests, and the channel for the response.
 pub(super) type Asked = (Proof, oneshot::Sender<Result<(), Unproved>>);
 
-/// News from another member, which only wants to know that they have arrived.
+/// A notification from another member, which needs only an acknowledgement.
 pub(super) enum News {
-    /// The client of this user has connected again at another member. The number is that of its old
-    /// connection.
+    /// This user has reconnected at another member. The id is that of its old connection.
     Released(Sid, LinkId),
     WrongPassword(Guess),
 }
@@ -71,7 +69,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Makes a link, and the channels for what comes over it.
+    /// Creates the client, and the channels for requests from other members.
     pub(super) fn new(replica: Replica<AdcState>) -> (Arc<Self>, FromPeers) {
         let (incoming, lines) = mpsc::channel(INCOMING_MAX);
         let (to_prove, proofs) = mpsc::channel(PROOFS_MAX);
@@ -91,7 +89,7 @@ impl Link {
 
     async fn answer(&self, question: &[u8]) -> Result<Bytes, AskError> {
         let question = peer::decode(question).map_err(|error| AskError(format!("no question: {error}")))?;
-        let ended = || AskError("the service of this member ends".to_owned());
+        let ended = || AskError("this member's hub is stopping".to_owned());
         let reply = match question {
             Question::Ping => Reply::Here,
             Question::Order(command) => match self.order_here(command).await {
@@ -131,14 +129,13 @@ impl Link {
     }
 
     async fn hear(&self, news: News) -> Result<Reply, AskError> {
-        let ended = |_| AskError("the service of this member ends".to_owned());
+        let ended = |_| AskError("this member's hub is stopping".to_owned());
         self.news.send(news).await.map_err(ended)?;
         Ok(Reply::Here)
     }
 
-    /// Proposes a command at the leader. Returns the new state of the front that the command came from. The
-    /// outer `None` means that it was not applied, or that nobody knows. A front then proposes it again: it
-    /// counts once.
+    /// Proposes a command at the leader, and returns the new state of the front that sent it. The outer `None` means
+    /// that it was not applied, or that the outcome is unknown. A front then retries, which is idempotent.
     pub(super) async fn order(&self, command: Command) -> Option<Option<Front>> {
         match self.peers.leader() {
             Leader::Here => self.order_here(command).await,
@@ -167,7 +164,7 @@ impl Link {
         Some(front.and_then(|front| self.replica.local(|state| state.front(front))))
     }
 
-    /// Whether the service of another member answers.
+    /// Whether another member's hub responds.
     pub(super) async fn ping(&self, peer: NodeId) -> bool {
         let answer = async { self.ask_once(peer, &Question::Ping).await };
         matches!(
@@ -176,14 +173,14 @@ impl Link {
         )
     }
 
-    /// Sends a message that needs no answer. It may be lost.
+    /// Sends a best-effort notification.
     pub(super) async fn tell(&self, peer: NodeId, question: &Question) {
         tokio::time::timeout(PING_WAIT, self.ask_once(peer, question))
             .await
             .ok();
     }
 
-    /// Hands lines to another member. Returns the number of the next line that it expects.
+    /// Relays lines to another member. Returns the next sequence number that it expects.
     pub(super) async fn relay(&self, peer: NodeId, question: &Question) -> Option<u64> {
         match tokio::time::timeout(RELAY_WAIT, self.ask_once(peer, question)).await {
             Ok(Some(Reply::Relayed { next })) => Some(next),
@@ -191,7 +188,7 @@ impl Link {
         }
     }
 
-    /// Asks another member to check the proof of a second address of one of its users.
+    /// Asks another member to validate the second IP address of one of its users.
     pub(super) async fn prove(&self, peer: NodeId, proof: Proof) -> Result<(), Unproved> {
         let question = Question::Prove(proof);
         let answer = self.ask_once(peer, &question);
@@ -207,7 +204,7 @@ impl Link {
         peer::decode(&reply).ok()
     }
 
-    /// Whether this member is the leader. Its lease may be over all the same.
+    /// Whether this member is the leader, even if its leader lease has expired.
     pub(super) fn leads(&self) -> bool {
         self.peers.leader() == Leader::Here
     }

@@ -1,6 +1,6 @@
-//! Lines between users of different members: searches, results, requests to connect, private messages. They
-//! do not go through the log. They arrive in order, each once, and never before the changes of the directory
-//! that the sender's member had told its users.
+//! Relays lines between users of different members: searches, results, connection requests and private messages. They
+//! bypass the Raft log. They arrive in order, exactly once, and never before the directory changes that the sending
+//! member had already shown to its users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,11 +22,10 @@ const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of lines of one batch, and bytes beyond which no further line is added to it.
 const BATCH_LINES_MAX: usize = 8192;
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// How long after a failed try a batch is sent again.
+/// Delay before a failed batch is retried.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The answer to a batch: the member, and the number of the next line that it expects. None if no answer
-/// came.
+/// The result of a batch: the member, and the next sequence number that it expects; `None` if it did not respond.
 pub(super) type Passed = (NodeId, Option<u64>);
 
 /// Lines to the other members, and from them.
@@ -35,7 +34,7 @@ pub(super) struct Relays {
     me: NodeId,
     epoch: u64,
     queues: Queues,
-    /// For each other member: the epoch of its run, and the number of the next line from it.
+    /// For each other member: its epoch, and the next sequence number expected from it.
     expected: BTreeMap<NodeId, (u64, u64)>,
     passed: mpsc::Sender<Passed>,
     tasks: TaskTracker,
@@ -45,14 +44,14 @@ pub(super) struct Relays {
 #[derive(Debug, Default)]
 struct Queues {
     peers: BTreeMap<NodeId, Outgoing>,
-    /// Numbers below this one may have been used for members that were forgotten. If one of them is back, its
-    /// lines are numbered from here.
+    /// Sequence numbers below this one may have been used for members whose queues were removed. If such a member
+    /// returns, its numbering starts here.
     spent: u64,
 }
 
 #[derive(Debug, Default)]
 struct Outgoing {
-    /// The epoch of the member's run.
+    /// The epoch of the member's front.
     epoch: u64,
     /// Whether the member's front is open, as the directory has it.
     is_open: bool,
@@ -64,14 +63,14 @@ struct Outgoing {
 }
 
 impl Relays {
-    /// Starts without other members. Also returns the channel for their answers.
+    /// Creates the relays without any peers, and the channel for their responses.
     pub(super) fn new(
         link: Arc<Link>,
         me: NodeId,
         epoch: u64,
         tasks: TaskTracker,
     ) -> (Self, mpsc::Receiver<Passed>) {
-        // Each member has one batch under way.
+        // Each member has at most one batch in flight.
         let (passed, results) = mpsc::channel(64);
         let relays = Self {
             link,
@@ -85,9 +84,9 @@ impl Relays {
         (relays, results)
     }
 
-    /// Takes the other members from the fronts in the directory. Called as soon as the directory changes, so
-    /// that users can reach everybody whom they were told of. Returns the lines to single users that wait for
-    /// lost fronts: those users come back elsewhere.
+    /// Updates the peers from the fronts in the directory. Call it as soon as the directory changes, so that users can
+    /// reach every user that they know. Returns the direct lines queued for lost fronts, whose recipients will
+    /// reconnect elsewhere.
     pub(super) fn set_peers(
         &mut self,
         fronts: impl Iterator<Item = (NodeId, Front)> + Clone,
@@ -115,8 +114,7 @@ impl Relays {
         }
     }
 
-    /// Sends a batch to each member that has none under way. `seen` is the number of the next effect that
-    /// this member has to tell its users.
+    /// Sends a batch to each member that has none in flight. `seen` is the number of this member's next effect.
     pub(super) fn start(&mut self, seen: u64) {
         let now = Instant::now();
         for (id, peer) in &mut self.queues.peers {
@@ -142,7 +140,7 @@ impl Relays {
         }
     }
 
-    /// Handles the answer to a batch: forgets the lines that have arrived.
+    /// Handles the result of a batch: removes the delivered lines from the queue.
     pub(super) fn passed(&mut self, (peer, next): Passed) {
         let Some(peer) = self.queues.peers.get_mut(&peer) else {
             return;
@@ -161,7 +159,7 @@ impl Relays {
         }
     }
 
-    /// The lines of a batch that did not come before, and the number of the next line.
+    /// Returns the lines of a batch that are not duplicates, and the next sequence number.
     pub(super) fn new_lines(&mut self, incoming: &mut Incoming) -> (Vec<Relayed>, u64) {
         let (first, epoch) = (incoming.first, incoming.epoch);
         let (known, next) = *self.expected.get(&incoming.from).unwrap_or(&(epoch, first));
@@ -175,8 +173,8 @@ impl Relays {
 }
 
 impl Queues {
-    /// Lines for an earlier run of a front are dropped, since their readers are gone. A front that was given
-    /// up gets no new lines, but it gets those that wait if it takes its users back.
+    /// Drops lines for an earlier epoch of a front, because their recipients are gone. A lost front gets no new lines,
+    /// but keeps its queue in case it returns.
     fn set_peers(&mut self, fronts: impl Iterator<Item = (NodeId, Front)> + Clone) -> Vec<Relayed> {
         let mut undelivered = Vec::new();
         for (id, front) in fronts.clone() {
@@ -224,8 +222,8 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Takes the lines to single users out. Empty lines to nobody stay in their places, so that the other
-    /// lines keep their numbers.
+    /// Removes the direct lines from the queue. Empty placeholders stay, so that the other lines keep their sequence
+    /// numbers.
     fn take_letters(&mut self, letters: &mut Vec<Relayed>) {
         for line in &mut self.lines {
             if matches!(line.reach, Reach::One(to) if to != Sid::NOBODY) {
@@ -290,8 +288,8 @@ mod tests {
             queues.peers.get_mut(&PEER).unwrap().put(line(text)).unwrap();
         }
         queues.set_peers([front(7, true)].into_iter());
-        let refused = queues.peers.get_mut(&PEER).unwrap().put(line("to nobody"));
-        assert_eq!(refused, Err(line("to nobody")));
+        let refused = queues.peers.get_mut(&PEER).unwrap().put(line("undeliverable"));
+        assert_eq!(refused, Err(line("undeliverable")));
         queues.set_peers([front(7, false)].into_iter());
         queues.peers.get_mut(&PEER).unwrap().put(line("c")).unwrap();
         assert_eq!(waiting(&queues), (0, vec!["a", "b", "c"]));

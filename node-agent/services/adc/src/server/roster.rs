@@ -1,8 +1,6 @@
-//! All users of the hub, as this member has told its own users of them: where their connections are, and the
-//! list that newcomers are sent.
+//! The user list as this member's clients know it: each user's `INF` and connection.
 //!
-//! The list is kept in segments of ready bytes that all newcomers share. When a user changes, one segment is
-//! built anew.
+//! The list is kept in serialized segments that all logins share. When a user changes, only its segment is rebuilt.
 
 mod packed;
 
@@ -17,7 +15,7 @@ use packed::Packed;
 use crate::message::{Sid, fields};
 use crate::state::{Home, LinkId, User, merged_inf};
 
-/// Users of one segment. Building one copies some 40 KiB, and the list of 5,000 users has 20 of them.
+/// Users per segment. Rebuilding one copies about 40 KiB, and a list of 5,000 users has 20 segments.
 const SEGMENT_USERS: usize = 256;
 
 #[derive(Debug)]
@@ -33,7 +31,7 @@ pub(super) struct Entry {
 #[derive(Debug, Default)]
 struct Segment {
     sids: Vec<Sid>,
-    /// The lines of these users; none if one of them has changed.
+    /// The serialized lines of these users; `None` if they must be rebuilt.
     ready: Option<Ready>,
 }
 
@@ -43,7 +41,7 @@ struct Ready {
     lines: Bytes,
     /// Where the line of each user ends, in the order of the segment's SIDs.
     ends: Vec<usize>,
-    /// The same lines, compressed when somebody first asked for them.
+    /// The same lines, compressed on first use.
     packed: Option<Packed>,
 }
 

@@ -14,7 +14,7 @@ const ALPN: &str = "adc";
 /// Name of the certificate in the member's health.
 const CERTIFICATE: &str = "certificate";
 
-/// The certificate that users see. While the service runs, it follows its files.
+/// The hub's TLS certificate. It is reloaded when its files change.
 #[derive(Debug, Clone)]
 pub struct Tls(Certificate);
 
@@ -22,7 +22,7 @@ impl Tls {
     /// Reads PEM files.
     ///
     /// # Errors
-    /// When they cannot be read, or do not belong together; in words.
+    /// A message, when the files cannot be read or the key does not match the certificate.
     pub fn read(cert_file: &Path, key_file: &Path) -> Result<Self, String> {
         Certificate::open(cert_file, key_file, &[ALPN]).map(Self)
     }
@@ -39,15 +39,18 @@ impl Tls {
         self.0.config()
     }
 
-    /// Uses changed files for new connections, and reports those that cannot be used. Never returns.
+    /// Reloads changed files for new connections, and reports unusable ones. Never returns.
     pub(super) async fn follow(&self, health: Health) {
-        info!(keyprint = self.keyprint(), "users see this certificate");
+        info!(keyprint = self.keyprint(), "serving this TLS certificate");
         let tls = self.clone();
         self.0
             .follow(move |alarm| match alarm {
                 Some(alarm) => health.trouble(CERTIFICATE, alarm),
                 None => {
-                    info!(keyprint = tls.keyprint(), "new users see this certificate");
+                    info!(
+                        keyprint = tls.keyprint(),
+                        "reloaded the TLS certificate for new connections"
+                    );
                     health.well(CERTIFICATE);
                 }
             })

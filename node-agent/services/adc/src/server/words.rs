@@ -6,7 +6,7 @@ use crate::message::{Line, Redirects, Sid, escape, fields, unescape};
 use crate::session::bot::is_command;
 use crate::state::{Departure, Said};
 
-/// Seconds after which a user that has lost its place may log in again.
+/// Seconds after which a user that lost its session may log in again.
 const AGAIN_S: u64 = 1;
 
 /// Adds a line of chat (ADC 1.0.3, MSG; `TS` of the extensions: the hub's time).
@@ -21,11 +21,11 @@ pub(super) fn put_said(lines: &mut BytesMut, said: &Said) {
     lines.put_slice(format!(" TS{}\n", said.unix_ms / 1000).as_bytes());
 }
 
-/// A line of the chat history, for somebody who was not there. The hub says it, since its sender may be gone.
-/// Empty if the line looks like a command: version 0.1.0 recognised fewer mistyped commands, so its history
-/// may hold passwords.
+/// Formats a line of the chat history. The hub is its sender, because the author may have left. Returns an empty string
+/// if the line looks like a command: version 0.1.0 recognised fewer mistyped commands, so its history may hold
+/// passwords.
 pub(super) fn remembered(said: &Said) -> String {
-    // Parameters of extensions are for those who were there.
+    // Extension parameters are not replayed from the history.
     let text = fields(&said.text).next().unwrap_or_default();
     if is_command(&unescape(text)) {
         return String::new();
@@ -48,7 +48,7 @@ pub(super) fn remembered(said: &Said) -> String {
         .end()
 }
 
-/// Lines in which the hub says something to one user or to all.
+/// Formats a chat message from the hub itself.
 pub(super) fn notice(text: &str) -> String {
     let lines = text.lines().map(|line| Line::new("IMSG").arg(line).end());
     lines.collect()
@@ -59,7 +59,7 @@ pub(super) fn topic(topic: &str) -> String {
     Line::new("IINF").named("DE", topic).end()
 }
 
-/// What the others are told when a user is gone (ADC 1.0.3, QUI).
+/// Formats the `QUI` that notifies other users of a departure (ADC 1.0.3, QUI).
 pub(super) fn gone(sid: Sid, departure: &Departure, by: Option<Sid>) -> String {
     let quit = Line::new(&format!("IQUI {sid}"));
     match departure {

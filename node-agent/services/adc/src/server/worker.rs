@@ -1,9 +1,7 @@
-//! A thread that serves connections: it owns their sockets and sessions, and knows nothing of the other
-//! members.
+//! A worker thread: it owns the sockets and sessions of its connections, and knows nothing of other members.
 //!
-//! In each turn the thread first takes in everything that waits. Then it writes once to each user that is to
-//! get something. Lines for everybody may wait for further ones, for a fraction of the time that writing to
-//! everybody takes: see [`Round`].
+//! Each iteration first handles all pending input, then writes once to each user that has output. Broadcast lines may
+//! be delayed briefly to coalesce them: see [`Round`].
 
 mod connection;
 mod pending;
@@ -30,32 +28,32 @@ use connection::{Connection, ReadError};
 use pending::Pending;
 use socket::Sockets;
 
-/// Maximum number of batches from the hub that wait for one thread.
+/// Capacity of the channel from the hub task to one worker, in batches.
 pub(super) const FROM_HUB_MAX: usize = 64;
-/// Maximum number of batches that wait for the hub, of all threads together.
+/// Capacity of the channel from all workers to the hub task, in batches.
 pub(super) const TO_HUB_MAX: usize = 64;
-/// While so many requests wait for the hub, nothing more is read from clients.
+/// Backpressure: while this many requests wait for the hub task, the worker stops reading from clients.
 const BACKLOG_MAX: usize = 16_384;
-/// The pause after a round of lines for everybody is the time that the round took, divided by `REST_DIVISOR`,
-/// but at most `REST_MAX`. Three members on one core delivered 1.3 to 1.5 million lines a second to 5,000 users
-/// with these values, and 1.1 to 1.25 million with a quarter and 5 ms. One member was as fast with either.
+/// The pause after a broadcast is its duration divided by `REST_DIVISOR`, but at most `REST_MAX`. With these values,
+/// three members on one core delivered 1.3 to 1.5 million lines a second to 5,000 users, against 1.1 to 1.25 million
+/// with a quarter and 5 ms. A single member was equally fast with both.
 const REST_DIVISOR: u32 = 2;
 const REST_MAX: Duration = Duration::from_millis(10);
-/// After a round that took less than this, the next one may begin at once.
+/// After a broadcast that took less than this, the next one may start at once.
 const ROUND_MIN: Duration = Duration::from_millis(1);
-/// Bytes of lines for single users that may wait in all queues of a thread, or two full queues if that is more. Unlike lines
-/// for everybody they are not shared, so each slow reader would take `sendQueueBytesMax` of its own.
+/// Limit on the bytes of direct lines in all queues of a worker, or two full queues if that is more. Unlike broadcast
+/// lines they are not shared, so each slow reader could otherwise hold `sendQueueBytesMax` of its own.
 const UNSHARED_BYTES_MAX: usize = 32 << 20;
-/// How often the time limits of connections are checked.
+/// Interval at which connection timeouts are checked.
 const TICK: Duration = Duration::from_millis(500);
 
-/// What all connections of a member have in common.
+/// Settings and counters shared by all connections of a member.
 #[derive(Debug)]
 pub(super) struct Common {
     pub(super) settings: Arc<Settings>,
     pub(super) rules: Rules,
     pub(super) tls: Option<Tls>,
-    /// Networks of load balancers, whose connections begin with a PROXY header.
+    /// Networks of load balancers, whose connections start with a PROXY header.
     pub(super) proxies: Vec<BanTarget>,
     pub(super) counters: Arc<Counters>,
 }
@@ -71,7 +69,7 @@ impl Common {
 #[derive(Debug)]
 pub(super) struct WorkerHandle {
     pub(super) orders: mpsc::Sender<Vec<ToWorker>>,
-    /// Orders that the hub has not sent to the thread yet.
+    /// Messages that the hub task has not sent to the worker yet.
     pub(super) outbox: Vec<ToWorker>,
 }
 
@@ -99,15 +97,15 @@ impl WorkerHandle {
     }
 }
 
-/// A round of writing lines for everybody.
+/// Paces broadcasts, so that lines are coalesced.
 ///
-/// A write costs about the same for one line as for twenty, and a line for everybody takes thousands of
-/// writes. So the next round begins after a pause of half the time that the last one took, and lines that
-/// come in the pause go along. A small hub makes no pauses. Lines that come meanwhile are in [`Pending`].
+/// A write costs about the same for one line as for twenty, and a broadcast takes thousands of writes. The next
+/// broadcast therefore starts after a pause of half the last one's duration, and includes the lines that arrived
+/// meanwhile ([`Pending`]). A small hub never pauses.
 #[derive(Default)]
 struct Round {
     links: Vec<LinkId>,
-    /// When the next round may begin; at once if `None`.
+    /// When the next broadcast may start; at once if `None`.
     due: Option<Instant>,
 }
 
@@ -116,7 +114,7 @@ impl Round {
         self.due.is_none_or(|due| due <= Instant::now())
     }
 
-    /// Notes that a round began at `since`, and ends at this moment.
+    /// Records a broadcast that started at `since` and has just ended.
     fn took(&mut self, since: Instant) {
         let (now, took) = (Instant::now(), since.elapsed());
         self.due = (took >= ROUND_MIN).then(|| now + (took / REST_DIVISOR).min(REST_MAX));
@@ -126,23 +124,23 @@ impl Round {
 struct Worker {
     common: Arc<Common>,
     connections: BTreeMap<LinkId, Box<Connection>>,
-    /// Connections to be written to in this turn.
+    /// Connections to write to in this iteration.
     dirty: Vec<LinkId>,
-    /// Connections to be written to in the next round of lines for everybody.
+    /// Connections to write to in the next broadcast.
     round: Round,
-    /// Lines for everybody that are not in the users' queues yet.
+    /// Broadcast lines that are not in the users' queues yet.
     pending: Pending,
     /// Requests that wait for the hub.
     backlog: Vec<ToHub>,
     to_hub: mpsc::Sender<Vec<ToHub>>,
     sockets: Sockets,
-    /// Whether epoll may have further news of sockets.
+    /// Whether epoll may have more events.
     has_news: bool,
     /// Connections that may have something to be read.
     unread: Vec<LinkId>,
     /// Connections that are not read from until the hub has taken the backlog.
     held: Vec<LinkId>,
-    /// Bytes of lines for single users that were queued since their sum was last checked.
+    /// Bytes of direct lines queued since their total was last checked.
     unchecked_bytes: usize,
 }
 
@@ -176,8 +174,7 @@ impl Worker {
                     None => return,
                 },
                 () = self.sockets.wait() => {}
-                // If something is left to be read, the thread does not sleep. Other events may still come
-                // first.
+                // Do not sleep while input remains, but let other events go first.
                 () = tokio::task::yield_now(), if self.has_news || !self.unread.is_empty() => {}
                 permit = to_hub.reserve(), if !self.backlog.is_empty() => match permit {
                     Ok(permit) => {
@@ -200,7 +197,7 @@ impl Worker {
 
     fn obey(&mut self, orders: Vec<ToWorker>) {
         for order in orders {
-            // Lines for everybody that came before this order also reach the users before it.
+            // Queue earlier broadcast lines first, to keep the order.
             if !matches!(order, ToWorker::All { .. }) {
                 self.hand_out();
             }
@@ -248,7 +245,7 @@ impl Worker {
         }
     }
 
-    /// Takes note of what epoll says of the sockets.
+    /// Processes epoll events.
     fn hear(&mut self) {
         let (news, has_more) = self.sockets.news();
         self.has_news = has_more;
@@ -290,7 +287,7 @@ impl Worker {
         }
     }
 
-    /// Forgets a connection that the client has ended, and tells the hub.
+    /// Removes a connection that the client has closed, and notifies the hub task.
     fn gone(&mut self, link: LinkId) {
         if let Some(connection) = self.connections.remove(&link)
             && !connection.is_closing()
@@ -339,12 +336,12 @@ impl Worker {
         self.proceed(link);
     }
 
-    /// Whether lines for everybody wait to be written.
+    /// Whether broadcast lines wait to be written.
     const fn has_round(&self) -> bool {
         !self.round.links.is_empty() || !self.pending.is_empty()
     }
 
-    /// Puts the waiting lines for everybody into the queues of all users.
+    /// Appends the pending broadcast lines to the queues of all users.
     fn hand_out(&mut self) {
         let Some((lines, count)) = self.pending.take() else {
             return;
@@ -414,7 +411,7 @@ impl Worker {
             }
             self.round.took(since);
         }
-        // The check looks at all connections, so it waits until it can matter.
+        // The check visits all connections, so run it only when enough bytes have been queued.
         if self.unchecked_bytes > UNSHARED_BYTES_MAX / 8 {
             self.unchecked_bytes = 0;
             self.drop_slowest();
@@ -479,6 +476,5 @@ async fn rest(until: Option<Instant>) {
     }
 }
 
-/// Bytes that may wait for one user, for each user of the hub. The list that a newcomer is sent has some 200
-/// bytes for each.
+/// Send queue allowance per user of the hub, in bytes. The user list sent at login takes about 200 bytes per user.
 const QUEUE_BYTES_PER_USER: usize = 4096;

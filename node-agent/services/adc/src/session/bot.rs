@@ -1,4 +1,4 @@
-//! Commands to the hub in the main chat: `+help`, `+kick NICK reason`. Nobody else sees them.
+//! Parses hub commands in the main chat, such as `+help` and `+kick NICK reason`. Other users never see them.
 
 mod slip;
 mod target;
@@ -11,7 +11,7 @@ pub use slip::{gives_password, is_command};
 pub use target::{ban_target, read_ban_target};
 pub use time::parse_duration;
 
-/// What a user asked the hub for.
+/// A parsed hub command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// The list of commands.
@@ -30,12 +30,12 @@ pub enum Request {
     Bans,
     /// The list of registered users.
     Accounts,
-    /// To register the user's own nick, or to change its password.
+    /// Register the user's own nick, or change its password.
     Register {
         /// The new password.
         password: String,
     },
-    /// To register another nick.
+    /// Register another nick.
     RegisterOther {
         /// The nick to register.
         nick: String,
@@ -44,7 +44,7 @@ pub enum Request {
         /// The password of the account.
         password: String,
     },
-    /// To lift all bans of somebody.
+    /// Lift all bans that belong to a nick.
     Unban {
         /// The nick whose bans are lifted.
         nick: String,
@@ -79,7 +79,7 @@ const COMMANDS: [(&str, Class, &str); 17] = [
     (
         "+ban NICK|cid:CID|ADDRESS[/BITS] [30m|2h|7d|1w] [REASON]",
         Class::Operator,
-        "keeps somebody out",
+        "bans a nick, a client or an address",
     ),
     ("+bans", Class::Operator, "who is banned, with numbers"),
     (
@@ -106,8 +106,8 @@ const COMMANDS: [(&str, Class, &str); 17] = [
     ("+accounts", Class::Owner, "who is registered"),
 ];
 
-/// What the menus of operators' clients offer (ADC-EXT, UCMD): the name, and the command with the client's
-/// keywords.
+/// Context menu entries for operators' clients (ADC-EXT, UCMD): the label, and the command with the client's
+/// placeholders.
 const MENUS: [(&str, &str); 5] = [
     ("Hub/Kick", "+kick \"%[userNI]\" %[line:Reason]"),
     (
@@ -121,7 +121,7 @@ const MENUS: [(&str, &str); 5] = [
         "+redirect \"%[userNI]\" %[line:Address] %[line:Reason]",
     ),
 ];
-/// The place of a menu: on users (ADC-EXT, UCMD, `CT`).
+/// Menu context "user list" (ADC-EXT, UCMD, `CT`).
 const MENU_ON_USERS: u8 = 2;
 
 /// The lines that add the menus to a client.
@@ -136,7 +136,7 @@ pub(super) fn menus() -> Vec<Line> {
     MENUS.iter().map(line).collect()
 }
 
-/// What the hub offers its users, as it is configured.
+/// Which optional commands the hub's configuration enables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Offers {
     /// Users can be registered, since there is a key for their passwords.
@@ -174,10 +174,10 @@ pub fn help_with(class: Class, offers: Offers) -> String {
     lines.join("\n")
 }
 
-/// Reads a command.
+/// Parses a command.
 ///
 /// # Errors
-/// When the text is no command, or an incomplete one: what to tell the user.
+/// A message for the user, when the command is unknown or incomplete.
 pub fn parse(text: &str) -> Result<Request, String> {
     let (command, rest) = take(slip::visible(text))?;
     let command = slip::corrected(&command);
@@ -217,16 +217,16 @@ pub fn parse(text: &str) -> Result<Request, String> {
             about(&command, who, rest)?.ok_or_else(usage)
         }
         _ if command.starts_with('+') => Err(format!(
-            "There is no command {command}; +help lists them. Nobody else was told what you wrote."
+            "There is no command {command}; +help lists them. Other users did not see what you wrote."
         )),
         _ => Err(
-            "That looks like a command with a password, so nobody else was told. Commands begin with +."
+            "That looks like a command with a password, so it was not sent to other users. Commands begin with +."
                 .to_owned(),
         ),
     }
 }
 
-/// Reads a command about somebody; none if something is missing.
+/// Parses a command that targets a user; `None` if an argument is missing.
 fn about(command: &str, who: String, rest: &str) -> Result<Option<Request>, String> {
     let order = match command {
         "+kick" => Order::Kick {

@@ -1,4 +1,4 @@
-//! How much a user may send: token buckets.
+//! Flood control with token buckets.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub struct Bucket {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Pass,
-    /// The message is refused, and the one before was not: the user has to be told.
+    /// The message is refused, and the previous one was not, so the user must be notified.
     First,
     /// The message is refused, as the one before.
     Again,

@@ -1,10 +1,9 @@
-//! The state PROTOCOL: what client and hub tell each other first (ADC 1.0.3, SUP, SID; ADC-EXT, PING, RDEX).
+//! The state PROTOCOL: the feature negotiation between client and hub (ADC 1.0.3, SUP, SID; ADC-EXT, PING, RDEX).
 
 use super::{Census, Output, Phase, Session, Settings};
 use crate::message::{Header, Line, Message, PROTOCOLS, Sid};
 
-/// Maximum number of bytes of the features that a client offers. If there are more, the hub goes on as if
-/// there were none.
+/// Maximum size of a client's `SUP` features, in bytes. A longer list is treated as empty.
 const OFFER_BYTES_MAX: usize = 256;
 impl Session {
     /// Handles the first line of a connection.

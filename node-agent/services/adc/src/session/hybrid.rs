@@ -1,13 +1,12 @@
-//! Clients with addresses of both families (HBRI, an extension of AirDC++ and uhub that is in no
-//! specification). A client proves the second address by a further connection over it; until then nobody is
-//! told of it.
+//! Dual-stack clients (HBRI, an extension of AirDC++ and uhub that has no specification). A client validates its second
+//! IP address with an extra connection from it. Until then, the hub does not announce that address.
 //!
 //! ```text
-//! HSUP ... ADHBRI     BINF ... I6::  ->     (it is let in as with one address)
+//! HSUP ... ADHBRI     BINF ... I6::  ->     (logs in with one address)
 //!                <- ITCP I6<hub> P6<port> TO<token>
-//! on a further connection, over the other family, at any member:
+//! on an extra connection, over the other IP family, to any member:
 //! HTCP I6:: U6<port> TO<token>  ->
-//!     proved: <- ISTA 000, closed     to everybody: BINF <sid> I6<address> U6<port> SU...
+//!     valid:  <- ISTA 000, closed     to all users: BINF <sid> I6<address> U6<port> SU...
 //!     banned: <- ISTA 231, closed     to the user: ISTA 231, IQUI <sid> ... TL-1, closed
 //! ```
 
@@ -30,8 +29,8 @@ pub struct Hybrid {
 }
 
 impl Hybrid {
-    /// The line that asks a client to prove its second address. `first` is the address that it came from.
-    /// Clients look for the token in the third place.
+    /// Builds the line that asks a client to validate its second address. `first` is the address that it connected
+    /// from. Clients expect the token as the third parameter.
     #[must_use]
     pub fn request(&self, first: IpAddr, token: &str) -> String {
         let (family, address): (_, IpAddr) = match first {
@@ -46,10 +45,10 @@ impl Hybrid {
     }
 }
 
-/// Why a second address is not proved.
+/// Why the validation of a second address failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unproved {
-    /// No user waits for this token at this address, or the user's member did not answer.
+    /// No user expects this token from this address, or the user's member did not respond.
     Unknown,
     /// The address is banned, so the user is removed.
     Banned {
@@ -99,9 +98,7 @@ impl Session {
         }
         self.send(match result {
             Ok(()) => Line::new("ISTA 000").arg("Your address is proved"),
-            Err(Unproved::Unknown) => {
-                Line::new("ISTA 240").arg("Nobody waits for this token at this address")
-            }
+            Err(Unproved::Unknown) => Line::new("ISTA 240").arg("This token is not valid for this address"),
             Err(Unproved::Banned { reason, left_s }) => Banned::new(&reason, left_s).status,
         });
         self.close(Departure::Left);

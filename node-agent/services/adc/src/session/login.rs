@@ -1,4 +1,4 @@
-//! Checks the `INF` of a client that logs in, and removes or replaces what only the hub may say.
+//! Validates the `INF` of a client that logs in, and removes or replaces fields that only the hub may set.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use crate::message::{
 };
 use crate::state::INF_BYTES_MAX;
 
-/// A client that said who it is, and proved its CID.
+/// A client that has identified itself and proved its CID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     /// The SID that the client was given.
@@ -151,8 +151,8 @@ pub(super) fn update(params: &str, origin: Origin, is_hybrid: bool) -> String {
 }
 
 fn relayable(params: &str, origin: Origin, is_hybrid: bool, secret: impl Fn(&Tag) -> bool) -> String {
-    // Until the address of the other family is proved, its port and features are left out: others would
-    // connect to an address that may be anybody's.
+    // Omit the other IP family's port and features until that address is validated. Otherwise users could be made to
+    // connect to an arbitrary host.
     let (other_port, other_tcp, other_udp) = match origin.address {
         IpAddr::V4(_) => (b"U6", "TCP6", "UDP6"),
         IpAddr::V6(_) => (b"U4", "TCP4", "UDP4"),
@@ -178,9 +178,9 @@ fn relayable(params: &str, origin: Origin, is_hybrid: bool, secret: impl Fn(&Tag
 }
 
 impl Login {
-    /// Whether the client keeps the hub's limits; if not, what to tell it.
+    /// Checks the client against the hub's entry requirements. The error is the message for the client.
     pub(super) fn within(&self, settings: &Settings) -> Result<(), String> {
-        // What is no number of 64 bits counts as 0.
+        // A value that is not a 64-bit number counts as 0.
         let number = |name: &str| {
             let value = fields(&self.inf).find_map(|field| field.strip_prefix(name));
             value.and_then(|value| value.parse::<u64>().ok()).unwrap_or(0)

@@ -10,7 +10,7 @@ use crate::state::{Class, Departure};
 
 /// Commands that only the hub sends, or that only the hub receives: never relayed.
 const HUBS_OWN: [&[u8; 3]; 6] = [b"SUP", b"SID", b"GPA", b"PAS", b"QUI", b"CMD"];
-/// Commands that make the receiver connect somewhere or answer somebody: relayed to one user, never to many.
+/// Commands that make the recipient connect or respond to an address. They are relayed to one user, never broadcast.
 const TO_ONE: [&[u8; 3]; 7] = [b"CTM", b"RCM", b"NAT", b"RNT", b"RES", b"GET", b"SND"];
 
 impl Session {
@@ -104,10 +104,10 @@ impl Session {
                 self.send(Line::new("ISTA 145").arg(text).named("FC", missing));
             }
             b"PAS" => {
-                let status = Line::new("ISTA 144").arg("Nobody asked for a password");
+                let status = Line::new("ISTA 144").arg("No password was requested");
                 self.send(status.named("FC", "HPAS"));
             }
-            // A status needs no answer. Unknown commands are ignored.
+            // A status message needs no response. Unknown commands are ignored.
             _ => {}
         }
     }
@@ -156,7 +156,7 @@ impl Session {
                 return;
             }
             b"MSG" if bot::gives_password(&text_of(message)) => {
-                self.tell("Nobody was told this: it looks like a command with a password. Commands belong into the main chat.");
+                self.tell("This was not sent: it looks like a command with a password. Type commands in the main chat.");
                 return;
             }
             // A search result is never echoed to its sender.
@@ -167,8 +167,7 @@ impl Session {
         self.relay(reach, message);
     }
 
-    /// Gives a line that looks like a command to the hub alone, whomever it was meant for. Returns whether it
-    /// did.
+    /// Intercepts a line that looks like a hub command, whatever its recipient. Returns whether it did.
     fn takes_command(&mut self, message: &Message<'_>) -> bool {
         let text = text_of(message);
         let is_command = bot::is_command(&text);
@@ -188,7 +187,7 @@ impl Session {
         self.send(Line::new("IMSG").arg(text));
     }
 
-    /// Whether a search is long enough. Searches for next to nothing cost everybody and find everything.
+    /// Whether a search is long enough. Very short searches match everything and load every client.
     fn is_search_long_enough(&mut self, message: &Message<'_>) -> bool {
         let is_hash = message.params().any(|param| param.starts_with("TR"));
         let chars: usize = message
@@ -211,8 +210,7 @@ fn text_of<'a>(message: &Message<'a>) -> Cow<'a, str> {
     unescape(message.params().next().unwrap_or_default())
 }
 
-/// How many letters a character counts for in a search: Chinese characters and Korean syllables say as much
-/// as two.
+/// The weight of a character in a search's length: Chinese characters and Korean syllables count as two.
 const fn letters_in(character: char) -> usize {
     let is_syllable = matches!(
         character,

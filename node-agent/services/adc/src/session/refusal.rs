@@ -6,8 +6,7 @@ use crate::state::{Departure, Refusal};
 
 /// Seconds after which a client may try a full hub again, as in uhub.
 const FULL_RETRY_S: i64 = 600;
-/// Seconds after which a client tries again when somebody with its CID is connected: by then a dead
-/// connection is noticed.
+/// Seconds after which a client retries when its CID is already connected. By then a dead connection has been detected.
 const TAKEN_RETRY_S: i64 = 20;
 
 /// Why a client may not have a nick, or not at this moment.
@@ -35,7 +34,7 @@ impl Session {
             }
             Barred::Lookalike => {
                 let text =
-                    "Your nick looks like somebody else's here: choose another one in your client's settings";
+                    "Your nick looks like another user's: choose another one in your client's settings";
                 self.refuse_code(221, text, None);
             }
         }
@@ -60,7 +59,7 @@ impl Session {
 
     pub(super) fn timed_out(&mut self) {
         if self.sid == Sid::NOBODY {
-            // A probe, or something that is no ADC client: nothing to say to it.
+            // The peer is a port probe or not an ADC client, so close without a message.
             self.close(Departure::Dropped {
                 reason: "said nothing".to_owned(),
             });
@@ -93,7 +92,7 @@ impl Session {
         }
         match refusal {
             Refusal::Full => self.refuse_full(),
-            Refusal::NickTaken => self.refuse_code(222, "Somebody has this nick", None),
+            Refusal::NickTaken => self.refuse_code(222, "This nick is taken", None),
             Refusal::CidTaken => {
                 self.refuse_code(224, "You are connected already", Some(TAKEN_RETRY_S));
             }
@@ -112,7 +111,7 @@ impl Session {
     }
 }
 
-/// What a banned client is told.
+/// The refusal for a banned client.
 pub(super) struct Banned {
     pub(super) status: Line,
     text: String,

@@ -98,7 +98,7 @@ impl Client {
     }
 
     fn check(&mut self, expected: Expect) -> &mut Self {
-        // The PID shows nowhere.
+        // The PID appears in no output.
         assert!(!self.said.contains(PID), "{}", self.said);
         expected.assert_eq(&std::mem::take(&mut self.said));
         self
@@ -142,7 +142,7 @@ fn a_password_is_asked_for_and_checked() {
     let account = || Input::Account(Some(("secret".to_owned(), [0; 24])));
     client.input(account()).line("BMSG AAAB hi").check(expect![[r#"
         < IGPA AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
-        < ISTA 144 This\scommand\sis\snot\sfor\snow FCBMSG
+        < ISTA 144 This\scommand\sis\snot\sallowed\sat\sthis\sstage\sof\sthe\slogin FCBMSG
     "#]]);
     client
         .line("HPAS 2HMOLBN3LG6PE4VUTQMEHMIKQ5TKIESY3MWKNEY")
@@ -285,9 +285,9 @@ fn refusals_say_when_to_come_back() {
     refused(
         Refusal::NickTaken,
         expect![[r#"
-        < ISTA 222 Somebody\shas\sthis\snick
-        < IQUI AAAB MSSomebody\shas\sthis\snick
-        ! Close(Dropped { reason: "Somebody has this nick" })
+        < ISTA 222 This\snick\sis\staken
+        < IQUI AAAB MSThis\snick\sis\staken
+        ! Close(Dropped { reason: "This nick is taken" })
     "#]],
     );
     refused(
@@ -434,7 +434,7 @@ fn what_looks_like_a_command_reaches_nobody_else() {
         .line("DMSG AAAB AAAC reg\\scarol\\soperator\\sHunter2 PMAAAB")
         .line("DMSG AAAB AAAC !help PMAAAB")
         .check(expect![[r#"
-            < IMSG Nobody\swas\stold\sthis:\sit\slooks\slike\sa\scommand\swith\sa\spassword.\sCommands\sbelong\sinto\sthe\smain\schat.
+            < IMSG This\swas\snot\ssent:\sit\slooks\slike\sa\scommand\swith\sa\spassword.\sType\scommands\sin\sthe\smain\schat.
             ! Relay { reach: One(AAAC), line: "DMSG AAAB AAAC !help PMAAAB\n" }
         "#]]);
     let mut client = Client::normal();
@@ -526,7 +526,7 @@ fn what_must_not_pass_does_not() {
     }
     client.line("BSCH AAAB ANab").line("HPAS x").check(expect![[r#"
         < ISTA 110 Search\sfor\sat\sleast\s3\scharacters
-        < ISTA 144 Nobody\sasked\sfor\sa\spassword FCHPAS
+        < ISTA 144 No\spassword\swas\srequested FCHPAS
     "#]]);
     client
         .line("HSND blom / 0 4")
@@ -723,7 +723,7 @@ fn a_further_connection_proves_an_address_and_nothing_else() {
         .input(Input::Proved(Err(Unproved::Unknown)))
         .check(expect![[r#"
             ! Prove { token: "", udp_port: None }
-            < ISTA 240 Nobody\swaits\sfor\sthis\stoken\sat\sthis\saddress
+            < ISTA 240 This\stoken\sis\snot\svalid\sfor\sthis\saddress
             ! Close(Left)
         "#]]);
     for (left_s, expected) in [

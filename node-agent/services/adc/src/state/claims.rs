@@ -1,4 +1,4 @@
-//! Decides which clients get a place, and changes the `INF` of users.
+//! Decides which logins succeed, and applies `INF` updates.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::records::second_address;
 use super::{AdcState, Ban, Class, Departure, Effect, Home, INF_BYTES_MAX, Limits, LinkId, User, folded};
 use crate::message::{Cid, Sid, fields};
 
-/// A client that asks for a place. Its PID, and its password where one is needed, were verified.
+/// A login request. The client's PID, and its password where one is needed, are already verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// The client's connection at its front.
@@ -31,7 +31,7 @@ pub struct Claim {
     pub knows_password: bool,
 }
 
-/// Why a client is not let in.
+/// Why a login is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// The hub is full.
@@ -72,7 +72,7 @@ impl AdcState {
             return Err(Refusal::PasswordNeeded);
         }
         let class = account.map_or(Class::Guest, |account| account.class);
-        // Owners come in despite bans, so that somebody can always lift them.
+        // Bans do not apply to owners, so that an owner can always lift them.
         if class < Class::Owner {
             self.check_bans(at, claim, nick)?;
         }
@@ -90,7 +90,7 @@ impl AdcState {
         if let Some(holder) = self.user_by_nick(nick)
             && holder.cid != claim.cid
         {
-            // Whoever knows the password owns the nick, so an orphan with this nick gives way.
+            // The client that knows the password owns the nick, so it displaces an orphan with that nick.
             let is_owners = account.is_some();
             let gives_way = is_orphan(holder) && (is_owners || holder.sid == claim.sid);
             if !gives_way {

@@ -9,11 +9,11 @@ use crate::message::Sid;
 /// One log entry. A stored format: variants and fields are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A front starts, or starts again. Users of its last run become orphans.
+    /// A front starts or restarts. Its users from the previous epoch become orphans.
     Open {
         /// The member that the front belongs to.
         front: NodeId,
-        /// Random number that the front chose for this run.
+        /// Random number that identifies this incarnation of the front.
         epoch: u64,
         /// Limits of the hub, as the front is configured.
         limits: Limits,
@@ -22,7 +22,7 @@ pub enum Command {
     Batch {
         /// The member that the front belongs to.
         front: NodeId,
-        /// The run of the front, as in [`Command::Open`].
+        /// The front's epoch, as in [`Command::Open`].
         epoch: u64,
         /// Number of the first event. Events that were applied already are skipped.
         first: u64,
@@ -38,12 +38,12 @@ pub enum Command {
         /// Limits of the hub, as the leader is configured.
         limits: Limits,
     },
-    /// Ends what has run out: grace periods of orphans, timed bans, timed mutes.
+    /// Expires orphans' grace periods, timed bans and timed mutes.
     Expire,
     /// An order that no user gave: it comes from the admin API, the file of registered users, or the hub
     /// itself.
     Order {
-        /// Name of whoever gave the order, for the audit.
+        /// Name of the order's author, for the audit log.
         by: String,
         /// What is to be done, with the rights of an owner.
         order: Order,
@@ -57,11 +57,11 @@ pub enum Command {
 pub enum Event {
     /// The front needs SIDs that it can give to new clients.
     Borrow {
-        /// How many SIDs; at most [`super::SIDS_LENT_MAX`] are lent.
+        /// Number of SIDs; at most [`super::SIDS_LENT_MAX`] are allocated.
         count: u32,
     },
-    /// A client asks for a place; its PID, and its password where one is needed, were verified. A front that
-    /// was given up by mistake takes its users back with this event, too.
+    /// A client logs in; its PID, and its password where one is needed, are already verified. A front that was wrongly
+    /// declared lost also reclaims its users with this event.
     Claim(Box<Claim>),
     /// A user changed its `INF`, or proved its second address. The user is removed if that address is banned.
     Update {
@@ -86,7 +86,7 @@ pub enum Event {
         /// Why the user is gone.
         departure: Departure,
     },
-    /// A front gives a user up: it becomes an orphan, whose place is kept for the grace period.
+    /// A front releases a user, which becomes an orphan for the grace period.
     Release {
         /// The user that becomes an orphan.
         sid: Sid,
@@ -104,11 +104,11 @@ pub enum Event {
 /// new configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Maximum number of users at the same time, without the reserved places.
+    /// Maximum number of concurrent users, not counting reserved slots.
     pub users_max: u32,
-    /// Further places, for registered users and operators only.
+    /// Additional slots for registered users and operators only.
     pub reserved_places: u32,
-    /// How long an orphan's place is kept, in milliseconds.
+    /// How long an orphan's session is kept, in milliseconds.
     pub grace_ms: u32,
     /// Lines of chat in the history; at most [`super::HISTORY_LINES_MAX`].
     pub history_lines_max: u16,
@@ -116,9 +116,9 @@ pub struct Limits {
     pub registered_only: bool,
     /// Nicks that differ only in case are different nicks.
     pub exact_nicks: bool,
-    /// Accounts that the group may hold.
+    /// Maximum number of accounts.
     pub accounts_max: u32,
-    /// Bans that the group may hold.
+    /// Maximum number of bans.
     pub bans_max: u32,
 }
 
@@ -134,10 +134,10 @@ pub enum Outcome {
 /// What the directory knows of a member's front: the part of the member that serves users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Front {
-    /// The run of the front, as in [`Command::Open`].
+    /// The front's epoch, as in [`Command::Open`].
     pub epoch: u64,
-    /// Number of the next event that the front may order.
+    /// Number of the next event that the front may propose.
     pub next: u64,
-    /// Whether the front was given up. It has to open again before its events count.
+    /// Whether the leader declared the front lost. It must reopen before its events count.
     pub lost: bool,
 }

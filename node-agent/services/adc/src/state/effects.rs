@@ -9,26 +9,27 @@ use serde::{Deserialize, Serialize};
 use super::{Refusal, Said};
 use crate::message::{Sid, SidBlock};
 
-/// Number of a connection at one front. It is unique within one run of the front.
+/// Id of a connection, unique within one epoch of its front.
 pub type LinkId = u64;
 
 /// Maximum number of effects that are kept for fronts to read. A front that is further behind compares the
 /// whole directory instead.
 const EFFECTS_MAX: usize = 16_384;
-/// Bytes of the texts in these effects. Without it, a flood of the longest chat lines would keep 256 MiB in every member.
+/// Limit on the text in the retained effects, in bytes. Without it, a flood of the longest chat lines would hold 256
+/// MiB in every member.
 const TEXT_BYTES_MAX: usize = 32 << 20;
 
-/// One change that fronts tell their users.
+/// One change that fronts send to their users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// A front gets SIDs that it may give to new clients.
     Lent {
         /// The front that gets them.
         front: NodeId,
-        /// The SIDs that are lent.
+        /// The allocated SIDs.
         block: SidBlock,
     },
-    /// A user came in. Everybody is told.
+    /// A user logged in. All users are notified.
     Joined {
         /// The user's SID.
         sid: Sid,
@@ -39,8 +40,7 @@ pub enum Effect {
         /// The user's `INF` fields, escaped.
         inf: Arc<str>,
     },
-    /// An orphan's client is back and has its place again. Others are told which `INF` fields changed, if any
-    /// did.
+    /// An orphan's client has reconnected and resumed its session. Other users see only the `INF` fields that changed.
     Returned {
         /// The user's SID, the same as before.
         sid: Sid,
@@ -51,7 +51,7 @@ pub enum Effect {
         /// The changed `INF` fields, escaped; an empty value removes a field.
         changes: Option<Arc<str>>,
     },
-    /// A client is not let in. Nobody else is told.
+    /// A login was refused. Only that client is notified.
     Refused {
         /// The front that has the client's connection.
         front: NodeId,
@@ -84,7 +84,7 @@ pub enum Effect {
         /// The new topic; none if it was cleared.
         topic: Option<Arc<str>>,
     },
-    /// The answer to an order that a user gave in the chat.
+    /// The response to an order that a user gave in the chat.
     Answered {
         /// The front that has the user's connection.
         front: NodeId,
@@ -100,7 +100,7 @@ pub enum Effect {
 pub enum Departure {
     /// It closed its connection.
     Left,
-    /// The hub closed the connection: the client broke the protocol, did not read, or did not answer.
+    /// The hub closed the connection: the client violated the protocol, did not read, or did not respond.
     Dropped {
         /// The reason, in words.
         reason: String,
@@ -133,7 +133,7 @@ pub enum Departure {
         /// The reason that the user is told.
         reason: String,
     },
-    /// An operator sent the user to another hub for good: the client may forget this one.
+    /// An operator redirected the user to another hub permanently.
     RedirectedForGood {
         /// Nick or name of the operator.
         by: String,
@@ -144,9 +144,9 @@ pub enum Departure {
     },
 }
 
-/// Some of the requested effects are forgotten: only the latest ones are kept.
+/// Some of the requested effects are no longer retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("effects are forgotten")]
+#[error("the requested effects are no longer retained")]
 pub struct EffectsGone;
 
 /// The latest effects, at most [`EFFECTS_MAX`] with [`TEXT_BYTES_MAX`].
@@ -192,7 +192,7 @@ impl Effects {
     }
 }
 
-/// The length of an effect's text, if a client can make that long.
+/// The length of an effect's client-controlled text, in bytes.
 fn text_bytes(effect: &Effect) -> usize {
     match effect {
         Effect::Said(Said { text, .. })

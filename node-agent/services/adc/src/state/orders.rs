@@ -1,5 +1,5 @@
-//! Carries out what operators order: kicks, bans, mutes, redirects, topic, accounts. Every order that is
-//! carried out gets an entry in the audit.
+//! Executes operators' orders: kicks, bans, mutes, redirects, topic and accounts. Every executed order is recorded in
+//! the audit log.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub enum Order {
         /// The reason that the user is told.
         reason: String,
     },
-    /// Bans somebody, and removes the connected users whom the ban hits.
+    /// Bans a nick, client or network, and removes the connected users that match.
     Ban {
         /// Who is banned. A nick is folded when the order is carried out.
         target: BanTarget,
@@ -106,7 +106,7 @@ pub enum Order {
         /// The registered nick.
         nick: String,
     },
-    /// Sends a user to another hub for good: its client may forget this one (ADC-EXT, RDEX).
+    /// Redirects a user to another hub permanently (ADC-EXT, RDEX).
     RedirectForGood {
         /// Nick of the user.
         nick: String,
@@ -117,14 +117,14 @@ pub enum Order {
     },
 }
 
-/// The result of an order, as a text for whoever gave it.
+/// The result of an order, as a message for its author.
 pub type Ordered = Result<String, OrderError>;
 
 /// Why an order was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
-    /// Nobody has this nick now.
-    #[error("nobody here is called {0}")]
+    /// No connected user has this nick.
+    #[error("no connected user is called {0}")]
     NoSuchUser(String),
     /// The target's class is not lower than the operator's.
     #[error("you may not do this to {0}, whose rank is not below yours")]
@@ -138,7 +138,7 @@ pub enum OrderError {
     /// The limit of accounts, bans or mutes is reached.
     #[error("there are too many {0} already")]
     TooMany(&'static str),
-    /// The order makes no sense, for this reason.
+    /// The order is invalid, for this reason.
     #[error("{0}")]
     Invalid(&'static str),
 }
@@ -148,14 +148,14 @@ pub enum OrderError {
 pub struct AuditEntry {
     /// When it was carried out, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
-    /// Nick or name of whoever gave the order.
+    /// Nick or name of the order's author.
     pub by: String,
     /// What was done, as a text.
     pub what: String,
 }
 
 impl AdcState {
-    /// Carries out an order that a user gave in the chat, and answers it.
+    /// Executes an order that a user gave in the chat, and responds to that user.
     pub(super) fn order_from_inside(
         &mut self,
         at: LogTime,
@@ -416,7 +416,7 @@ impl AdcState {
             return Err(OrderError::Invalid("a guest needs no account"));
         }
         if crate::message::check_nick(&nick).is_err() {
-            return Err(OrderError::Invalid("nobody can have this nick"));
+            return Err(OrderError::Invalid("this nick is invalid"));
         }
         let key = folded(&nick, limits);
         let accounts = u32::try_from(self.accounts.len()).unwrap_or(u32::MAX);

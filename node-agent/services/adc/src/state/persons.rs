@@ -1,9 +1,8 @@
-//! Bans of persons.
+//! Extends the ban of a nick to the person behind it.
 //!
-//! A nick is changed in a second. So whoever bans the nick of a user who is here means the person: the client
-//! is banned, too, and its address if nobody else would be hit. Each of them is a ban of its own in the log,
-//! so that members of every version understand it. The reasons name the nick, so that all these bans can be
-//! lifted together.
+//! A nick is easy to change. Banning a connected user's nick therefore also bans its CID, and its IP address if no
+//! other user shares that. Each is a separate ban in the log, so that members of every version can apply it. Their
+//! reasons name the nick, so that they can be lifted together.
 
 use std::net::IpAddr;
 
@@ -39,7 +38,7 @@ impl AdcState {
                     reason,
                 };
                 let covered = user.map_or_else(Vec::new, |user| self.covered(user, for_ms.is_some()));
-                // The nick comes first: so the user is told the operator's reason, without the mark.
+                // Ban the nick first, so that the user sees the operator's reason without the suffix.
                 let mut orders = vec![ban(BanTarget::Nick(nick), reason)];
                 orders.extend(covered.into_iter().map(|target| ban(target, named.clone())));
                 Ok(orders)
@@ -93,7 +92,7 @@ impl AdcState {
     }
 }
 
-/// End of a ban's reason that says to which banned nick the ban belongs.
+/// Suffix of a ban's reason that links the ban to a banned nick.
 fn mark(nick: &str) -> String {
     format!(" (as {nick})")
 }
@@ -110,7 +109,7 @@ fn banned_nick(ban: &Ban, limits: &Limits) -> Option<String> {
 fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => {
-            // RFC 6598: addresses between a provider and its customers.
+            // Carrier-grade NAT addresses (RFC 6598).
             let is_carriers = address.octets()[0] == 100 && address.octets()[1] & 0xc0 == 64;
             !(address.is_private() || address.is_loopback() || address.is_link_local() || is_carriers)
         }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::LinkId;
 use crate::message::{Cid, Sid, fields};
 
-/// A user of the hub: connected, or an orphan whose place is kept.
+/// A user of the hub: either connected, or an orphan whose session is kept for a reconnect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// Session id: the name of the user in ADC lines.
@@ -25,8 +25,8 @@ pub struct User {
     pub inf: Arc<str>,
     /// The address that the client connects from.
     pub address: IpAddr,
-    /// Features that the client offered in `SUP`. They help to give a returning client its old SID before it
-    /// says who it is.
+    /// Features that the client offered in `SUP`. They help to assign a returning client its old SID before it
+    /// identifies itself.
     pub offer: String,
     /// The rights that the user came in with.
     pub class: Class,
@@ -37,7 +37,7 @@ pub struct User {
 }
 
 impl User {
-    /// When an orphan's place is given up, in milliseconds since the Unix epoch.
+    /// When an orphan's session expires, in milliseconds since the Unix epoch.
     #[must_use]
     pub const fn orphan_until(&self) -> Option<u64> {
         match self.home {
@@ -70,9 +70,9 @@ pub enum Home {
         /// The number of the connection at that member.
         link: LinkId,
     },
-    /// Nowhere: the front is gone, or gave the user up.
+    /// The user has no connection: its front failed, or released it.
     Orphan {
-        /// When the user's place is given up, in milliseconds since the Unix epoch.
+        /// When the session expires, in milliseconds since the Unix epoch.
         until_unix_ms: u64,
     },
 }
@@ -105,7 +105,7 @@ pub enum Class {
     Guest,
     /// A user with an account, but without further rights.
     Registered,
-    /// Keeps order: kicks, bans, mutes, redirects, sets the topic.
+    /// May moderate: kick, ban, mute, redirect and set the topic.
     Operator,
     /// May also manage accounts.
     Owner,
@@ -138,8 +138,8 @@ impl Class {
     }
 }
 
-/// A password, encrypted with the group's key. It is not hashed, because ADC needs the password itself to
-/// check an answer.
+/// A password, encrypted with the group's key. It is not hashed, because ADC needs the password itself to check a
+/// challenge response.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedPassword(pub Vec<u8>);
 
@@ -169,7 +169,7 @@ pub struct Ban {
     pub until_unix_ms: Option<u64>,
     /// The reason that the banned are told.
     pub reason: String,
-    /// Nick or name of whoever made the ban.
+    /// Nick or name of the ban's author.
     pub by: String,
 }
 
@@ -257,7 +257,7 @@ impl fmt::Display for BanTarget {
 pub struct Mute {
     /// When the mute ends, in milliseconds since the Unix epoch; never if `None`.
     pub until_unix_ms: Option<u64>,
-    /// Nick or name of whoever made the mute.
+    /// Nick or name of the mute's author.
     pub by: String,
 }
 

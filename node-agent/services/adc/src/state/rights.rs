@@ -1,6 +1,6 @@
-//! Users whose account was removed or lowered while they are connected. A user keeps the class that it came
-//! in with as long as it stays. So fronts put such users out, and the leader takes no orders from them.
-//! `apply` does not check this, so that log entries mean the same in every version.
+//! Handles users whose account was removed or demoted while they are connected. A user keeps its login class for the
+//! whole session, so fronts disconnect such users, and the leader rejects their orders. `apply` does not check this, so
+//! that log entries mean the same in every version.
 
 use super::{AdcState, Class, Departure, Event, User};
 use crate::message::Sid;

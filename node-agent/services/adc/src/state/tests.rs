@@ -156,7 +156,7 @@ fn a_batch_that_is_sent_twice_counts_once() {
         limits: LIMITS,
     };
     log.apply(batch(1, vec![say("a"), say("b")]));
-    // The answer was lost, so the batch is sent again with one more event. Each event counts once.
+    // The response was lost, so the batch is retried with one more event. Each event counts once.
     log.apply(batch(1, vec![say("a"), say("b"), say("c")]));
     // Ignored: a batch after a gap, one of another run, and one of a front that never opened.
     log.apply(batch(9, vec![say("x")]));
@@ -196,7 +196,7 @@ fn an_orphan_keeps_its_place_and_its_owner_takes_it_back() {
         fronts: vec![(1, 7)],
         limits: LIMITS,
     });
-    assert_eq!(log.effects(), [], "nobody is told");
+    assert_eq!(log.effects(), [], "no user is notified");
     assert_eq!(log.state.orphans(), 1);
     assert_eq!(*refusal(&log.claim(2, 2, 2, 3, "ALICE")), Refusal::NickTaken);
     // Events of a front that was given up are ignored.
@@ -428,8 +428,8 @@ fn operators_order_those_below_them() {
         "you may not do this to op, whose rank is not below yours"
     );
     assert_eq!(
-        answered(log.event(1, by(sid(1), kick("nobody")))),
-        "nobody here is called nobody"
+        answered(log.event(1, by(sid(1), kick("absent")))),
+        "no connected user is called absent"
     );
     assert_eq!(
         answered(log.event(1, by(sid(1), kick("ALICE")))),
@@ -496,7 +496,7 @@ fn operators_order_those_below_them() {
     );
 }
 
-/// A registered user comes in with its password.
+/// A registered user logs in with its password.
 fn enter_registered(log: &mut Log, number: u64, who: u8, nick: &str, class: Class) {
     log.order(register(nick, class)).unwrap();
     let claim = Claim {
@@ -572,7 +572,7 @@ fn a_ban_of_a_nick_is_a_ban_of_the_person() {
         orders_for(&log, ban("op", None)),
         Err(OrderError::Outranked("op".to_owned()))
     );
-    // Nobody with this nick is here, so only the nick can be banned.
+    // No connected user has this nick, so only the nick can be banned.
     assert_eq!(orders_for(&log, ban("ann", None)), Ok(vec![ban("ann", None)]));
     for order in orders_for(&log, ban("pest", Some(1000))).unwrap() {
         log.order(order).unwrap();
@@ -635,7 +635,7 @@ fn an_address_is_banned_with_the_person_where_nobody_else_is_hit() {
         ),
         ("192.0.2.7", "192.0.2.7", hour, None),
         ("2001:db8::7", "2001:db8::8", hour, None),
-        // A ban without end: somebody else will have the address one day.
+        // A permanent ban does not cover the address, which may be reassigned.
         ("192.0.2.7", "192.0.2.8", None, None),
         // Private addresses: many people may be behind one.
         ("10.0.0.7", "192.0.2.8", hour, None),
@@ -834,7 +834,7 @@ fn the_file_of_registered_users_takes_back_only_what_it_gave() {
     assert_eq!((before[0], bytes[0]), (1, 2));
     log.state = AdcState::restore(&bytes).unwrap();
     assert_eq!(log.state.snapshot(), bytes);
-    // An owner registers one of the nicks anew: the account does not belong to the file any more.
+    // An owner registers one of the nicks manually, so the account no longer belongs to the file.
     log.order(put("bert")).unwrap();
     assert!(log.order(unlist("bert")).is_err());
     assert!(log.order(unlist("carl")).is_err());
@@ -860,7 +860,7 @@ fn the_file_of_registered_users_puts_guests_out_who_have_its_nicks() {
         class: Class::Operator,
         password: SealedPassword(vec![2]),
     };
-    // Whoever registers a nick by hand knows who has it, so its user stays.
+    // An owner who registers a nick manually knows its current user, so that user stays connected.
     assert!(log.state.user_by_nick("bert").is_some());
     log.order(list("Anna")).unwrap();
     assert!(log.state.user_by_nick("anna").is_none() && log.state.user_by_nick("bert").is_some());

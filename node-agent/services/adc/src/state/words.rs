@@ -1,5 +1,5 @@
-//! Commands in words, for people who look at the log. They name nobody and repeat nothing that was said: only
-//! the group's token opens lists of people.
+//! Describes commands for the status page's log view. Descriptions contain no nicks and no chat text, because only the
+//! admin token gives access to those.
 
 use replication::Words;
 
@@ -8,9 +8,9 @@ use super::{Command, Event};
 pub(super) fn describe(command: &Command) -> Words {
     let plain = |what| Words::of([(what, None::<&str>)]);
     match command {
-        Command::Open { .. } => plain("a member begins to serve users"),
-        Command::Lose { .. } => plain("a member's users are kept a place"),
-        Command::Expire => plain("what has run out ends"),
+        Command::Open { .. } => plain("a member starts serving users"),
+        Command::Lose { .. } => plain("a member is lost; its users' sessions are kept"),
+        Command::Expire => plain("expiry of sessions, bans and mutes"),
         Command::Order { .. } => plain("order of an operator"),
         Command::Batch { events, .. } => Words::of(events.iter().map(|event| (what(event), None::<&str>))),
     }
@@ -19,11 +19,11 @@ pub(super) fn describe(command: &Command) -> Words {
 fn what(event: &Event) -> &'static str {
     match event {
         Event::Borrow { .. } => "session ids for new users",
-        Event::Claim(_) => "user comes in",
+        Event::Claim(_) => "user logs in",
         Event::Update { .. } => "user's description changes",
         Event::Say { .. } => "line of chat",
         Event::Leave { .. } => "user leaves",
-        Event::Release { .. } => "user is kept a place",
+        Event::Release { .. } => "user's session is kept for a reconnect",
         Event::Order { .. } => "order of an operator",
     }
 }

@@ -1,4 +1,4 @@
-//! Answers to what users ask the hub for in the main chat.
+//! Handles the hub commands that users type in the main chat.
 
 use bytes::Bytes;
 
@@ -10,12 +10,12 @@ use crate::message::Sid;
 use crate::session::bot::{self, Offers, Request};
 use crate::state::{Account, Ban, Class, Event, LinkId, Order, SealedPassword, folded};
 
-/// Maximum number of lines of an answer that lists bans or accounts.
+/// Maximum number of lines in a list of bans or accounts.
 const LIST_LINES_MAX: usize = 100;
 const PASSWORD_BYTES_MAX: usize = 256;
 
 impl Hub {
-    /// Carries a user's command out, or answers it.
+    /// Executes a user's command, or responds to it.
     pub(super) fn command(&mut self, link: LinkId, text: &str) {
         let Some(Client::User { sid }) = self.clients.get(&link) else {
             return;
@@ -61,12 +61,12 @@ impl Hub {
             Request::Bans if class >= Class::Operator => self.replica.local(|state| {
                 list(
                     state.bans().map(|(id, ban)| describe_ban(id, ban)),
-                    "Nobody is banned.",
+                    "There are no bans.",
                 )
             }),
             Request::Accounts if class >= Class::Owner => self
                 .replica
-                .local(|state| list(state.accounts().map(describe_account), "Nobody is registered.")),
+                .local(|state| list(state.accounts().map(describe_account), "There are no accounts.")),
             Request::Bans | Request::Accounts => "You may not do this.".to_owned(),
             Request::Register { password } => match self.register(sid, class, &password) {
                 Ok(password) => {
@@ -101,17 +101,17 @@ impl Hub {
         self.say_to(sid, &answer);
     }
 
-    /// Lifts all bans of somebody.
+    /// Lifts all bans that belong to a nick.
     fn unban(&mut self, sid: Sid, nick: &str) {
         let orders = self.replica.local(|state| state.bans_of(nick, &self.limits));
         if orders.is_empty() {
-            let text = format!("Nobody called {nick} is banned; +bans lists the bans.");
+            let text = format!("{nick} is not banned; +bans lists the bans.");
             self.say_to(sid, &text);
         }
         self.put_orders(sid, orders);
     }
 
-    /// Proposes an operator's order, unless it makes no sense now. Then the operator is told why.
+    /// Proposes an operator's order, or tells the operator why it is invalid.
     fn give(&mut self, sid: Sid, class: Class, order: Order) {
         let lasts = matches!(order, Order::Ban { for_ms: None, .. });
         let orders = self
@@ -153,7 +153,7 @@ impl Hub {
             return Err("A password has 1 to 256 bytes.");
         }
         let vault = self.vault.as_ref();
-        let vault = vault.ok_or("This hub cannot register anybody: it has no passwordKeyFile.")?;
+        let vault = vault.ok_or("This hub cannot register users: it has no passwordKeyFile.")?;
         Ok(vault.seal(&folded(nick, &self.limits), password, rand::random()))
     }
 

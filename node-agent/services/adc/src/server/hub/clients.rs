@@ -1,4 +1,4 @@
-//! What connections want: SIDs, accounts, places, lines for others.
+//! Handles requests from connections: SIDs, account lookups, logins and relayed lines.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,9 +14,9 @@ use crate::peer::Relayed;
 use crate::session::{Census, Login, Reach};
 use crate::state::{AdcState, Claim, Class, Departure, Event, LinkId, Refusal, User};
 
-/// Longest time that a client waits for its place while that belongs to a front that may be gone.
+/// Longest time that a login waits while the client's old session belongs to a front that may have failed.
 const SUSPECT_MAX: Duration = Duration::from_secs(6);
-/// How often the client's claim is proposed again in that time.
+/// Retry interval of a login that waits for its old session.
 const AGAIN: Duration = Duration::from_millis(150);
 
 impl Hub {
@@ -52,7 +52,7 @@ impl Hub {
         }
     }
 
-    /// Whether a user may say something to many others. A muted user is told that nobody heard it.
+    /// Whether a user may broadcast. A muted user is notified that its message was dropped.
     fn may_speak(&mut self, sid: Sid) -> bool {
         let muted = self.replica.local(|state| {
             let user = state.user(sid)?;
@@ -61,7 +61,7 @@ impl Hub {
         let Some(until) = muted else { return true };
         let left_s = until.map(|until| until.saturating_sub(self.replica.unix_ms()).div_ceil(1000));
         let for_long = left_s.map_or_else(String::new, |left_s| format!(" for {left_s} seconds more"));
-        let text = format!("You are muted{for_long}: nobody was told what you said");
+        let text = format!("You are muted{for_long}: your message was not sent");
         self.say_to(sid, &text);
         false
     }
@@ -90,7 +90,7 @@ impl Hub {
             ..Census::default()
         };
         for (_, entry) in self.roster.iter() {
-            // A field that is no number counts as 0.
+            // A non-numeric field counts as 0.
             let number = |name: &str| {
                 let field = fields(&entry.inf).find_map(|field| field.strip_prefix(name));
                 field.and_then(|value| value.parse::<u64>().ok()).unwrap_or(0)
@@ -101,7 +101,7 @@ impl Hub {
         census
     }
 
-    /// Gives newly borrowed SIDs to the clients that wait for one.
+    /// Assigns newly allocated SIDs to the clients that wait for one.
     pub(super) fn serve_waiting(&mut self) {
         while let Some(link) = self.waiting_for_sid.pop_front() {
             match self.take_sid() {
@@ -144,7 +144,7 @@ impl Hub {
         self.order_claim(link);
     }
 
-    /// Proposes a claim, with the SID that fits the directory at this moment.
+    /// Proposes a login, with the SID that fits the current directory.
     fn order_claim(&mut self, link: LinkId) {
         let Some(Client::Claiming { claim, again_at, .. }) = self.clients.get_mut(&link) else {
             return;
@@ -182,7 +182,7 @@ impl Hub {
     pub(super) fn refused(&mut self, link: LinkId, refusal: Refusal) {
         match self.clients.get(&link) {
             Some(Client::User { sid }) => {
-                // This front claimed its user again, but the client had come back at another member before.
+                // This front tried to reclaim its user, but the client had already reconnected at another member.
                 let sid = *sid;
                 self.cut(link, sid);
             }
@@ -203,7 +203,7 @@ impl Hub {
         }
     }
 
-    /// Whether the member that has the claimant's place may be gone without the group knowing it yet.
+    /// Whether the member that holds the client's old session may have failed without the group knowing yet.
     fn is_left_alone(&self, claim: &Claim) -> bool {
         let front = self.replica.local(|state| {
             let holder = state.user_by_cid(&claim.cid);
@@ -247,7 +247,7 @@ impl Hub {
         }
     }
 
-    /// Closes the connection of a user that has lost its place, and tells the client to log in again.
+    /// Closes the connection of a user that has lost its session, and asks the client to log in again.
     pub(super) fn cut(&mut self, link: LinkId, sid: Sid) {
         self.clients.remove(&link);
         self.seal();
@@ -283,8 +283,7 @@ impl Hub {
         self.deliver(relayed);
     }
 
-    /// Delivers a line to its readers at this member. A line for one user of another member is handed to that
-    /// member.
+    /// Delivers a line to its recipients at this member. A direct line for a user of another member is relayed there.
     pub(super) fn deliver(&mut self, relayed: Relayed) {
         let Some(relayed) = self.with_known_sender(relayed) else {
             return;
@@ -312,7 +311,7 @@ impl Hub {
         }
     }
 
-    /// Hands a line to the member that has its reader. Private messages to a user that is away are kept.
+    /// Relays a line to the recipient's member. Private messages to a user that is reconnecting are queued.
     fn hand_over(&mut self, to: Sid, line: String) {
         let Some(entry) = self.roster.get(to) else { return };
         let reach = Reach::One(to);
@@ -328,8 +327,7 @@ impl Hub {
         }
     }
 
-    /// Whether a line is a message to an orphan. The roster does not know orphans, since no effect tells of
-    /// them.
+    /// Whether a line is a message to an orphan. The roster does not mark orphans, because they cause no effect.
     fn is_away(&self, to: Sid, line: &str) -> bool {
         let is_orphan = |state: &AdcState| state.user(to).is_some_and(|user| user.orphan_until().is_some());
         is_message(line) && self.replica.local(is_orphan)
@@ -347,12 +345,12 @@ impl Hub {
             for line in lines {
                 self.deliver_here(line);
             }
-            // Fails when the other member has given up waiting. It sends the lines again.
+            // Sending fails if the other member has stopped waiting. It will retry.
             incoming.done.send(next).ok();
         }
     }
 
-    /// Delivers a line from another member to users of this one. It is never handed on to a third member.
+    /// Delivers a line from another member to local users. It is never forwarded to a third member.
     fn deliver_here(&mut self, relayed: Relayed) {
         match &relayed.reach {
             Reach::One(to) | Reach::Echo(to) if self.link_of(*to).is_none() => {}
@@ -360,7 +358,7 @@ impl Hub {
         }
     }
 
-    /// Claims that take this member's users back after its front was given up.
+    /// Builds the logins that reclaim this member's users after its front was declared lost.
     pub(super) fn claims_of_users(&mut self) -> Vec<Event> {
         let users: Vec<(LinkId, Sid)> = self
             .clients
@@ -409,12 +407,12 @@ pub(super) struct Orphans {
 }
 
 impl Orphans {
-    /// How long the index is used before it is built anew. Orphans of a front that is lost meanwhile are
-    /// found a moment later.
+    /// How long the index is used before it is rebuilt. Orphans of a front that fails meanwhile are found a moment
+    /// later.
     const AGE_MAX: Duration = Duration::from_millis(100);
 
-    /// The SID of the orphan with this address and offer, if there is only one. The index gives each SID
-    /// once.
+    /// Returns the SID of the orphan with this address and `SUP` features, if there is exactly one. Each SID is
+    /// returned once.
     fn guess(&mut self, state: &AdcState, address: IpAddr, offer: &str) -> Option<Sid> {
         if state.orphans() == 0 {
             return None;

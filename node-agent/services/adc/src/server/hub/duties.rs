@@ -1,5 +1,5 @@
-//! Background work of a member. Every member pings the fronts of the others. The leader also gives lost
-//! fronts up, and ends what has run out: grace periods, bans, mutes.
+//! Periodic maintenance. Every member pings the other fronts. The leader also declares unreachable fronts lost, and
+//! expires grace periods, bans and mutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,23 +21,23 @@ use crate::state::{AdcState, Command, Event, Front, Limits, LinkId};
 const PULSE: Duration = Duration::from_millis(200);
 /// How long after a failed ping a front is pinged again.
 const PULSE_AGAIN: Duration = Duration::from_millis(60);
-/// A front that answered so recently is surely there.
+/// A front that responded this recently is considered alive.
 const SURELY: Duration = Duration::from_millis(500);
-/// A front that did not answer so many pings in a row is lost. If that was a mistake, the front takes its
-/// users back, and nobody notices.
+/// Number of consecutive failed pings after which a front is declared lost. If that was wrong, the front reclaims its
+/// users without their noticing.
 const REFUSALS_MAX: u32 = 3;
-/// A front that did not answer for so long is lost.
+/// Time without a response after which a front is declared lost.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// Maximum number of messages to other members that are under way at once. Further ones are not sent.
+/// Maximum number of notifications to other members in flight. Further ones are dropped.
 const NEWS_MAX: usize = 64;
-/// How often the leader looks for what has run out.
+/// Interval at which the leader checks for expired grace periods, bans and mutes.
 const EXPIRE: Duration = Duration::from_secs(1);
-/// After how long users are told why nobody hears them. An election takes less.
+/// Delay after which users are notified that their chat lines wait for a quorum. An election takes less.
 const SILENCE_EXPLAINED: Duration = Duration::from_secs(3);
 /// How often the directory and the connections are compared.
 const HEAL: Duration = Duration::from_secs(1);
 
-/// Pings the other fronts, and proposes what no client asked for.
+/// Pings the other fronts, and proposes the hub's own commands.
 pub(super) struct Duties {
     link: Arc<Link>,
     me: NodeId,
@@ -45,9 +45,9 @@ pub(super) struct Duties {
     peers: BTreeMap<NodeId, Pulse>,
     pulses: mpsc::Sender<(NodeId, bool)>,
     expire_at: Instant,
-    /// One permit, held by the command that is under way.
+    /// One permit, held by the command in flight.
     is_busy: Arc<tokio::sync::Semaphore>,
-    /// One permit for each message to another member that is under way.
+    /// One permit for each notification in flight.
     news: Arc<tokio::sync::Semaphore>,
     tasks: TaskTracker,
 }
@@ -58,12 +58,12 @@ struct Pulse {
     ask_at: Instant,
     is_asked: bool,
     refusals: u32,
-    /// Whether the front ever answered this member.
+    /// Whether the front has ever responded to this member.
     is_known: bool,
-    /// The epoch of the front's latest run, and whether that run was given up, as the directory has it.
+    /// The front's latest epoch in the directory, and whether it was declared lost.
     run: Option<(u64, bool)>,
-    /// Whether the front has opened, or taken its users back, and has not answered a ping since. Opening
-    /// proves that it is there. Its address may be another one than before, as that of a restarted pod.
+    /// Whether the front has opened or reopened, and has not responded to a ping since. Opening proves that it is
+    /// alive, but its address may have changed, as after a pod restart.
     is_new: bool,
 }
 
@@ -80,7 +80,7 @@ impl Pulse {
         }
     }
 
-    /// Takes note of the result of a ping.
+    /// Records the result of a ping.
     fn answered(&mut self, is_there: bool, now: Instant) {
         self.is_asked = false;
         if is_there {
@@ -94,7 +94,7 @@ impl Pulse {
         }
     }
 
-    /// Takes note of what the directory says of the front.
+    /// Records the front's state in the directory.
     fn seen(&mut self, front: Front, now: Instant) {
         let run = (front.epoch, front.lost);
         let before = self.run.replace(run);
@@ -133,14 +133,14 @@ impl Duties {
         (duties, results)
     }
 
-    /// Whether a front answered a moment ago.
+    /// Whether a front responded to a ping a moment ago.
     pub(super) fn is_surely_there(&self, front: NodeId) -> bool {
         self.peers
             .get(&front)
             .is_some_and(|pulse| pulse.is_known && pulse.refusals == 0 && pulse.heard.elapsed() < SURELY)
     }
 
-    /// Takes note of the result of a ping.
+    /// Records the result of a ping.
     pub(super) fn pulse(&mut self, (peer, is_there): (NodeId, bool)) {
         if let Some(pulse) = self.peers.get_mut(&peer) {
             pulse.answered(is_there, Instant::now());
@@ -172,7 +172,7 @@ impl Duties {
             }) {
                 warn!(
                     ?lost,
-                    "members of the hub do not answer; their users keep their places for a while"
+                    "hub members are unreachable; their users' sessions are kept for the grace period"
                 );
             }
         } else if self.expire_at <= Instant::now() {
@@ -211,7 +211,7 @@ impl Duties {
         }
     }
 
-    /// Proposes a command that nobody misses if it is lost.
+    /// Proposes a command on a best-effort basis.
     pub(super) fn report(&self, command: Command) {
         let link = self.link.clone();
         self.tasks.spawn(async move {
@@ -219,7 +219,7 @@ impl Duties {
         });
     }
 
-    /// Sends a message to another member. It may be lost.
+    /// Sends a best-effort notification to another member.
     pub(super) fn tell(&self, peer: NodeId, question: Question) {
         let Ok(permit) = self.news.clone().try_acquire_owned() else {
             return;
@@ -231,14 +231,14 @@ impl Duties {
         });
     }
 
-    /// Sends a message to all other members. It may be lost.
+    /// Sends a best-effort notification to all other members.
     pub(super) fn tell_all(&self, question: &Question) {
         for peer in self.peers.keys().filter(|peer| **peer != self.me) {
             self.tell(*peer, question.clone());
         }
     }
 
-    /// Proposes a command, unless another one is under way. Returns whether it did.
+    /// Proposes a command, unless another one is in flight. Returns whether it did.
     fn order(&self, command: Command) -> bool {
         let Ok(permit) = self.is_busy.clone().try_acquire_owned() else {
             return false;
@@ -254,8 +254,8 @@ impl Duties {
 }
 
 impl Hub {
-    /// Takes the users back if this front was given up by mistake. Now and then compares the directory with
-    /// the connections.
+    /// Reclaims the users if this front was wrongly declared lost. Also periodically compares the directory with the
+    /// connections.
     pub(super) fn check_front(&mut self) {
         let (front, is_told) = self
             .replica
@@ -263,7 +263,7 @@ impl Hub {
         if front.is_some_and(|front| front.lost) && self.conveyor.is_open() {
             warn!(
                 front = self.me,
-                "the others took this member for lost; it takes its users back"
+                "the leader declared this member lost; reclaiming its users"
             );
             self.conveyor.lost();
         }
@@ -275,21 +275,20 @@ impl Hub {
         }
     }
 
-    /// Tells those whose chat waits for a quorum why nobody answers; each once.
+    /// Notifies each user whose chat lines wait for a quorum, once.
     pub(super) fn explain_silence(&mut self) {
         let unheard: BTreeSet<Sid> = self.conveyor.unheard(SILENCE_EXPLAINED).collect();
         for sid in unheard.difference(&self.waiting.clone()) {
             self.say_to(
                 *sid,
-                "Nobody hears you yet: most members of this hub cannot be reached. What you say is passed on as soon as they can.",
+                "Your messages are delayed: most servers of this hub are unreachable. They are sent as soon as the servers are back.",
             );
         }
         self.waiting = unheard;
     }
 
-    /// Makes the users that the directory has at this front equal to those that are connected. Called when
-    /// nothing is under way, so they only differ if a batch arrived so late that its numbers stood for other
-    /// events.
+    /// Reconciles this front's users in the directory with its actual connections. Called when no batch is in flight,
+    /// so they differ only if a batch arrived so late that its numbers had been reused.
     fn heal(&mut self) {
         let me = self.me;
         let users: BTreeMap<LinkId, Sid> = self.replica.local(|state| {
@@ -337,9 +336,9 @@ mod tests {
             assert!(!pulse.is_lost(begin));
             pulse.answered(false, begin);
         }
-        assert!(pulse.is_lost(begin), "nobody is there");
+        assert!(pulse.is_lost(begin), "the front is unreachable");
         pulse.seen(front(1, true), begin);
-        // Another run of it begins; its old address still refuses.
+        // The front restarts, and its old address still refuses connections.
         pulse.seen(front(2, false), begin);
         for _ in 0..10 * REFUSALS_MAX {
             pulse.answered(false, begin);

@@ -1,6 +1,7 @@
-//! Passwords are slow to guess: each wrong one makes the next tries from there wait longer. Nobody is locked
-//! out by a stranger, though: tries for a nick from elsewhere wait a moment at most, and a client that had
-//! the nick before waits for its own errors only, also behind an address that it shares with whoever guesses.
+//! Throttles password guessing: each wrong password delays the next attempts from the same source.
+//!
+//! An attacker cannot lock a user out. Attempts for the nick from other sources are delayed only briefly. The client
+//! that last used the nick is delayed only by its own errors, even if it shares an IP address with the attacker.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,38 +13,37 @@ use crate::message::Cid;
 use crate::peer::Guess;
 use crate::state::{LinkId, SealedPassword};
 
-/// Wrong passwords that cost nothing: people mistype them.
+/// Number of wrong passwords that cause no delay, since users mistype.
 const FREE: u32 = 3;
-/// How long the next try waits after those, and the longest wait. Each further wrong password doubles the
-/// wait.
+/// The first and the longest delay. Each further wrong password doubles the delay.
 const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
-/// Longest wait of a try that is due to wrong passwords for the same nick from elsewhere.
+/// Longest delay caused by wrong passwords for the same nick from other sources.
 const WAIT_FOR_NICK_MAX: Duration = Duration::from_secs(3);
-/// A client that would have to wait longer than this is sent away, and told when to come back.
+/// A client that would have to wait longer than this is disconnected, and told when to retry.
 const HELD_MAX: Duration = Duration::from_secs(8);
-/// After so long without a wrong password all is forgiven.
+/// The error count is reset after this long without a wrong password.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(15 * 60);
-/// Maximum number of clients of one place that are asked for the password of the same nick at the same time.
+/// Maximum number of concurrent password challenges for one nick and source.
 const ASKED_MAX: usize = 4;
-/// Maximum number of places, nicks and owners that are remembered. Beyond that, the place or nick is
-/// forgotten that was quiet for longest, and the owner whose nick is the first in the alphabet.
+/// Maximum number of sources, nicks and nick owners tracked. Beyond it, the least recently active source or nick is
+/// evicted, and the alphabetically first owner.
 const REMEMBERED_MAX: usize = 10_000;
-/// The audit has only 1000 entries, which are meant for what operators did. So wrong passwords get one entry
-/// a minute at most, and only if there are three or more.
+/// The audit log has only 1,000 entries, meant for operators' actions. So wrong passwords get at most one entry a
+/// minute, and only if there are three or more.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 const REPORT_MIN: u32 = 3;
 
-/// Where tries come from. Wrong passwords from one place count together.
+/// The source of login attempts. Wrong passwords are counted per source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
-    /// The client that had the nick last.
+    /// The client that last used the nick.
     Client(Cid),
     /// All other clients behind an address. IPv6 addresses count by their first 64 bits, since a household
     /// has 2^64 addresses.
     Address(IpAddr),
 }
 
-/// A client that has to give the password of a registered nick.
+/// A password challenge for a registered nick.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Prompt {
     /// What is counted if the password is wrong.
@@ -51,16 +51,16 @@ pub(super) struct Prompt {
     pub(super) password: SealedPassword,
 }
 
-/// Recent wrong passwords, and the clients that are to give a password.
+/// Recent wrong passwords, and pending password challenges.
 #[derive(Debug, Default)]
 pub(super) struct Guesses {
-    /// Clients that were asked for a password and have not answered.
+    /// Clients that were sent a challenge and have not responded.
     asked: BTreeMap<LinkId, Prompt>,
-    /// Clients that have to wait before they are asked, by the time at which they are asked.
+    /// Throttled clients, by the time at which they are sent their challenge.
     held: BTreeMap<(Instant, LinkId), Prompt>,
     places: BTreeMap<Place, Errors>,
     nicks: BTreeMap<String, Errors>,
-    /// The client that had each registered nick last.
+    /// The client that last used each registered nick.
     owners: BTreeMap<String, Cid>,
     unreported: u32,
     reported: Option<Instant>,
@@ -96,11 +96,11 @@ impl Guesses {
         self.owners.insert(nick, cid);
     }
 
-    /// A client wants a registered nick. Returns the prompt if the client is to be asked for the password at
-    /// once. Otherwise [`Guesses::due`] returns it later.
+    /// Handles a login attempt for a registered nick. Returns the prompt if the challenge may be sent at once.
+    /// Otherwise [`Guesses::due`] returns it later.
     ///
     /// # Errors
-    /// After how long the client may come back, if it would have to wait too long here.
+    /// The time after which the client may retry, if the delay is too long to wait on this connection.
     pub(super) fn want(
         &mut self,
         now: Instant,
@@ -153,7 +153,7 @@ impl Guesses {
         self.asked.remove(&link)
     }
 
-    /// Counts a wrong password that a client gave here. Returns what the other members are to be told.
+    /// Counts a wrong password given at this member. Returns the notification for the other members.
     pub(super) fn wrong(&mut self, now: Instant, link: LinkId) -> Option<Guess> {
         let guess = self.asked.remove(&link)?.guess;
         self.count(now, &guess);
@@ -193,7 +193,7 @@ impl Guesses {
     }
 }
 
-/// Counts a wrong password for one place or one nick.
+/// Counts a wrong password for one source or one nick.
 fn count<K: Ord + Clone>(errors: &mut BTreeMap<K, Errors>, key: K, now: Instant) {
     if errors.len() >= REMEMBERED_MAX && !errors.contains_key(&key) {
         let quietest = errors.iter().min_by_key(|(_, errors)| errors.last);
@@ -229,7 +229,7 @@ mod tests {
         }
     }
 
-    /// Guesses wrongly as fast as the hub allows; how many passwords were heard.
+    /// Sends wrong passwords as fast as the hub allows. Returns how many were checked.
     fn guess(guesses: &mut Guesses, mut now: Instant, lasts: Duration, address: &str, client: u8) -> u32 {
         let end = now + lasts;
         let mut heard = 0;
@@ -271,10 +271,10 @@ mod tests {
         // With a new client from elsewhere it waits a moment.
         assert_eq!(guesses.want(now, 2, prompt("198.51.100.1", 2)), Ok(None));
         assert!(guesses.due(now + WAIT_FOR_NICK_MAX).is_some());
-        // Who knows the client's id gains nothing.
+        // Knowing the owner's CID does not help an attacker.
         let heard = guess(&mut guesses, now, Duration::from_secs(3600), "192.0.2.7", 1);
         assert!(heard < 100, "{heard}");
-        // Later all is forgiven.
+        // The error count is reset later.
         let later = now + Duration::from_secs(3600) + FORGIVEN_AFTER;
         assert!(guesses.want(later, 3, prompt("192.0.2.7", 9)).unwrap().is_some());
     }

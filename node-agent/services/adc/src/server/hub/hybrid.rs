@@ -1,5 +1,5 @@
-//! Second addresses that users of this member prove (HBRI: see [`crate::session::Hybrid`]). The further
-//! connection may come to any member, which then asks the member of the user.
+//! Validates the second IP address of this member's users (HBRI: see [`crate::session::Hybrid`]). The extra connection
+//! may arrive at any member, which then asks the user's member.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,24 +23,23 @@ use crate::peer::Proof;
 use crate::session::Unproved;
 use crate::state::{Event, LinkId};
 
-/// How long a user may take to prove its second address. AirDC++ gives up after 20 s.
+/// Timeout for a user to validate its second address. AirDC++ gives up after 20 s.
 const PROOF_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of proofs that other members are asked about at the same time. Further ones are refused.
+/// Maximum number of concurrent validation requests to other members. Further ones are refused.
 const ASKED_MAX: usize = 64;
 
-/// How long a proof waits whose user is not known here: the user may have been let in at another member a
-/// moment ago.
+/// How long a validation waits for its user to become known here. The user may have just logged in at another member.
 const EARLY_MAX: Duration = Duration::from_secs(1);
-/// Maximum number of proofs that wait for their users to be known. Further ones are refused.
+/// Maximum number of validations that wait for their users. Further ones are refused.
 const EARLY_COUNT_MAX: usize = 64;
 
-/// The result of a proof, for the connection of this member that made it.
+/// The result of a validation, with the local connection that requested it.
 pub(super) type Proved = (LinkId, Result<(), Unproved>);
 
-/// Users of this member that may prove a second address, and proofs that wait.
+/// Local users that may validate a second IP address, and pending validations.
 pub(super) struct Seconds {
     link: Arc<Link>,
-    /// Key of this member's tokens, random in each run.
+    /// Key of this member's tokens, random in each process.
     secret: [u8; 32],
     waiting: BTreeMap<LinkId, Waiting>,
     asked: usize,
@@ -49,7 +48,7 @@ pub(super) struct Seconds {
     tasks: TaskTracker,
 }
 
-/// A proof whose user is not known here yet.
+/// A validation whose user is not known here yet.
 #[derive(Debug)]
 struct Early {
     link: LinkId,
@@ -81,8 +80,8 @@ impl Seconds {
         (seconds, results)
     }
 
-    /// The token that a user has to repeat on its further connection: its SID, and a code that only this
-    /// member can compute.
+    /// The token that a user must present on its extra connection: its SID, and a code that only this member can
+    /// compute.
     fn token(&self, sid: Sid, link: LinkId) -> String {
         // All parts have a fixed length, so different users never have the same input.
         let mac = Tiger::new()
@@ -123,13 +122,13 @@ fn named(token: &str) -> Option<Sid> {
 }
 
 impl Hub {
-    /// Handles a connection of this member that is to prove an address.
+    /// Handles a local connection that wants to validate an address.
     pub(super) fn proves(&mut self, link: LinkId, proof: Proof) {
         let until = Instant::now() + EARLY_MAX;
         self.proves_until(Early { link, proof, until });
     }
 
-    /// Looks again at proofs whose users were not known here.
+    /// Retries validations whose users were not known here.
     pub(super) fn prove_early(&mut self) {
         for early in std::mem::take(&mut self.seconds.early) {
             self.proves_until(early);
@@ -165,14 +164,14 @@ impl Hub {
         });
     }
 
-    /// Passes another member's answer on to the connection that made the proof.
+    /// Passes another member's response to the connection that requested the validation.
     pub(super) fn proved(&mut self, (link, result): Proved) {
         self.seconds.asked -= 1;
         self.order(link, ToWorker::Proved { link, result });
     }
 
-    /// Checks a proof for a user of this member. If it is right, everybody is told the second address. If
-    /// that address is banned, the directory removes the user instead. Each token is good for one proof.
+    /// Validates the second address of a local user, and announces it to all users. If that address is banned, the
+    /// directory removes the user instead. Each token is valid once.
     pub(super) fn prove(&mut self, proof: &Proof) -> Result<(), Unproved> {
         let Some((sid, link)) = named(&proof.token).and_then(|sid| Some((sid, self.link_of(sid)?))) else {
             return Err(Unproved::Unknown);

@@ -1,6 +1,6 @@
-//! Private messages to users who are away for a moment: their member died or their network did, and their
-//! places are kept. They get what was written to them when they are back; if they stay away, the senders are
-//! told. Also private messages whose senders have left since.
+//! Queues private messages for users who are reconnecting after their member or their network failed. They get the
+//! messages when they return; if they do not, the senders are notified. Also handles private messages whose senders
+//! have left.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,14 +9,14 @@ use crate::message::{Cid, Line, Message, Sid, fields, unescape};
 use crate::peer::Relayed;
 use crate::session::Reach;
 
-/// Maximum number of messages that are kept at this member, and for one user. The sender of a further one is
-/// told that it is lost. Each has at most `lineBytesMax`, so all of them take 16 MiB at most by default.
+/// Maximum number of queued messages at this member, and per user. The sender of a further one is notified that it is
+/// lost. Each has at most `lineBytesMax` bytes, so by default they take at most 16 MiB.
 const LETTERS_MAX: usize = 1000;
 const LETTERS_OF_ONE_MAX: usize = 100;
-/// How many of the users who left last are remembered by name. Their last lines follow within a round trip.
+/// Number of recently departed users whose nicks are kept. Their last lines arrive within a round trip.
 const DEPARTED_MAX: usize = 256;
 
-/// A private message that waits for its reader.
+/// A private message that waits for its recipient.
 #[derive(Debug)]
 struct Letter {
     from: Sid,
@@ -25,7 +25,7 @@ struct Letter {
     line: String,
 }
 
-/// Messages that wait, by the reader's client id: a user may come back under another SID.
+/// Queued messages, by the recipient's CID, because a user may return with another SID.
 #[derive(Debug, Default)]
 pub(super) struct Letters {
     by_reader: BTreeMap<Cid, Vec<Letter>>,
@@ -35,7 +35,7 @@ pub(super) struct Letters {
 
 /// Whether a message was kept.
 enum Kept {
-    /// Kept, and the only one of its sender that waits for this reader.
+    /// The message was queued, and is the sender's first for this recipient.
     First,
     Further,
     Not,
@@ -54,7 +54,7 @@ impl Letters {
     }
 }
 
-/// Where the reader of a message is.
+/// Whether the recipient of a message is online.
 enum Reader {
     Here(Sid),
     Away,
@@ -71,8 +71,9 @@ impl Hub {
         self.letters.departed.push_back((sid, nick));
     }
 
-    /// The line, unless users were told that its sender has left: that news goes through the log, and can overtake the sender's
-    /// last lines. Clients drop lines of unknown users, so the hub passes a private message on in its own name.
+    /// Returns the line unchanged, unless users already know that its sender has left: the departure goes through the
+    /// log, and can overtake the sender's last lines. Clients drop lines from unknown users, so the hub then forwards a
+    /// private message in its own name.
     pub(super) fn with_known_sender(&self, relayed: Relayed) -> Option<Relayed> {
         let line = &relayed.line;
         let from = line.get(SENDER).filter(|_| !line.starts_with('I'));
@@ -84,7 +85,7 @@ impl Hub {
             return None;
         }
         let departed = self.letters.departed.iter().rfind(|(sid, _)| *sid == gone);
-        let nick = departed.map_or("Somebody", |(_, nick)| nick);
+        let nick = departed.map_or("A user", |(_, nick)| nick);
         let text = format!("{nick} wrote to you before leaving: {}", text_of(line));
         Some(Relayed {
             line: Line::new("IMSG").arg(&text).end(),
@@ -117,7 +118,7 @@ impl Hub {
         }
     }
 
-    /// Delivers messages to readers who are back. If a reader did not come back, tells the senders.
+    /// Delivers messages to recipients who have returned, and notifies the senders if a recipient did not return.
     pub(super) fn deliver_letters(&mut self) {
         let readers: Vec<Cid> = self.letters.by_reader.keys().copied().collect();
         for cid in readers {
@@ -126,7 +127,7 @@ impl Hub {
                 Reader::Gone => {
                     for letter in self.letters.by_reader.remove(&cid).unwrap_or_default() {
                         let text = format!(
-                            "Nobody got your message, its reader did not come back: {}",
+                            "Your message was not delivered, its recipient did not come back: {}",
                             text_of(&letter.line)
                         );
                         self.say_to(letter.from, &text);
@@ -143,7 +144,7 @@ impl Hub {
         }
     }
 
-    /// Where a reader is, as far as this member's users were told.
+    /// Looks up a recipient in the user list that this member's clients know.
     fn reader(&self, cid: &Cid) -> Reader {
         let user = self
             .replica
@@ -163,8 +164,8 @@ impl Hub {
         }
     }
 
-    /// The line as the reader gets it: with the reader's present SID. If the sender is gone, the hub says who
-    /// wrote it.
+    /// Rewrites the line with the recipient's current SID. If the sender has left, the hub sends it and names the
+    /// author.
     fn delivered(&self, letter: Letter, to: Sid) -> String {
         if self.roster.get(letter.from).is_none() {
             let text = format!(
@@ -186,7 +187,7 @@ impl Hub {
     }
 }
 
-/// Where the SIDs of sender and reader are in `DMSG AAAB AAAC ...`.
+/// Positions of the sender's and the recipient's SIDs in `DMSG AAAB AAAC ...`.
 const SENDER: std::ops::Range<usize> = 5..9;
 const READER: std::ops::Range<usize> = 10..14;
 

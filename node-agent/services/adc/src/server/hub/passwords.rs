@@ -1,4 +1,4 @@
-//! Clients that want a nick: who may have it, and who is asked for a password.
+//! Decides whether a client may use a nick, and when it is sent a password challenge.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::peer::{Guess, Question};
 use crate::session::Barred;
 use crate::state::{BanTarget, Command, LinkId, Order, folded};
 
-/// Name under which the audit has the hub's own orders.
+/// The name under which the audit log lists the hub's own orders.
 const BY_HUB: &str = "the hub";
-/// How long the client is kept out that gave the last reported wrong password: long enough to be told why.
+/// Duration of the ban that records wrong passwords in the audit log: long enough for the client to see the reason.
 const KEPT_OUT: Duration = Duration::from_secs(10);
 
 impl Hub {
@@ -49,15 +49,14 @@ impl Hub {
         }
     }
 
-    /// A client gave a wrong password: its next tries are slower, wherever it goes.
+    /// Records a wrong password, which delays the client's next attempts on all members.
     pub(super) fn wrong_password(&mut self, link: LinkId) {
         if let Some(guess) = self.guesses.wrong(Instant::now(), link) {
             self.duties.tell_all(&Question::WrongPassword(guess));
         }
     }
 
-    /// Remembers the client of a registered user of any member, so that wrong passwords of strangers do not
-    /// slow it down.
+    /// Records which client a registered user logged in with, so that others' wrong passwords do not throttle it.
     pub(super) fn note_owner(&mut self, sid: Sid, inf: &str) {
         if fields(inf).any(|field| field.starts_with("CT")) {
             let user = self
@@ -69,7 +68,7 @@ impl Hub {
         }
     }
 
-    /// Asks clients for their passwords that have waited long enough, and reports wrong passwords.
+    /// Sends the challenges whose delay has passed, and reports wrong passwords.
     pub(super) fn tend_passwords(&mut self) {
         let now = Instant::now();
         while let Some((link, prompt)) = self.guesses.due(now) {
@@ -83,9 +82,9 @@ impl Hub {
     fn ask_for_password(&mut self, link: LinkId, prompt: Prompt) {
         let vault = self.vault.as_ref();
         let opened = vault.and_then(|vault| vault.open(&prompt.guess.nick, &prompt.password).ok());
-        // No answer can be checked without the password: against a random one every answer is wrong.
+        // If the password cannot be decrypted, use a random one, so that every response fails.
         let password = opened.unwrap_or_else(|| {
-            tracing::warn!("a password does not open: is passwordKeyFile the same on every member?");
+            tracing::warn!("cannot decrypt a password: is passwordKeyFile the same on every member?");
             random_text()
         });
         self.guesses.asks(link, prompt);
@@ -93,15 +92,14 @@ impl Hub {
         self.order(link, ToWorker::Account { link, account });
     }
 
-    /// Whether a guest would look like the hub, or like somebody who is registered.
+    /// Whether a guest's nick could be confused with the hub's name or a registered nick.
     fn is_lookalike(&self, nick: &str) -> bool {
         let look = look_of(nick, self.limits.exact_nicks);
         let is_hubs = look_of(nick, false) == look_of(&self.settings.name, false);
         look.is_empty() || is_hubs || self.replica.local(|state| state.account(&look).is_some())
     }
 
-    /// Brings wrong passwords into the audit of every member, by a short ban of the client that gave the last
-    /// one.
+    /// Records wrong passwords in the replicated audit log, by briefly banning the client that gave the last one.
     fn report_guesses(&self, count: u32, last: &Guess) {
         let (nick, address) = (&last.nick, last.address);
         tracing::warn!(count, nick, %address, "wrong passwords");

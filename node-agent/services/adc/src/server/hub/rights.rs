@@ -1,5 +1,5 @@
-//! Users of this member whose accounts changed since they came. Who has fewer rights than before, or another
-//! password, has to log in again.
+//! Applies account changes to connected users. A user whose rights were reduced or whose password changed must log in
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,15 +7,15 @@ use super::{Client, Hub};
 use crate::message::Sid;
 use crate::state::{AdcState, Departure, Event, LinkId, SealedPassword};
 
-/// What a user is told before it is put out.
+/// The message that a user gets before it is disconnected.
 const LOST: &str = "Your account was changed: please log in again.";
 
-/// What is remembered of the accounts of this member's users.
+/// The account state with which this member's users logged in.
 #[derive(Debug, Default)]
 pub(super) struct Rights {
     /// [`AdcState::account_changes`] when the users were last looked at.
     seen: u64,
-    /// Encrypted passwords that each user came in with, or has chosen itself since.
+    /// Encrypted passwords that each user logged in with, or has set since.
     passwords: BTreeMap<LinkId, Vec<SealedPassword>>,
     /// Users who were told that they get more rights when they log in again.
     told: BTreeSet<Sid>,
@@ -27,7 +27,7 @@ impl Rights {
         self.passwords.entry(link).or_default().push(password);
     }
 
-    /// Remembers that a user learns by other means that its nick is registered.
+    /// Records that a user has already been told that its nick is registered.
     pub(super) fn is_told(&mut self, sid: Sid) {
         self.told.insert(sid);
     }
@@ -54,8 +54,7 @@ impl Hub {
         }
     }
 
-    /// Removes users who have fewer rights than they came in with, or an old password. Tells the others if
-    /// they would get more rights.
+    /// Disconnects users whose rights were reduced or whose password changed. Notifies users who would get more rights.
     pub(super) fn check_rights(&mut self) {
         let mut lost = Vec::new();
         let mut to_come = Vec::new();

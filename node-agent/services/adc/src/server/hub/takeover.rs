@@ -1,5 +1,5 @@
-//! Clients that come back while their old connection still seems to be there: a network died, a laptop slept.
-//! Whoever proves its CID gets its place back at once, with nick and SID. The old connection is closed.
+//! Handles clients that reconnect while their old connection still looks alive, as after a network outage or a suspend.
+//! A client that proves its CID resumes its session at once, with nick and SID. The old connection is closed.
 
 use super::super::events::ToWorker;
 use super::{Client, Hub};
@@ -7,12 +7,11 @@ use crate::message::{Line, Sid};
 use crate::peer::Question;
 use crate::state::{AdcState, Claim, Class, Event, LinkId, folded};
 
-/// What the old connection is told, if anybody still hears it.
+/// The message for the old connection, in case it is still alive.
 const REPLACED: &str = "You are connected again from elsewhere";
 
 impl Hub {
-    /// Asks the member that has the claimant's place to give it up. Returns whether the place is going to be
-    /// free.
+    /// Asks the member that holds the client's old session to release it. Returns whether it will be released.
     pub(super) fn take_over(&mut self, claim: &Claim) -> bool {
         let old = self.replica.local(|state| {
             let user = state.user_by_cid(&claim.cid)?;
@@ -30,9 +29,8 @@ impl Hub {
         true
     }
 
-    /// Whether the claimant may replace the user with its CID. A secret proves the CID, but every hub where
-    /// the client was knows that secret. So only somebody who knows the password, too, replaces a registered
-    /// user.
+    /// Whether the client may replace the user with its CID. The PID proves the CID, but every hub that the client has
+    /// visited knows the PID. So replacing a registered user also takes the password.
     fn may_have_place(&self, state: &AdcState, claim: &Claim) -> bool {
         let nick = folded(&claim.nick, &self.limits);
         let is_others = state
@@ -43,16 +41,14 @@ impl Hub {
         is_its && !is_others
     }
 
-    /// Gives the place of a user of this member up for its client's new connection, and closes the old
-    /// connection.
+    /// Releases a local user's session for its client's new connection, and closes the old connection.
     pub(super) fn release(&mut self, sid: Sid, link: LinkId) {
         if !matches!(self.clients.get(&link), Some(Client::User { sid: own }) if *own == sid) {
             return;
         }
         self.clients.remove(&link);
         self.seal();
-        // The old client is told not to come back by itself (`TL-1`): two clients with one identity would
-        // replace each other for ever.
+        // `TL-1` tells the old client not to reconnect: two clients with one identity would replace each other forever.
         let quit = Line::new(&format!("IQUI {sid}"))
             .named("MS", REPLACED)
             .named("TL", -1);

@@ -1,4 +1,4 @@
-//! Turns effects of the directory into lines for users, and lets clients in that have got a place.
+//! Sends the directory's effects to the users, and completes logins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,32 +15,31 @@ use crate::state::{Class, Departure, Effect, Event, LinkId, Said, folded};
 /// Maximum number of effects that are read at once: the directory is locked meanwhile.
 const EFFECTS_READ_MAX: usize = 4096;
 
-/// A client of this member that has got a place, but was not told yet.
+/// A local client whose login is committed, but which has not been notified yet.
 struct Newcomer {
     sid: Sid,
     link: LinkId,
 }
 
-/// What was read of the directory at once.
+/// Effects and related state, read from the directory under one lock.
 struct Read {
     effects: Vec<Effect>,
-    /// Classes of the users that are let in at this member.
+    /// Classes of the users that log in at this member.
     classes: BTreeMap<Sid, Class>,
-    /// The end of the chat history; empty if nobody is let in at this member.
+    /// Recent chat history; empty if no user logs in at this member.
     history: Vec<Said>,
     topic: Option<String>,
     is_all: bool,
 }
 
 impl Hub {
-    /// Tells users all effects that they were not told yet.
+    /// Sends the users all effects that they have not seen yet.
     pub(super) fn tell(&mut self) {
         while let Some(read) = self.read() {
             let is_all = read.is_all;
             let mut newcomers = Vec::new();
             for effect in &read.effects {
-                // Users who come in one after another are let in together. So everybody is told of them with
-                // one write, and all share the bytes.
+                // Consecutive logins are completed together, so that one shared write announces them to all users.
                 if !matches!(effect, Effect::Joined { .. } | Effect::Returned { .. }) {
                     self.let_in(&mut newcomers, &read);
                 }
@@ -55,7 +54,7 @@ impl Hub {
         self.compare();
     }
 
-    /// Reads the next effects; none if some of them are forgotten.
+    /// Reads the next effects; `None` if some of them are no longer retained.
     fn read(&self) -> Option<Read> {
         let (me, kept) = (self.me, self.history_on_join);
         self.replica.local(|state| {
@@ -128,7 +127,7 @@ impl Hub {
         }
     }
 
-    /// Says something to one user of this member.
+    /// Sends a chat message from the hub to one local user.
     pub(super) fn say_to(&mut self, sid: Sid, text: &str) {
         if let Some(link) = self.link_of(sid) {
             self.seal();
@@ -162,8 +161,7 @@ impl Hub {
         (front == self.me && !is_in).then_some(Newcomer { sid, link })
     }
 
-    /// Lets clients of this member in that have got their places. The roster has them already, and everybody
-    /// else is told first.
+    /// Completes the logins of local clients. The roster has them already, and all other users are notified first.
     fn let_in(&mut self, newcomers: &mut Vec<Newcomer>, read: &Read) {
         if newcomers.is_empty() {
             return;
@@ -260,7 +258,7 @@ impl Hub {
             | Departure::Redirected { by, .. }
             | Departure::RedirectedForGood { by, .. } => {
                 let nick = folded(by, &self.limits);
-                // A guest may have the name of somebody who gives orders from outside the hub.
+                // Check the class too: a guest's nick may equal the name of an administrator who uses the admin API.
                 self.replica.local(|state| {
                     let user = state.user_by_nick(&nick);
                     user.filter(|user| user.class >= Class::Operator)
@@ -271,8 +269,8 @@ impl Hub {
         }
     }
 
-    /// Tells users how the directory differs from what they were told. Needed when effects are forgotten: at
-    /// the start, and after a snapshot of another member has replaced the directory.
+    /// Sends users the difference between the directory and what they have seen. Needed when effects are no longer
+    /// retained: at startup, and after a snapshot has replaced the directory.
     pub(super) fn compare(&mut self) {
         let (users, next, said) = self.replica.local(|state| {
             let users: BTreeMap<Sid, _> = state
@@ -326,7 +324,7 @@ impl Hub {
     }
 }
 
-/// The user that an effect lets in at the front `me`.
+/// Returns the user that an effect logs in at the front `me`.
 fn enters(effect: &Effect, me: NodeId) -> Option<Sid> {
     match effect {
         Effect::Joined { sid, front, .. } | Effect::Returned { sid, front, .. } if *front == me => Some(*sid),

@@ -1,9 +1,8 @@
-//! The list of users, compressed (ADC-EXT, ZLIF): pieces that are compressed once and put together for each
-//! newcomer.
+//! The compressed user list (ADC-EXT, ZLIF): chunks that are compressed once and concatenated for each login.
 //!
-//! Pieces of raw deflate (RFC 1951) can follow each other in any order if each ends at a byte, and refers to
-//! nothing before itself. To become a zlib stream (RFC 1950) they only need two bytes before them, and an end
-//! with the checksum of all lines.
+//! Raw DEFLATE chunks (RFC 1951) can be concatenated in any order if each ends on a byte boundary and refers to nothing
+//! before itself. A two-byte header and a trailer with the checksum of all lines then make them a zlib stream (RFC
+//! 1950).
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flate2::{Compress, Compression, FlushCompress, Status};
@@ -13,7 +12,7 @@ const HEAD: &[u8] = &[0x78, 0x9c];
 /// The last line of the stream, which ends the compression. Some clients stop decompressing at this line,
 /// others at the end of the stream.
 const LAST_LINE: &[u8] = b"IZOF\n";
-/// The head of the block that holds the last line: it is the last block, and stores five bytes as they are.
+/// Header of the block that holds the last line: a final, stored block of five bytes.
 const LAST_HEAD: &[u8] = &[1, 5, 0, 0xfa, 0xff];
 /// The modulus of Adler-32.
 const ADLER_BASE: u64 = 65_521;
@@ -53,7 +52,7 @@ impl Checksum {
 
     /// The checksum of this one's bytes, followed by `length` bytes with the checksum `next`.
     const fn then(self, next: Self, length: usize) -> Self {
-        // `a` begins with one. What the first part has added to it counts in `b` for each byte of the second
+        // Adler-32's `a` starts at 1. What the first part added to it counts towards `b` once per byte of the second
         // part.
         let above = self.a + ADLER_BASE - 1;
         Self {
@@ -72,14 +71,14 @@ impl Checksum {
 
 impl Packed {
     pub(super) fn new(lines: &[u8]) -> Self {
-        // Other levels compress better, but this one is many times faster than sending the result.
+        // Higher levels compress better, but this one takes far less time than sending its output.
         let mut compress = Compress::new(Compression::fast(), false);
         let mut deflated = Vec::with_capacity(lines.len() / 2 + 64);
         loop {
             let taken = usize::try_from(compress.total_in()).unwrap_or(usize::MAX);
             let rest = lines.get(taken..).unwrap_or_default();
             let status = compress.compress_vec(rest, &mut deflated, FlushCompress::Sync);
-            // If room is left, everything was written, with the end of the block.
+            // If the output buffer is not full, the compressor has written everything, including the end of the block.
             if !matches!(status, Ok(Status::Ok | Status::BufError)) || deflated.len() < deflated.capacity() {
                 break;
             }
@@ -98,7 +97,7 @@ impl Packed {
     }
 }
 
-/// The zlib stream of these pieces, with `IZOF` as its last line.
+/// Builds the zlib stream of these chunks, with `IZOF` as its last line.
 pub(super) fn stream<'a>(pieces: impl Iterator<Item = &'a Packed>) -> Vec<Bytes> {
     let mut stream = vec![Bytes::from_static(HEAD)];
     let mut checksum = Checksum::EMPTY;
@@ -121,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// What zlib makes of a stream with other bytes after it, and how many bytes it took.
+    /// Decompresses a stream that is followed by other bytes. Returns the output and the number of bytes consumed.
     fn unpacked(stream: &[u8]) -> (Vec<u8>, usize) {
         let mut inflate = Decompress::new(true);
         let mut plain = Vec::with_capacity(1 << 20);

@@ -21,8 +21,8 @@ use crate::server::events::ToHub;
 use crate::session::{Input, Origin, Output, Reach, Session, selects_among};
 use crate::state::{Event, LinkId};
 
-/// How long a connection that is being closed is still read from. Closing it with unread bytes would destroy
-/// the last lines on their way to the client.
+/// How long a closing connection is still read from. Closing a socket with unread bytes sends a TCP reset, which would
+/// discard the last lines in flight.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// Limits that each connection keeps to.
@@ -34,7 +34,7 @@ pub(in crate::server) struct Rules {
     pub(in crate::server) keep_alive: Duration,
 }
 
-/// Why a connection ends that was being read from.
+/// Why reading from a connection failed.
 pub(super) enum ReadError {
     /// The client has closed the connection, or it is broken.
     End,
@@ -51,9 +51,9 @@ pub(super) struct Connection {
     ends: bool,
     /// Whether more may be read: the session has handled what came before.
     may_read: bool,
-    /// Whether the connection is among those that its thread writes to in this turn.
+    /// Whether the connection is queued for a write in this iteration of the worker.
     is_marked: bool,
-    /// Whether the connection is among those that its thread writes to in the next round for everybody.
+    /// Whether the connection is queued for the next broadcast.
     is_in_round: bool,
     rules: Rules,
     started: Instant,
@@ -63,7 +63,7 @@ pub(super) struct Connection {
     alias: Option<(Sid, Sid)>,
     features: Vec<[u8; 4]>,
     wire: Wire,
-    /// What has come of a load balancer's PROXY header. None once it is complete, and for other clients.
+    /// The received part of a load balancer's PROXY header. `None` once it is complete, and for direct clients.
     header: Option<Vec<u8>>,
     queue: VecDeque<Bytes>,
     queued_bytes: usize,
@@ -74,9 +74,9 @@ pub(super) struct Connection {
     packed_until: u64,
     /// The part of the queue that is encrypted already, as TLS records.
     records: VecDeque<Bytes>,
-    /// Whether the first piece of the queue was sent in part.
+    /// Whether the first chunk of the queue was partly sent.
     is_split: bool,
-    /// Since when the socket takes nothing.
+    /// Since when the socket's send buffer has been full.
     blocked: Option<Instant>,
     written: Instant,
     /// Until when a connection that is being closed is still read from.
@@ -183,22 +183,21 @@ impl Connection {
         Ok(())
     }
 
-    /// Adds the connection to those that are written to in this turn, if it is not among them.
+    /// Queues the connection for a write in this iteration of the worker, unless it is queued already.
     pub(super) fn mark(&mut self, dirty: &mut Vec<LinkId>) {
         if !std::mem::replace(&mut self.is_marked, true) {
             dirty.push(self.link);
         }
     }
 
-    /// Adds the connection to those that are written to in the next round for everybody, if it is not among
-    /// them, nor written to in this turn anyway.
+    /// Queues the connection for the next broadcast, unless it is queued for any write already.
     pub(super) fn mark_for_round(&mut self, links: &mut Vec<LinkId>) {
         if !self.is_marked && !std::mem::replace(&mut self.is_in_round, true) {
             links.push(self.link);
         }
     }
 
-    /// Takes note of the socket's news. Returns whether a socket that took nothing takes bytes again.
+    /// Records an epoll event. Returns whether a blocked socket has become writable.
     pub(super) fn hear(&mut self, news: News) -> bool {
         self.is_readable |= news.is_readable;
         self.ends |= news.ends;
@@ -212,7 +211,7 @@ impl Connection {
 
     /// Allows reading from the client, or stops it.
     pub(super) fn set_reading(&mut self, may_read: bool) {
-        // Whatever comes to a connection that is being closed is read and ignored.
+        // A closing connection keeps reading, and discards the input.
         self.may_read = may_read || self.closing.is_some();
     }
 
@@ -235,8 +234,8 @@ impl Connection {
             }
             Err(_) => return Err(ReadError::End),
         };
-        // Epoll does not repeat its news, so what may be left, and the end of the stream, is read without
-        // them.
+        // Edge-triggered epoll does not repeat an event, so keep reading until the buffer is drained or the stream
+        // ends.
         self.is_readable = !was_all || self.ends;
         self.take_in(bytes).map_err(ReadError::Refused)?;
         Ok(true)
@@ -254,7 +253,7 @@ impl Connection {
                 None => return true,
             }
         }
-        // Whatever comes after this is read and ignored.
+        // Further input is read and discarded.
         true
     }
 
@@ -341,8 +340,8 @@ impl Connection {
         self.alias = (given != admitted.sid).then_some((given, admitted.sid));
         self.set_features(&admitted.features);
         match admitted.packed {
-            // Over TLS, the compressed size would give away something of the content. A client with two SIDs
-            // needs lines of its own.
+            // Do not compress over TLS, where the size would leak content. A client with an aliased SID needs its own
+            // copy of the lines.
             Some(packed) if !self.wire.is_tls() && self.alias.is_none() => {
                 self.sends(Bytes::from_static(b"IZON\n"));
                 for piece in packed.stream {
@@ -388,7 +387,7 @@ impl Connection {
     pub(super) fn close(&mut self) {
         if self.closing.is_none() {
             self.closing = Some(Instant::now() + LINGER);
-            // Whatever comes after this is read and ignored.
+            // Further input is read and discarded.
             self.lines = LineReader::new(0);
             self.may_read = true;
         }
@@ -399,8 +398,8 @@ impl Connection {
         self.closing.is_some_and(|until| until <= now)
     }
 
-    /// Checks the time limits, and queues an empty line after a long silence. Returns whether something is to
-    /// be written.
+    /// Checks the timeouts, and queues a keep-alive line on an idle connection. Returns whether there is something to
+    /// write.
     pub(super) fn tick(&mut self, now: Instant, to_hub: &mut Vec<ToHub>) -> bool {
         if self.closing.is_some() {
             return false;

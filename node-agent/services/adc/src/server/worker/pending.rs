@@ -1,13 +1,12 @@
-//! Lines for everybody that are in no user's queue yet. Lines that come while others are being written are
-//! joined into one piece: it is cheaper to write than several, and each piece takes a place in thousands of
-//! queues.
+//! Broadcast lines that are in no user's queue yet. Lines that arrive during a broadcast are joined into one chunk,
+//! which is cheaper to write and takes only one slot in each of thousands of queues.
 
 use bytes::Bytes;
 
 /// If so many bytes wait, they are put into the users' queues at once.
 const PENDING_BYTES_MAX: usize = 64 << 10;
 
-/// Lines for everybody, in order.
+/// Broadcast lines, in order.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     pieces: Vec<Bytes>,
@@ -16,7 +15,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// Adds `count` lines. Returns whether no more may wait.
+    /// Adds `count` lines. Returns whether the buffer is full.
     pub(super) fn add(&mut self, lines: Bytes, count: u32) -> bool {
         self.bytes += lines.len();
         self.count += u64::from(count);
@@ -28,7 +27,7 @@ impl Pending {
         self.pieces.is_empty()
     }
 
-    /// Takes all lines as one piece, with their number.
+    /// Takes all lines as one chunk, with their count.
     pub(super) fn take(&mut self) -> Option<(Bytes, u64)> {
         let Self { pieces, count, .. } = std::mem::take(self);
         match &pieces[..] {

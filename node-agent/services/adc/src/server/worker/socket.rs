@@ -17,16 +17,16 @@ use crate::state::LinkId;
 
 /// Maximum number of bytes that are read from one connection before others have their turn.
 const READ_BYTES: usize = 16 << 10;
-/// Maximum number of sockets whose news are taken with one call.
+/// Maximum number of events per `epoll_wait` call.
 const EVENTS_MAX: usize = 1024;
-/// Maximum number of pieces in one write.
+/// Maximum number of chunks in one vectored write.
 const PIECES_MAX: usize = 64;
 
-/// The time after which a silent connection is given up is divided into so many parts. The first keep-alive
-/// probe is sent after three of them, and another one after each further part.
+/// The dead-connection timeout is divided into this many intervals. The first TCP keep-alive probe is sent after three
+/// of them, and another after each further one.
 const PROBES: u32 = 9;
 
-/// What epoll says of a socket.
+/// An epoll event for one socket.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct News {
     pub(super) link: LinkId,
@@ -43,7 +43,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Begins without sockets. Must be called inside a Tokio runtime.
+    /// Creates an empty set of sockets. Must be called inside a Tokio runtime.
     #[expect(
         deprecated,
         reason = "its successor is unsafe; this descriptor is never exchanged for another one"
@@ -64,22 +64,22 @@ impl Sockets {
         Ok(())
     }
 
-    /// Waits until there may be news.
+    /// Waits until epoll may have events.
     pub(super) async fn wait(&self) {
         if let Ok(mut ready) = self.epoll.readable().await {
-            // Later news wake the thread again.
+            // Later events wake the thread again.
             ready.clear_ready();
         }
     }
 
-    /// The news that are there, without waiting. The second value says whether there may be more.
+    /// Returns the pending events without blocking, and whether there may be more.
     pub(super) fn news(&self) -> (Vec<News>, bool) {
         let mut events = Vec::with_capacity(EVENTS_MAX);
         let at_once = Timespec {
             tv_sec: 0,
             tv_nsec: 0,
         };
-        // Fails when a signal interrupts the call: no news are lost.
+        // The call fails if a signal interrupts it, which loses no events.
         let is_asked = epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&at_once)).is_ok();
         let has_more = !is_asked || events.len() == EVENTS_MAX;
         let end = epoll::EventFlags::RDHUP | epoll::EventFlags::HUP | epoll::EventFlags::ERR;
@@ -106,11 +106,11 @@ impl Sockets {
     }
 }
 
-/// Lets the kernel give a connection up after `gone_after` if its other end is gone. By itself TCP takes a
-/// quarter of an hour, and for so long others would see a user who is not there.
+/// Makes the kernel close a connection `gone_after` its peer has died. By default TCP takes 15 minutes, during which
+/// the user would still appear online.
 ///
 /// # Errors
-/// When the other end is gone already.
+/// When the peer is gone already.
 pub(super) fn prepare(stream: &TcpStream, gone_after: Duration) -> io::Result<()> {
     let part = (gone_after / PROBES).max(Duration::from_secs(1));
     let keep_alive = TcpKeepalive::new().with_time(part * 3).with_interval(part);
@@ -129,10 +129,10 @@ pub(super) fn set_patience(stream: &TcpStream, gone_after: Duration) -> io::Resu
     SockRef::from(stream).set_tcp_user_timeout(Some(gone_after))
 }
 
-/// Writes as many pieces of a queue as one call takes. Returns how many bytes were written.
+/// Writes as many chunks of a queue as one call accepts. Returns the number of bytes written.
 ///
 /// # Errors
-/// `WouldBlock` when the socket takes nothing; other errors when the connection is gone.
+/// `WouldBlock` when the send buffer is full; other errors when the connection is gone.
 pub(super) fn write<'a>(
     mut stream: &TcpStream,
     waiting: impl Iterator<Item = &'a Bytes>,

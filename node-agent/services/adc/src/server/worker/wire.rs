@@ -16,14 +16,14 @@ pub(super) struct Wire {
 }
 
 enum Kind {
-    /// Nothing has come yet.
+    /// No byte has been received yet.
     Unknown,
     Plain,
     Tls(Box<ServerConnection>),
 }
 
 impl Wire {
-    /// For a connection from which nothing has come.
+    /// Creates the state of a new connection.
     pub(super) const fn new(tls: Option<Arc<ServerConfig>>) -> Self {
         Self {
             tls,
@@ -35,10 +35,10 @@ impl Wire {
         matches!(self.kind, Kind::Tls(_))
     }
 
-    /// Takes in bytes from the socket, and adds the plain text in them to `plain`.
+    /// Processes bytes from the socket, and appends their plaintext to `plain`.
     ///
     /// # Errors
-    /// When they break the protocol. [`Self::outgoing`] then has what TLS tells the client about it.
+    /// When they violate the protocol. [`Self::outgoing`] then has the TLS alert for the client.
     pub(super) fn take_in(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
         if matches!(self.kind, Kind::Unknown) {
             self.kind = match (bytes.first(), &self.tls) {
@@ -49,7 +49,9 @@ impl Wire {
                     Kind::Tls(Box::new(connection))
                 }
                 (Some(&TLS_HANDSHAKE), None) => {
-                    return Err(io::Error::other("TLS, and there is no certificate"));
+                    return Err(io::Error::other(
+                        "the client started TLS, but the hub has no certificate",
+                    ));
                 }
                 _ => Kind::Plain,
             };
@@ -71,7 +73,7 @@ impl Wire {
         }
     }
 
-    /// Tells the client that nothing more will come, if it uses TLS.
+    /// Queues a TLS `close_notify`, if the connection uses TLS.
     pub(super) fn end(&mut self) {
         if let Kind::Tls(connection) = &mut self.kind {
             connection.send_close_notify();

@@ -1,5 +1,5 @@
-//! What looks like a command to the hub. Owners type passwords into their commands, so a typing error must
-//! not tell everybody: what looks like a command stays with the hub.
+//! Recognizes mistyped hub commands. Owners type passwords into commands, so a line that only resembles a command must
+//! not be broadcast.
 
 use super::take;
 use crate::message::is_invisible;
@@ -8,7 +8,7 @@ use crate::state::Class;
 /// What commands may begin with: `+`, `!` as in other hubs, and the wide forms of both.
 const PREFIXES: [char; 4] = ['+', '!', '\u{ff0b}', '\u{ff01}'];
 
-/// Whether a line of chat is for the hub: it begins with a command, or it gives a password away.
+/// Whether a chat line is for the hub: it starts with a command, or would reveal a password.
 #[must_use]
 pub fn is_command(text: &str) -> bool {
     let text = visible(text);
@@ -18,8 +18,7 @@ pub fn is_command(text: &str) -> bool {
     is_prefixed || gives_password(text)
 }
 
-/// Whether any line of a text is one of the commands that take a password, whatever is wrong with its
-/// beginning.
+/// Whether any line of a text is a command that takes a password, even with a mistyped prefix.
 #[must_use]
 pub fn gives_password(text: &str) -> bool {
     let is_one = |line: &str| {
@@ -35,7 +34,7 @@ pub fn gives_password(text: &str) -> bool {
     text.lines().any(is_one)
 }
 
-/// Whether this goes on as `+reg` does: a nick, a class, a password.
+/// Whether the text continues like the arguments of `+reg`: a nick, a class, a password.
 fn takes_a_class(rest: &str) -> bool {
     let parts = take(rest).and_then(|(_, rest)| take(rest));
     // Text with a quote that is not closed may be anything, and does not count.
@@ -49,7 +48,7 @@ pub(super) fn class_named(name: &str) -> Option<Class> {
         .find(|class| class.name().eq_ignore_ascii_case(name))
 }
 
-/// The command as the hub knows it: `+` and lowercase letters, without what cannot be seen before it.
+/// Normalizes a command to `+` and lowercase letters, without leading invisible characters.
 pub(super) fn corrected(command: &str) -> String {
     let command = visible(command);
     match command.strip_prefix(PREFIXES) {

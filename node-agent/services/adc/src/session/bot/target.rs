@@ -1,22 +1,22 @@
-//! Reads whom an operator wants to ban.
+//! Parses the target of a ban.
 
 use std::net::IpAddr;
 
 use crate::message::Cid;
 use crate::state::BanTarget;
 
-/// Whom a ban is to hit: `cid:CID`, an address, a network such as `10.0.0.0/8`, else a nick; `nick:NICK` is
-/// always a nick.
+/// Parses a ban target: `cid:CID`, an IP address, a network such as `10.0.0.0/8`, or else a nick. `nick:NICK` is always
+/// a nick.
 ///
 /// # Errors
-/// When the text looks like an address or a CID, but is none: what to tell the operator.
+/// A message for the operator, when the text resembles an address or a CID but is malformed.
 pub fn read_ban_target(text: &str) -> Result<BanTarget, String> {
     if let Some(nick) = text.strip_prefix("nick:") {
         return Ok(BanTarget::Nick(nick.to_owned()));
     }
     if let Some(cid) = text.strip_prefix("cid:") {
         let cid = cid.parse::<Cid>().map(BanTarget::Cid);
-        return cid.map_err(|_| format!("{text} is no CID: those have 39 letters and digits"));
+        return cid.map_err(|_| format!("{text} is not a CID: those have 39 letters and digits"));
     }
     let (address, prefix) = text.split_once('/').unwrap_or((text, ""));
     let network = address.parse::<IpAddr>().ok().and_then(|address| {
@@ -31,13 +31,13 @@ pub fn read_ban_target(text: &str) -> Result<BanTarget, String> {
     match network {
         Some(network) => Ok(network),
         None if is_like_an_address(address) => Err(format!(
-            "{text} is no address: those are like 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32; somebody who is called so is nick:{text}"
+            "{text} is not an address like 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32; to ban a user with this nick, write nick:{text}"
         )),
         None => Ok(BanTarget::Nick(text.to_owned())),
     }
 }
 
-/// As [`read_ban_target`], but whatever is no address and no CID is a nick.
+/// Like [`read_ban_target`], but treats a malformed address or CID as a nick.
 #[must_use]
 pub fn ban_target(text: &str) -> BanTarget {
     read_ban_target(text).unwrap_or_else(|_| BanTarget::Nick(text.to_owned()))
@@ -56,7 +56,7 @@ fn canonical(address: IpAddr, prefix: u8) -> BanTarget {
     }
 }
 
-/// Whether somebody who writes this means an address, be it right or wrong.
+/// Whether the text is meant as an IP address, even if it is malformed.
 fn is_like_an_address(text: &str) -> bool {
     let only = |allowed: &str, digit: fn(&char) -> bool| {
         text.chars()

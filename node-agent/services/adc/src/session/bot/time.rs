@@ -1,10 +1,10 @@
-//! Times as people write them: `30m`, `30 m`, `1 week`.
+//! Parses durations such as `30m`, `30 m` and `1 week`.
 
-/// How times are written, for an operator whose time was not understood.
+/// Hint for an operator whose duration could not be parsed.
 const TIMES: &str = "a time is 90s, 30m, 2h, 7d or 1w";
 
-/// Reads a time such as `90s`, `30m`, `2h`, `7d` or `1w`, in milliseconds. A space may stand before the unit,
-/// and the unit may be a whole word. None if it is no time, or 0.
+/// Parses a duration such as `90s`, `30m`, `2h`, `7d` or `1w` into milliseconds. A space may precede the unit, and the
+/// unit may be a whole word. `None` if it is malformed or 0.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
@@ -20,10 +20,10 @@ pub fn parse_duration(text: &str) -> Option<u64> {
     number.checked_mul(seconds * 1000)
 }
 
-/// Splits what follows a nick in a command into the time at its beginning, in milliseconds, and the rest.
+/// Splits a command's arguments after the nick into a leading duration, in milliseconds, and the rest.
 ///
 /// # Errors
-/// When a time is not understood, or stands at the end. A typing error must not ban somebody for ever.
+/// When the duration is malformed, or comes last. A typo must not result in a permanent ban.
 pub(super) fn take_duration(text: &str) -> Result<(Option<u64>, &str), String> {
     let (word, rest) = split_word(text);
     if !word

@@ -1,4 +1,4 @@
-//! Writes what waits for a connection's client.
+//! Writes a connection's send queue to its socket.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +13,7 @@ use crate::message::{Line, Sid};
 use crate::server::events::ToHub;
 use crate::state::Departure;
 
-/// Pieces for which the queue of an idle connection keeps room.
+/// Capacity, in chunks, that the queue of an idle connection keeps.
 const QUEUE_KEPT: usize = 4;
 /// Maximum number of bytes that are encrypted before they can be written. Plain bytes that wait for a slow
 /// reader are shared with other connections, encrypted ones are not.
@@ -40,7 +40,7 @@ impl Connection {
                 Ok(length) => self.sent(length),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.blocked = Some(Instant::now());
-                    // A client that does not read is still there, so the time limit for slow readers counts.
+                    // A client that does not read is still alive, so the timeout for slow readers applies.
                     socket::set_patience(&self.stream, self.rules.slow_reader_max).ok();
                     return true;
                 }
@@ -112,7 +112,7 @@ impl Connection {
         }
     }
 
-    /// Whether more bytes wait than may wait.
+    /// Whether the send queue exceeds its limit.
     pub(in crate::server::worker) fn is_too_slow(&self, queue_bytes_max: usize) -> bool {
         self.closing.is_none() && self.queued_bytes > queue_bytes_max
     }
@@ -121,7 +121,7 @@ impl Connection {
     /// part is still sent to its end.
     pub(in crate::server::worker) fn give_up(&mut self, to_hub: &mut Vec<ToHub>) {
         let text = "You read too slowly";
-        // Nothing can be said to the client in the middle of compressed lines.
+        // No error message can be inserted into the compressed user list.
         let is_packed = self.sent_bytes < self.packed_until;
         let begun = self.queue.pop_front().filter(|_| self.is_split && !is_packed);
         self.queue.clear();
@@ -148,7 +148,7 @@ impl Connection {
     }
 }
 
-/// Takes `length` sent bytes off a queue. Returns whether its first piece was sent in part.
+/// Removes `length` sent bytes from a queue. Returns whether its first chunk was partly sent.
 fn consume(queue: &mut VecDeque<Bytes>, mut length: usize) -> bool {
     while let Some(first) = queue.front_mut() {
         if length < first.len() {
