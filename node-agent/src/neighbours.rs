@@ -372,7 +372,7 @@ const LEAVE_MAX: Duration = Duration::from_millis(500);
 mod tests {
     use std::time::Duration;
 
-    use gossip::Silence;
+    use gossip::BrokenLink;
 
     use super::*;
 
@@ -388,7 +388,7 @@ mod tests {
         };
         let view = View {
             members: vec![member("a", State::Up, 0.0), member("b", State::Suspected, 9.126)],
-            silences: vec![Silence {
+            silences: vec![BrokenLink {
                 listener: "a".to_owned(),
                 speaker: "c".to_owned(),
                 is_mutual: false,

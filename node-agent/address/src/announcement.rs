@@ -54,13 +54,13 @@ impl Announcing {
 /// 0                   6     12         14               22    28        32            38
 /// | ff:ff:ff:ff:ff:ff | MAC | type=ARP | request, sizes | MAC | address | 0 (6 bytes) | address |
 /// ```
-pub(crate) fn arp(address: Ipv4Addr, hardware: [u8; 6]) -> [u8; 42] {
+pub(crate) fn arp(address: Ipv4Addr, mac: [u8; 6]) -> [u8; 42] {
     let mut frame = [0; 42];
     frame[..6].fill(0xff);
-    frame[6..12].copy_from_slice(&hardware);
+    frame[6..12].copy_from_slice(&mac);
     // EtherType ARP; then Ethernet (1), IPv4 (0x0800), their addresses of 6 and 4 bytes, request (1).
     frame[12..22].copy_from_slice(&[8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);
-    frame[22..28].copy_from_slice(&hardware);
+    frame[22..28].copy_from_slice(&mac);
     frame[28..32].copy_from_slice(&address.octets());
     frame[38..].copy_from_slice(&address.octets());
     frame
@@ -72,13 +72,13 @@ pub(crate) fn arp(address: Ipv4Addr, hardware: [u8; 6]) -> [u8; 42] {
 /// 0          1        2            4            8         24         25                   26
 /// | type=136 | code=0 | checksum=0 | O=override | address | option=2 | length=1 (8 bytes) | MAC |
 /// ```
-pub(crate) fn advertisement(address: Ipv6Addr, hardware: [u8; 6]) -> [u8; 32] {
+pub(crate) fn advertisement(address: Ipv6Addr, mac: [u8; 6]) -> [u8; 32] {
     let mut message = [0; 32];
     message[0] = 136;
     message[4] = 0b0010_0000;
     message[8..24].copy_from_slice(&address.octets());
     message[24..26].copy_from_slice(&[2, 1]);
-    message[26..].copy_from_slice(&hardware);
+    message[26..].copy_from_slice(&mac);
     message
 }
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn advertisement_overrides_and_answers_nobody() {
+    fn advertisement_overrides_and_is_unsolicited() {
         let message = advertisement("fd00::100".parse().unwrap(), HARDWARE);
         #[rustfmt::skip]
         assert_eq!(message, [

@@ -14,9 +14,9 @@ use crate::Reports;
 use crate::addresses::Addresses;
 use crate::announcement::Announcing;
 use crate::duplicate::{Probing, Step};
-use crate::hardware::OwnInterface;
 use crate::kernel::{self, Kernel, Probe};
 use crate::plan::{Interface, Machine, Obstacle, left_over, plan};
+use crate::virtual_mac::MacvlanInterface;
 
 /// Time between two renewals. Linux removes an address 0.98 s after the last one at the earliest
 /// (`ADDRCONF_TIMER_FUZZ_MINUS`), so the thread may be 0.7 s late.
@@ -24,17 +24,17 @@ const RENEWAL: Duration = Duration::from_millis(250);
 
 /// If reading the machine's state took this long, the kernel may have expired an address meanwhile, so the state is
 /// read again.
-const STOOD_STILL: Duration = Duration::from_millis(500);
+const STALL_MIN: Duration = Duration::from_millis(500);
 
 /// Polling interval while a new leader waits for its leader lease, which takes milliseconds.
-const LEASE_LOOK: Duration = Duration::from_millis(50);
+const LEASE_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Holder<MayHold> {
     addresses: Addresses,
     leads: watch::Receiver<Option<u64>>,
     may_hold: MayHold,
     reports: Reports,
-    followed: Vec<Followed>,
+    virtual_ips: Vec<VirtualIp>,
     /// Raft term in which the virtual IPs were last added or renewed.
     term: Option<u64>,
     /// Whether the machine is known to hold no virtual IP, neither from this process nor from a killed one.
@@ -46,12 +46,12 @@ pub(crate) struct Holder<MayHold> {
 }
 
 /// State of one virtual IP.
-struct Followed {
+struct VirtualIp {
     network: IpNet,
-    held: Option<Held>,
+    held: Option<Assignment>,
 }
 
-struct Held {
+struct Assignment {
     interface: Interface,
     announcing: Announcing,
     /// Why the last announcement of the address failed.
@@ -69,12 +69,12 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         reports: Reports,
     ) -> Self {
         let networks = addresses.networks().iter();
-        let followed = networks.map(|network| Followed {
+        let virtual_ips = networks.map(|network| VirtualIp {
             network: *network,
             held: None,
         });
         Self {
-            followed: followed.collect(),
+            virtual_ips: virtual_ips.collect(),
             addresses,
             leads,
             may_hold,
@@ -107,16 +107,16 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
             self.release();
         }
         self.publish();
-        pause.or_else(|| self.leads.borrow().is_some().then_some(LEASE_LOOK))
+        pause.or_else(|| self.leads.borrow().is_some().then_some(LEASE_POLL))
     }
 
     fn publish(&self) {
-        let held = self.followed.iter().filter(|followed| followed.held.is_some());
-        let held: Vec<_> = held.map(|followed| followed.network).collect();
+        let held = self.virtual_ips.iter().filter(|ip| ip.held.is_some());
+        let held: Vec<_> = held.map(|ip| ip.network).collect();
         send_if_new(&self.reports.held, held);
-        let duplicates = self.followed.iter().filter_map(|followed| {
-            let held = followed.held.as_ref()?;
-            held.probing.alarm(followed.network.addr())
+        let duplicates = self.virtual_ips.iter().filter_map(|ip| {
+            let held = ip.held.as_ref()?;
+            held.probing.alarm(ip.network.addr())
         });
         let alarms: Vec<_> = self.untaken.clone().into_iter().chain(duplicates).collect();
         send_if_new(
@@ -137,35 +137,35 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         let term = *self.leads.borrow();
         if std::mem::replace(&mut self.term, term) != term {
             // Another member may have led in between and announced the addresses.
-            self.followed.iter_mut().for_each(|followed| followed.held = None);
+            self.virtual_ips.iter_mut().for_each(|ip| ip.held = None);
         }
         let mut obstacles = Vec::new();
         let began = now();
         let mut around = look_around(&self.addresses);
-        if began.elapsed() > STOOD_STILL {
+        if began.elapsed() > STALL_MIN {
             around = look_around(&self.addresses);
         }
         match around {
             Ok((mut kernel, machine)) => {
-                for followed in &mut self.followed {
+                for ip in &mut self.virtual_ips {
                     may_hold()?;
                     let own = self.addresses.has_own_hardware();
-                    obstacles.extend(followed.put(&mut kernel, &machine, own).err());
+                    obstacles.extend(ip.put(&mut kernel, &machine, own).err());
                 }
             }
             Err(obstacle) => {
                 obstacles.push(obstacle);
-                self.followed.iter_mut().for_each(|followed| followed.held = None);
+                self.virtual_ips.iter_mut().for_each(|ip| ip.held = None);
             }
         }
-        for followed in &mut self.followed {
+        for ip in &mut self.virtual_ips {
             may_hold()?;
-            followed.announce();
-            followed.probe();
+            ip.announce();
+            ip.probe();
         }
         let untaken = obstacles.first().map(|obstacle| error_chain(obstacle));
         self.untaken = untaken.map(|why| format!("the leader cannot take its virtual IP: {why}"));
-        let held = self.followed.iter().filter_map(|followed| followed.held.as_ref());
+        let held = self.virtual_ips.iter().filter_map(|ip| ip.held.as_ref());
         let unannounced = held.clone().filter_map(|held| held.unannounced.as_ref());
         let all: Vec<_> = obstacles
             .iter()
@@ -194,9 +194,9 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
                 "addresses of the group are not removed; the kernel does it within two seconds"
             );
         }
-        for followed in &mut self.followed {
-            if followed.held.take().is_some() {
-                info!(address = %followed.network, "this machine released a virtual IP");
+        for ip in &mut self.virtual_ips {
+            if ip.held.take().is_some() {
+                info!(address = %ip.network, "this machine released a virtual IP");
             }
         }
         self.known.clear();
@@ -204,7 +204,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
     }
 }
 
-impl Followed {
+impl VirtualIp {
     fn put(&mut self, kernel: &mut Kernel, machine: &Machine, own: bool) -> Result<(), Obstacle> {
         let before = self.held.take();
         let plan = plan(self.network, machine, own)?;
@@ -212,13 +212,13 @@ impl Followed {
             kernel.remove(stray)?;
         }
         let interface = match &plan.own {
-            Some(own) if !plan.is_there => kernel.make(own, plan.interface)?,
+            Some(own) if !plan.is_there => kernel.create_macvlan(own, plan.interface)?,
             _ => plan.interface.clone(),
         };
         kernel.put(self.network, &interface, &plan)?;
         // Add the rule on every renewal, because network managers remove foreign rules. A failure is harmless to normal
         // service.
-        kernel.hush(self.network.addr()).ok();
+        kernel.suppress_port_unreachable(self.network.addr()).ok();
         let address = self.network;
         if let Some(held) = before {
             if plan.is_there && held.interface == interface {
@@ -233,7 +233,7 @@ impl Followed {
         } else {
             info!(%address, interface = interface.name, "this machine acquired a virtual IP");
         }
-        self.held = Some(Held {
+        self.held = Some(Assignment {
             interface,
             announcing: Announcing::new(now()),
             unannounced: None,
@@ -282,7 +282,7 @@ fn remove(addresses: &[IpNet]) -> Result<(), Obstacle> {
     let mut kernel = Kernel::open()?;
     for address in addresses {
         if let IpAddr::V4(address) = address.addr() {
-            kernel.unmake(&OwnInterface::of(address))?;
+            kernel.remove_macvlan(&MacvlanInterface::of(address))?;
         }
     }
     let machine = kernel.machine(None)?;
@@ -292,7 +292,7 @@ fn remove(addresses: &[IpNet]) -> Result<(), Obstacle> {
     let removed = removed.fold(Ok(()), Result::and);
     for address in addresses {
         // A rule that stays behind without its address is harmless.
-        kernel.unhush(address.addr()).ok();
+        kernel.allow_port_unreachable(address.addr()).ok();
     }
     removed
 }

@@ -1,9 +1,9 @@
 //! The Linux interface of this crate: rtnetlink for addresses (rtnetlink(7)), and raw sockets for announcements. It
 //! contains no policy.
 
+mod icmp_rule;
 mod interfaces;
 mod probe;
-mod silence;
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6};
@@ -25,14 +25,14 @@ use rustix::net::{
 };
 
 use crate::announcement::{advertisement, arp};
-use crate::plan::{Interface, LIFETIME_SECONDS, Machine, Obstacle, Plan, Present};
+use crate::plan::{Interface, Machine, Obstacle, Plan, Present, TTL_SECONDS};
 pub(crate) use probe::Probe;
 
 /// Timeout for a netlink response. Linux normally has it ready when the request returns.
-const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Linux sends netlink dumps in chunks of at most 32 KiB (`netlink_recvmsg`).
-const PIECE_BYTES_MAX: usize = 32 * 1024;
+const CHUNK_BYTES_MAX: usize = 32 * 1024;
 
 /// Maximum number of addresses read from the machine.
 const PRESENT_MAX: usize = 4096;
@@ -62,7 +62,7 @@ impl Kernel {
                 // Protocol 0 is `NETLINK_ROUTE`.
                 None,
             )?;
-            set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_WAIT_MAX))?;
+            set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
             Ok(socket)
         };
         let socket = open().map_err(|error: Errno| Obstacle::Read(error.into()))?;
@@ -149,7 +149,7 @@ impl Kernel {
         // A preferred lifetime of 0 keeps IPv6 from using the address as the source of outgoing connections (RFC 6724,
         // rule 3).
         let [preferred, created, updated] = [0; 3];
-        let lifetime = [preferred, LIFETIME_SECONDS, created, updated];
+        let lifetime = [preferred, TTL_SECONDS, created, updated];
         let more = vec![
             DefaultNla::new(libc::IFA_FLAGS, flags.to_ne_bytes().to_vec()),
             DefaultNla::new(
@@ -236,12 +236,12 @@ impl Kernel {
         let mut bytes = Vec::new();
         request.emit(&mut bytes).map_err(io::Error::other)?;
         rustix::net::send(&self.socket, &bytes, SendFlags::empty())?;
-        let mut piece = vec![0; PIECE_BYTES_MAX];
+        let mut chunk = vec![0; CHUNK_BYTES_MAX];
         let mut whole = true;
         loop {
             let (length, _) =
-                retry_on_intr(|| rustix::net::recv(&self.socket, piece.as_mut_slice(), RecvFlags::empty()))?;
-            let mut rest = &piece[..length];
+                retry_on_intr(|| rustix::net::recv(&self.socket, chunk.as_mut_slice(), RecvFlags::empty()))?;
+            let mut rest = &chunk[..length];
             while !rest.is_empty() {
                 let message =
                     NetlinkMessage::<DefaultMessage>::deserialize(rest).map_err(io::Error::other)?;
@@ -324,17 +324,17 @@ fn is(error: &io::Error, errors: &[Errno]) -> bool {
 pub(crate) fn announce(address: IpAddr, interface: &Interface) -> Result<(), Obstacle> {
     let announced = announcing_socket(address).and_then(|socket| {
         let link = link(interface)?;
-        let hardware = link.addr().unwrap_or_default();
+        let mac = link.addr().unwrap_or_default();
         match address {
             IpAddr::V4(address) => {
-                let frame = arp(address, hardware);
+                let frame = arp(address, mac);
                 nix::sys::socket::sendto(socket.as_raw_fd(), &frame, &link, MsgFlags::empty())?;
             }
             IpAddr::V6(address) => {
                 // Neighbours accept only packets with hop limit 255, which no router has forwarded (RFC 4861 §7.1.2).
                 set_ipv6_multicast_hops(&socket, 255)?;
                 let all = SocketAddrV6::new(ALL_NODES, 0, 0, interface.index);
-                let message = advertisement(address, hardware);
+                let message = advertisement(address, mac);
                 rustix::net::sendto(&socket, &message, SendFlags::empty(), &all)?;
             }
         }

@@ -26,11 +26,11 @@
 mod addresses;
 mod announcement;
 mod duplicate;
-mod hardware;
 mod holder;
 mod kernel;
 mod plan;
 mod user;
+mod virtual_mac;
 
 use std::sync::mpsc;
 
@@ -39,7 +39,9 @@ use tokio::sync::watch;
 
 pub use addresses::{ADDRESSES_MAX, Addresses, InvalidAddresses};
 pub use plan::Obstacle;
-pub use user::go_on_as;
+pub use user::drop_root;
+#[doc(hidden)]
+pub use user::drop_root as go_on_as;
 
 use holder::Holder;
 use kernel::Kernel;
@@ -58,8 +60,8 @@ pub fn check(addresses: &Addresses) -> Result<(), Obstacle> {
         kernel.may_change(*network)?;
         kernel::may_announce(network.addr(), plan.interface)?;
         if let Some(own) = plan.own.filter(|_| !plan.is_there) {
-            kernel.make(&own, plan.interface)?;
-            kernel.unmake(&own)?;
+            kernel.create_macvlan(&own, plan.interface)?;
+            kernel.remove_macvlan(&own)?;
         }
     }
     Ok(())

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::hardware::OwnInterface;
+use crate::virtual_mac::MacvlanInterface;
 
 /// TTL of a virtual IP between renewals: the shortest that Linux supports.
-pub(crate) const LIFETIME_SECONDS: u32 = 1;
+pub(crate) const TTL_SECONDS: u32 = 1;
 
 /// Maximum number of subnets listed in an error message.
 const NAMED_MAX: usize = 8;
@@ -32,7 +32,7 @@ impl Present {
     /// Whether this is a virtual IP. No other address has such a short TTL: those from DHCP and IPv6 routers last for
     /// minutes.
     fn follows(&self) -> bool {
-        self.seconds.is_some_and(|seconds| seconds <= LIFETIME_SECONDS)
+        self.seconds.is_some_and(|seconds| seconds <= TTL_SECONDS)
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Plan<'a> {
     /// The interface that has the address, or should get it.
     pub(crate) interface: &'a Interface,
     /// With a virtual MAC address: the macvlan interface on top of `interface` that carries the address.
-    pub(crate) own: Option<OwnInterface>,
+    pub(crate) own: Option<MacvlanInterface>,
     /// Whether the interface already has the address.
     pub(crate) is_there: bool,
     /// Whether the interface has no other address in this subnet, and so possibly no route to it.
@@ -176,7 +176,7 @@ pub(crate) fn plan(address: IpNet, machine: &Machine, own: bool) -> Result<Plan<
         }
     };
     let own = match address.addr() {
-        IpAddr::V4(address) if own => Some(OwnInterface::of(address)),
+        IpAddr::V4(address) if own => Some(MacvlanInterface::of(address)),
         _ => None,
     };
     let right = own.as_ref().map_or(&interface.name, |own| &own.name);
@@ -338,13 +338,13 @@ mod tests {
     }
 
     #[test]
-    fn own_hardware_is_an_interface_above_that_of_the_network() {
+    fn virtual_mac_gets_an_interface_above_that_of_the_network() {
         let address = "10.0.0.100/24".parse().unwrap();
         let before = machine(&["eth0 10.0.0.1/24", "eth0 10.0.0.100/24 1"]);
         let new = plan(address, &before, true).unwrap();
         let own = new.own.unwrap();
         assert_eq!(own.name, "vmac-0a000064");
-        assert_eq!(own.hardware, [2, 0x51, 10, 0, 0, 100]);
+        assert_eq!(own.mac, [2, 0x51, 10, 0, 0, 100]);
         assert_eq!((new.interface, new.is_there), (&interface("eth0"), false));
         assert_eq!(new.remove, [&before.present[1]]);
 

@@ -26,7 +26,7 @@ const KEPT: [CapabilitySet; 3] = [
 ///
 /// # Errors
 /// When the binary cannot be executed as that user. The process must exit then.
-pub fn go_on_as(user: u32) -> io::Result<()> {
+pub fn drop_root(user: u32) -> io::Result<()> {
     if getuid().is_root() {
         match start_as(Uid::from_raw(user))? {}
     }

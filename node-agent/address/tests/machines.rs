@@ -28,10 +28,10 @@ const MEMBER: &str = "QUORATE_ADDRESS_MEMBER";
 const USER: &str = "QUORATE_ADDRESS_USER";
 
 /// Environment variable that enables virtual MAC addresses.
-const OWN_HARDWARE: &str = "QUORATE_ADDRESS_OWN_HARDWARE";
+const VIRTUAL_MAC: &str = "QUORATE_ADDRESS_OWN_HARDWARE";
 
 /// Timeout of every wait.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Polling interval.
 const LOOK: Duration = Duration::from_millis(10);
@@ -118,13 +118,13 @@ fn now() -> Instant {
 /// Polls until `probe` returns a value.
 fn eventually<T>(what: &str, mut probe: impl FnMut() -> anyhow::Result<Option<T>>) -> anyhow::Result<T> {
     let start = now();
-    while start.elapsed() < PATIENCE {
+    while start.elapsed() < TIMEOUT {
         if let Some(found) = probe()? {
             return Ok(found);
         }
         std::thread::sleep(LOOK);
     }
-    bail!("{what} did not happen within {PATIENCE:?}")
+    bail!("{what} did not happen within {TIMEOUT:?}")
 }
 
 /// A member process on one of the machines. It is killed on drop.
@@ -187,7 +187,7 @@ impl Member {
 
     /// Waits until the member prints a line with these words, and returns that line. Fails if it logs a warning first.
     fn says(&self, words: &str) -> anyhow::Result<String> {
-        let deadline = now() + PATIENCE;
+        let deadline = now() + TIMEOUT;
         loop {
             let line = self.lines.recv_timeout(deadline.saturating_duration_since(now()));
             let line = line.with_context(|| format!("{} did not say: {words}", self.machine))?;
@@ -231,7 +231,7 @@ fn member() -> anyhow::Result<()> {
     };
     if let Some(user) = std::env::var_os(USER) {
         let user = user.into_string().ok().context("a user's id is text")?;
-        address::go_on_as(user.parse()?)?;
+        address::drop_root(user.parse()?)?;
         println!("goes on as {}", rustix::process::getuid().as_raw());
     }
     tracing_subscriber::fmt()
@@ -245,7 +245,7 @@ fn member() -> anyhow::Result<()> {
     };
     let networks: Result<Vec<_>, _> = addresses.split(' ').map(str::parse).collect();
     let addresses = Addresses::try_new(networks?, interface)?;
-    let addresses = addresses.with_own_hardware(std::env::var_os(OWN_HARDWARE).is_some());
+    let addresses = addresses.with_own_hardware(std::env::var_os(VIRTUAL_MAC).is_some());
     match address::check(&addresses) {
         Ok(()) => println!("checked: all is well"),
         Err(obstacle) => println!("checked: {obstacle}"),
@@ -329,11 +329,11 @@ fn word_after(text: &str, key: &str) -> Option<String> {
 /// Waits until the client sends packets for this address to this machine.
 fn client_believes(network: &str, machine: &str) -> anyhow::Result<()> {
     let address = network.split('/').next().unwrap_or_default();
-    let hardware = word_after(&run(&format!("ip -n {machine} -o link show eth0"))?, "link/ether");
-    ensure!(hardware.is_some(), "{machine} has no MAC address");
+    let mac = word_after(&run(&format!("ip -n {machine} -o link show eth0"))?, "link/ether");
+    ensure!(mac.is_some(), "{machine} has no MAC address");
     eventually(&format!("the client takes {machine} for {address}"), || {
         let neighbour = run(&format!("ip neighbour show {address}"))?;
-        Ok((word_after(&neighbour, "lladdr") == hardware).then_some(()))
+        Ok((word_after(&neighbour, "lladdr") == mac).then_some(()))
     })
 }
 
@@ -376,21 +376,21 @@ fn address_moves_with_leadership_and_neighbours_hear_of_it() -> anyhow::Result<(
 
 /// GRUB resolves the server's MAC address once, and not again before the download ends.
 #[test]
-fn hardware_address_moves_with_the_address() -> anyhow::Result<()> {
-    isolated("hardware_address_moves_with_the_address", || {
-        let own = format!("{OWN_HARDWARE}=yes");
+fn virtual_mac_moves_with_the_address() -> anyhow::Result<()> {
+    isolated("virtual_mac_moves_with_the_address", || {
+        let own = format!("{VIRTUAL_MAC}=yes");
         let mut first = Member::start_with("first", IPV4, &["env", &own])?;
         let mut second = Member::start_with("second", IPV4, &["env", &own])?;
         first.order("lead")?;
         first.says("holds [10")?;
         answers(IPV4)?;
-        let hardware = |address: &str| -> anyhow::Result<_> {
+        let mac = |address: &str| -> anyhow::Result<_> {
             Ok(word_after(
                 &run(&format!("ip neighbour show {address}"))?,
                 "lladdr",
             ))
         };
-        ensure!(hardware("10.0.0.2")?.as_deref() == Some("02:51:0a:00:00:02"));
+        ensure!(mac("10.0.0.2")?.as_deref() == Some("02:51:0a:00:00:02"));
         // From here on the client ignores ARP updates.
         run("ip neighbour replace 10.0.0.2 lladdr 02:51:0a:00:00:02 dev client nud permanent")?;
         first.order("follow")?;
@@ -415,8 +415,8 @@ fn hardware_address_moves_with_the_address() -> anyhow::Result<()> {
 
 /// Another member may have led in between, and neighbours may have cached its MAC address.
 #[test]
-fn address_is_announced_anew_in_each_term() -> anyhow::Result<()> {
-    isolated("address_is_announced_anew_in_each_term", || {
+fn address_is_announced_again_in_each_term() -> anyhow::Result<()> {
+    isolated("address_is_announced_again_in_each_term", || {
         let mut first = Member::start("first", IPV4)?;
         for _ in 0..3 {
             // Each order starts a new term.
@@ -475,8 +475,8 @@ fn named_interface_gets_an_address_of_another_network() -> anyhow::Result<()> {
 }
 
 #[test]
-fn address_ends_by_itself_when_its_process_stands_still() -> anyhow::Result<()> {
-    isolated("address_ends_by_itself_when_its_process_stands_still", || {
+fn address_expires_when_its_process_stalls() -> anyhow::Result<()> {
+    isolated("address_expires_when_its_process_stalls", || {
         let mut first = Member::start("first", &format!("{IPV4} {IPV6}"))?;
         first.order("lead")?;
         first.says("holds [10")?;
@@ -534,7 +534,7 @@ fn killed_process_leaves_no_closed_port() -> anyhow::Result<()> {
                 Ok(socket)
             };
             let (group, own) = (ask(group)?, ask(own)?);
-            own.set_read_timeout(Some(PATIENCE))?;
+            own.set_read_timeout(Some(TIMEOUT))?;
             let refused = own.recv(&mut [0]).map_err(|error| error.kind());
             ensure!(refused == Err(ErrorKind::ConnectionRefused), "{refused:?}");
             // An ICMP error for the first packet would have arrived by now.

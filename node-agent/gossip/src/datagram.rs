@@ -45,7 +45,7 @@ impl Token {
 }
 
 /// Signs outgoing datagrams and verifies incoming ones.
-pub(crate) struct Seal {
+pub(crate) struct Authenticator {
     key: hmac::Key,
     own: Token,
     /// Sequence number of the last datagram sent. At 100 datagrams a second, it lasts for a year.
@@ -64,24 +64,24 @@ struct Sender {
 
 /// An authenticated datagram that is addressed to this member and is not a replay.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Opened<'a> {
+pub(crate) struct Verified<'a> {
     pub(crate) from: Token,
     pub(crate) body: &'a [u8],
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     /// The datagram does not have our gossip format.
     Foreign,
     /// The sender uses a different secret or group name.
     Unauthenticated,
     /// The target token belongs to an earlier incarnation of this member, or the sender does not know the token yet.
-    Misdirected { from: Token, wants_answer: bool },
+    Misdirected { from: Token, wants_response: bool },
     /// The datagram is a replay, was overtaken by a newer one, or comes from this member itself.
-    Repeated,
+    Replayed,
 }
 
-impl Seal {
+impl Authenticator {
     pub(crate) fn new(secret: &Secret, group: &str, own: Token) -> Self {
         let key = hkdf::Salt::new(hkdf::HKDF_SHA256, LABEL).extract(&secret.0);
         let info = [group.as_bytes()];
@@ -111,32 +111,32 @@ impl Seal {
         datagram
     }
 
-    pub(crate) fn open<'a>(&mut self, datagram: &'a [u8]) -> Result<Opened<'a>, Refusal> {
+    pub(crate) fn open<'a>(&mut self, datagram: &'a [u8]) -> Result<Verified<'a>, Rejection> {
         if datagram.len() < OVERHEAD_BYTES || datagram[0] != FORM {
-            return Err(Refusal::Foreign);
+            return Err(Rejection::Foreign);
         }
         let (signed, code) = datagram.split_at(datagram.len() - CODE_BYTES);
         let expected = hmac::sign(&self.key, signed);
         if !bool::from(expected.as_ref()[..CODE_BYTES].ct_eq(code)) {
-            return Err(Refusal::Unauthenticated);
+            return Err(Rejection::Unauthenticated);
         }
         let (header, body) = signed.split_at(HEADER_BYTES);
         let [from, to] = [1, 5].map(|at| Token(number(header, at)));
         if from == self.own {
-            return Err(Refusal::Repeated);
+            return Err(Rejection::Replayed);
         }
         if to != self.own {
             // Never respond to a response, or two members would exchange datagrams forever.
-            let is_answer = to != Token::UNKNOWN && body.is_empty();
-            return Err(Refusal::Misdirected {
+            let is_response = to != Token::UNKNOWN && body.is_empty();
+            return Err(Rejection::Misdirected {
                 from,
-                wants_answer: !is_answer,
+                wants_response: !is_response,
             });
         }
         if !self.is_new(from, number(header, 9)) {
-            return Err(Refusal::Repeated);
+            return Err(Rejection::Replayed);
         }
-        Ok(Opened { from, body })
+        Ok(Verified { from, body })
     }
 
     /// Records a sequence number, and returns whether it is the highest from this sender so far.
@@ -187,8 +187,8 @@ mod tests {
     const A: Token = Token(0xa);
     const B: Token = Token(0xb);
 
-    fn seal(secret: &str, group: &str, own: Token) -> Seal {
-        Seal::new(&Secret::new(secret), group, own)
+    fn seal(secret: &str, group: &str, own: Token) -> Authenticator {
+        Authenticator::new(&Secret::new(secret), group, own)
     }
 
     #[test]
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(opened, Ok(&b"hello"[..]));
         for (secret, group) in [("other", "kv"), ("secret", "adc")] {
             let refusal = seal(secret, group, B).open(&datagram);
-            assert_eq!(refusal, Err(Refusal::Unauthenticated));
+            assert_eq!(refusal, Err(Rejection::Unauthenticated));
         }
     }
 
@@ -210,14 +210,14 @@ mod tests {
             changed[at] ^= 1;
             let refusal = seal("secret", "kv", B).open(&changed).unwrap_err();
             let expected = match at {
-                0 => Refusal::Foreign,
-                _ => Refusal::Unauthenticated,
+                0 => Rejection::Foreign,
+                _ => Rejection::Unauthenticated,
             };
             assert_eq!(refusal, expected, "byte {at}");
         }
         for length in 0..OVERHEAD_BYTES {
             let refusal = seal("secret", "kv", B).open(&datagram[..length]);
-            assert_eq!(refusal, Err(Refusal::Foreign), "{length} bytes");
+            assert_eq!(refusal, Err(Rejection::Foreign), "{length} bytes");
         }
     }
 
@@ -226,36 +226,36 @@ mod tests {
         let (mut a, mut b) = (seal("secret", "kv", A), seal("secret", "kv", B));
         let (first, second) = (a.seal(B, b"1"), a.seal(B, b"2"));
         assert!(b.open(&second).is_ok());
-        assert_eq!(b.open(&second), Err(Refusal::Repeated));
-        assert_eq!(b.open(&first), Err(Refusal::Repeated), "it was overtaken");
-        assert_eq!(a.open(&second), Err(Refusal::Repeated), "its own");
+        assert_eq!(b.open(&second), Err(Rejection::Replayed));
+        assert_eq!(b.open(&first), Err(Rejection::Replayed), "it was overtaken");
+        assert_eq!(a.open(&second), Err(Rejection::Replayed), "its own");
 
         let mut restarted = seal("secret", "kv", Token(0xbb));
-        let refused = Refusal::Misdirected {
+        let refused = Rejection::Misdirected {
             from: A,
-            wants_answer: true,
+            wants_response: true,
         };
         assert_eq!(restarted.open(&second), Err(refused));
     }
 
     #[test]
-    fn who_knows_no_token_is_answered_and_an_answer_is_not() {
+    fn a_wrong_token_gets_a_response_and_a_response_gets_none() {
         let (mut a, mut b) = (seal("secret", "kv", A), seal("secret", "kv", B));
         let greeting = a.seal(Token::UNKNOWN, b"");
-        let Err(Refusal::Misdirected {
+        let Err(Rejection::Misdirected {
             from,
-            wants_answer: true,
+            wants_response: true,
         }) = b.open(&greeting)
         else {
             panic!("a greeting is answered");
         };
         let answer = b.seal(from, b"");
-        assert_eq!(a.open(&answer), Ok(Opened { from: B, body: b"" }));
+        assert_eq!(a.open(&answer), Ok(Verified { from: B, body: b"" }));
 
         let late = seal("secret", "kv", Token(0xaa)).open(&answer);
-        let refused = Refusal::Misdirected {
+        let refused = Rejection::Misdirected {
             from: B,
-            wants_answer: false,
+            wants_response: false,
         };
         assert_eq!(late, Err(refused));
     }
@@ -276,7 +276,7 @@ mod tests {
             let sender = Token(sender.try_into().unwrap());
             let datagram = seal("secret", "kv", sender).seal(B, b"hello");
             assert!(b.open(&datagram).is_ok());
-            assert_eq!(b.open(&datagram), Err(Refusal::Repeated));
+            assert_eq!(b.open(&datagram), Err(Rejection::Replayed));
         }
         assert_eq!(b.senders.len(), SENDERS_MAX);
     }

@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::error;
 
-use crate::datagram::{Seal, Token};
+use crate::datagram::{Authenticator, Token};
 use crate::facts::{Published, is_name};
-use crate::socket::{Ears, Network, SealedSocket};
+use crate::socket::{Network, SealedSocket, SharedObservations};
 use crate::view::{self, View};
 use crate::{Facts, GOSSIP_EVERY, Gossip, Lifecycle, Options, StartError, seeds};
 
@@ -62,13 +62,13 @@ pub(crate) async fn start(
 
 struct Driver {
     chitchat: ChitchatHandle,
-    ears: Ears,
+    observations: SharedObservations,
     seeds: Vec<String>,
     /// Metadata of each member, including members that chitchat has already evicted.
     published: BTreeMap<ChitchatId, Published>,
     /// When the applied index was last published.
-    index_said: Instant,
-    farewell: Option<Farewell>,
+    index_published: Instant,
+    leave: Option<GracefulLeave>,
     facts: watch::Receiver<Facts>,
     /// Whether this member is leaving, and whether all others have learned that.
     leaving: watch::Receiver<bool>,
@@ -81,7 +81,7 @@ struct Driver {
 }
 
 /// State of a graceful leave that this member has announced.
-struct Farewell {
+struct GracefulLeave {
     /// Version of this member's metadata that contains the announcement.
     version: u64,
     /// Deadline for the other members to learn of the leave.
@@ -104,11 +104,11 @@ impl Driver {
             address.set_port(socket.local_addr().map_err(bind_error)?.port());
         }
         let own = ChitchatId::new(options.name, generation(), address);
-        let ears = Ears::new(own.clone());
+        let observations = SharedObservations::new(own.clone());
         let (tell_found, found) = mpsc::channel(FOUND_MAX);
-        let seal = Seal::new(&options.secret, &options.group, Token::of(&own));
-        let socket =
-            SealedSocket::new(socket, seal, ears.clone(), tell_found.clone()).map_err(StartError::System)?;
+        let seal = Authenticator::new(&options.secret, &options.group, Token::of(&own));
+        let socket = SealedSocket::new(socket, seal, observations.clone(), tell_found.clone())
+            .map_err(StartError::System)?;
         let chitchat = spawn_chitchat(config(own.clone()), Vec::new(), &*through(Network::new(socket)))
             .await
             .map_err(|error| StartError::System(io::Error::other(error)))?;
@@ -120,11 +120,11 @@ impl Driver {
         let (changes, changed) = watch::channel(());
         let mut driver = Self {
             chitchat,
-            ears,
+            observations,
             seeds: options.seeds,
             published: BTreeMap::from([(own, Published::default())]),
-            index_said: Instant::now(),
-            farewell: None,
+            index_published: Instant::now(),
+            leave: None,
             facts,
             leaving,
             left,
@@ -148,17 +148,17 @@ impl Driver {
     /// Runs until the last [`Gossip`] handle is dropped.
     async fn run(mut self) {
         let seeds = std::mem::take(&mut self.seeds);
-        let (ears, found) = (self.ears.clone(), self.tell_found.clone());
-        let search = seeds::search(&seeds, &ears, |address| found.try_send(address).is_ok());
+        let (observations, found) = (self.observations.clone(), self.tell_found.clone());
+        let search = seeds::search(&seeds, &observations, |address| found.try_send(address).is_ok());
         tokio::pin!(search);
         let end = self.chitchat.termination_watcher();
         tokio::pin!(end);
-        let mut ticks = interval(LOOK_EVERY);
+        let mut ticks = interval(REFRESH_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = &mut search => {}
-                Some(address) = self.found.recv() => self.speak_to(address),
+                Some(address) = self.found.recv() => self.contact(address),
                 Ok(()) = self.leaving.changed() => self.refresh().await,
                 said = self.facts.changed() => {
                     if said.is_err() {
@@ -191,17 +191,17 @@ impl Driver {
         }
         let own = own.clone();
         let said = self.published.remove(&own).unwrap_or_default();
-        let facts = self.facts_to_say(&said.facts);
+        let facts = self.facts_to_publish(&said.facts);
         self.published.insert(own.clone(), Published { facts, ..said });
 
-        let (mut heard, now) = self.ears.lock();
-        heard.sightings.forget(now);
+        let (mut heard, now) = self.observations.lock();
+        heard.peers.forget(now);
         self.published
-            .retain(|id, _| *id == own || heard.sightings.contains(id));
+            .retain(|id, _| *id == own || heard.peers.contains(id));
         let view = View {
             strangers: heard.strangers.recent(now),
             traffic: heard.traffic,
-            ..view::build(&heard.sightings, &mut self.published, now)
+            ..view::build(&heard.peers, &mut self.published, now)
         };
         let state = chitchat.self_node_state();
         for (key, value) in self.published[&own].write() {
@@ -210,16 +210,16 @@ impl Driver {
             }
         }
         if self.is_awaited() {
-            let farewell = self.farewell.get_or_insert_with(|| Farewell {
+            let leave = self.leave.get_or_insert_with(|| GracefulLeave {
                 version: state.max_version(),
-                until: Instant::now() + FAREWELL_MAX,
+                until: Instant::now() + LEAVE_TIMEOUT,
             });
-            let behind = heard.sightings.behind(farewell.version, now);
-            if behind.is_empty() || Instant::now() >= farewell.until {
+            let behind = heard.peers.behind(leave.version, now);
+            if behind.is_empty() || Instant::now() >= leave.until {
                 self.left.send_replace(true);
             }
             for address in behind {
-                self.speak_to(address);
+                self.contact(address);
             }
         }
         drop(heard);
@@ -236,17 +236,17 @@ impl Driver {
 
     /// Returns the metadata to publish, given the previously published `said`. A change of only the applied index is
     /// rate-limited, because it changes constantly and each change goes to all members.
-    fn facts_to_say(&mut self, said: &Facts) -> Facts {
+    fn facts_to_publish(&mut self, said: &Facts) -> Facts {
         let mut facts = self.facts.borrow_and_update().clone();
         if *self.leaving.borrow_and_update() {
             facts.state = Lifecycle::Leaving;
         }
         let index = std::mem::replace(&mut facts.applied_index, said.applied_index);
-        if facts == *said && self.index_said.elapsed() < INDEX_SAID_EVERY {
+        if facts == *said && self.index_published.elapsed() < INDEX_PUBLISHED_EVERY {
             return facts;
         }
         if index != said.applied_index {
-            self.index_said = Instant::now();
+            self.index_published = Instant::now();
         }
         facts.applied_index = index;
         facts
@@ -258,13 +258,13 @@ impl Driver {
     }
 
     fn ask(&self) {
-        let (heard, now) = self.ears.lock();
-        for address in heard.sightings.questionable(now) {
-            self.speak_to(address);
+        let (heard, now) = self.observations.lock();
+        for address in heard.peers.to_probe(now) {
+            self.contact(address);
         }
     }
 
-    fn speak_to(&self, address: SocketAddr) {
+    fn contact(&self, address: SocketAddr) {
         // An error means that chitchat has stopped, and this thread is about to stop too.
         self.chitchat.gossip(address).ok();
     }
@@ -303,10 +303,10 @@ fn generation() -> u64 {
 }
 
 /// Interval between failure detector runs, and so the longest delay before a failure is noticed.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const REFRESH_EVERY: Duration = Duration::from_millis(250);
 
 /// Minimum interval between updates of the applied index. Sending it on every refresh would exceed all other traffic.
-const INDEX_SAID_EVERY: Duration = Duration::from_secs(10);
+const INDEX_PUBLISHED_EVERY: Duration = Duration::from_secs(10);
 
 /// How long dead members are still gossiped to new ones. The limit keeps a crash-looping member from filling all
 /// datagrams with its old incarnations.
@@ -316,7 +316,7 @@ const DEAD_SHARED_FOR: Duration = Duration::from_secs(120);
 const FOUND_MAX: usize = 64;
 
 /// Longest time that a leaving member waits for the others to learn of it.
-const FAREWELL_MAX: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Gossip interval while leaving. A peer receives the announcement with the third datagram, and confirms it with the
 /// next two.

@@ -23,15 +23,17 @@ mod datagram;
 mod driver;
 mod facts;
 mod message;
+mod peers;
 mod phi;
+mod rejected;
 mod seeds;
-mod sightings;
 mod socket;
-mod strangers;
 mod view;
 
 pub use facts::{Facts, Lifecycle};
-pub use view::{Conflict, Member, Silence, State, Traffic, View};
+#[doc(hidden)]
+pub use view::BrokenLink as Silence;
+pub use view::{BrokenLink, Conflict, Member, State, Traffic, View};
 
 /// Maximum number of members that gossip tracks. Further members are ignored.
 pub const MEMBERS_MAX: usize = 256;

@@ -18,8 +18,8 @@ use crate::datagram::Token;
 
 /// One member's entry in a message's digest.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Mention {
-    pub(crate) who: Who,
+pub(crate) struct DigestEntry {
+    pub(crate) who: MemberRef,
     pub(crate) heartbeat: u64,
     /// Latest version of this member's metadata that the sender has.
     pub(crate) version: u64,
@@ -28,8 +28,8 @@ pub(crate) struct Mention {
 }
 
 #[cfg(test)]
-impl Mention {
-    pub(crate) fn new(who: Who, heartbeat: u64) -> Self {
+impl DigestEntry {
+    pub(crate) fn new(who: MemberRef, heartbeat: u64) -> Self {
         Self {
             who,
             heartbeat,
@@ -40,7 +40,7 @@ impl Mention {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Who {
+pub(crate) enum MemberRef {
     Token(Token),
     Id(ChitchatId),
 }
@@ -76,7 +76,10 @@ pub(crate) fn pack(message: &[u8], short: impl Fn(&ChitchatId) -> Option<Token>)
 
 /// Converts a received message to chitchat's encoding, keeping only members for which `take` returns an id. Returns
 /// `None` if the message is malformed or too large.
-pub(crate) fn unpack(body: &[u8], mut take: impl FnMut(&Mention) -> Option<ChitchatId>) -> Option<Vec<u8>> {
+pub(crate) fn unpack(
+    body: &[u8],
+    mut take: impl FnMut(&DigestEntry) -> Option<ChitchatId>,
+) -> Option<Vec<u8>> {
     let (&kind, mut rest) = body.split_first()?;
     let mut message = HEADER.to_vec();
     message[HEADER.len() - 1] = kind;
@@ -103,14 +106,14 @@ pub(crate) fn unpack(body: &[u8], mut take: impl FnMut(&Mention) -> Option<Chitc
     Some(message)
 }
 
-fn read_mention(rest: &mut &[u8]) -> Option<Mention> {
+fn read_mention(rest: &mut &[u8]) -> Option<DigestEntry> {
     let token = Token::from_bytes(Deserializable::deserialize(rest).ok()?);
     let who = if token == Token::UNKNOWN {
-        Who::Id(ChitchatId::deserialize(rest).ok()?)
+        MemberRef::Id(ChitchatId::deserialize(rest).ok()?)
     } else {
-        Who::Token(token)
+        MemberRef::Token(token)
     };
-    Some(Mention {
+    Some(DigestEntry {
         who,
         heartbeat: read(rest)?,
         version: read(rest)?,
@@ -198,10 +201,10 @@ mod tests {
     }
 
     /// Accepts any member by its full id, and only `a` by its token.
-    fn take(mention: &Mention) -> Option<ChitchatId> {
+    fn take(mention: &DigestEntry) -> Option<ChitchatId> {
         match &mention.who {
-            Who::Id(id) => Some(id.clone()),
-            Who::Token(token) => Some(id("a")).filter(|id| Token::of(id) == *token),
+            MemberRef::Id(id) => Some(id.clone()),
+            MemberRef::Token(token) => Some(id("a")).filter(|id| Token::of(id) == *token),
         }
     }
 

@@ -7,14 +7,18 @@ use tokio::net::lookup_host;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use crate::socket::Ears;
+use crate::socket::SharedObservations;
 
-/// Calls `speak_to` for each seed address at which no live member is known, and retries with backoff, also when it
+/// Calls `contact` for each seed address at which no live member is known, and retries with backoff, also when it
 /// returns false. Never returns.
 ///
 /// chitchat supports seeds too, but resolves names only once a minute. The DNS name of a new pod appears a few seconds
 /// after it starts.
-pub(crate) async fn search(seeds: &[String], ears: &Ears, speak_to: impl Fn(SocketAddr) -> bool) {
+pub(crate) async fn search(
+    seeds: &[String],
+    observations: &SharedObservations,
+    contact: impl Fn(SocketAddr) -> bool,
+) {
     let mut pause = PAUSE_MIN;
     loop {
         let mut is_complete = true;
@@ -22,12 +26,12 @@ pub(crate) async fn search(seeds: &[String], ears: &Ears, speak_to: impl Fn(Sock
             let addresses = addresses(seed).await;
             is_complete &= !addresses.is_empty();
             for address in addresses {
-                let (heard, now) = ears.lock();
-                let is_known = heard.sightings.lives_at(address, now);
+                let (heard, now) = observations.lock();
+                let is_known = heard.peers.lives_at(address, now);
                 drop(heard);
                 if !is_known {
                     is_complete = false;
-                    speak_to(address);
+                    contact(address);
                 }
             }
         }

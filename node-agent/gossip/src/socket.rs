@@ -13,35 +13,35 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use crate::datagram::{Opened, Refusal, Seal, Token};
+use crate::datagram::{Authenticator, Rejection, Token, Verified};
 use crate::message::{pack, unpack};
-use crate::sightings::{Clock, Sightings};
-use crate::strangers::Strangers;
+use crate::peers::{Clock, PeerTable};
+use crate::rejected::RejectedSenders;
 use crate::view::Traffic;
 
 /// Observations that the socket records and the driver reads. Both run on one thread, so the lock is never contended.
 #[derive(Clone)]
-pub(crate) struct Ears(Arc<Mutex<Heard>>);
+pub(crate) struct SharedObservations(Arc<Mutex<Observations>>);
 
-pub(crate) struct Heard {
-    pub(crate) sightings: Sightings,
-    pub(crate) strangers: Strangers,
+pub(crate) struct Observations {
+    pub(crate) peers: PeerTable,
+    pub(crate) strangers: RejectedSenders,
     pub(crate) traffic: Traffic,
     clock: Clock,
 }
 
-impl Ears {
+impl SharedObservations {
     pub(crate) fn new(own: ChitchatId) -> Self {
-        Self(Arc::new(Mutex::new(Heard {
-            sightings: Sightings::new(own),
-            strangers: Strangers::default(),
+        Self(Arc::new(Mutex::new(Observations {
+            peers: PeerTable::new(own),
+            strangers: RejectedSenders::default(),
             traffic: Traffic::default(),
             clock: Clock::new(Instant::now().into_std()),
         })))
     }
 
     /// Returns the observations and the current time.
-    pub(crate) fn lock(&self) -> (MutexGuard<'_, Heard>, Duration) {
+    pub(crate) fn lock(&self) -> (MutexGuard<'_, Observations>, Duration) {
         let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = heard.clock.at(Instant::now().into_std());
         (heard, now)
@@ -71,8 +71,8 @@ impl Transport for Network {
 pub(crate) struct SealedSocket {
     socket: UdpSocket,
     takes_ipv4_as_ipv6: bool,
-    seal: Seal,
-    ears: Ears,
+    seal: Authenticator,
+    observations: SharedObservations,
     /// Notifies the driver of addresses at which a member was just discovered.
     found: mpsc::Sender<SocketAddr>,
     received: Vec<u8>,
@@ -83,15 +83,15 @@ pub(crate) struct SealedSocket {
 impl SealedSocket {
     pub(crate) fn new(
         socket: UdpSocket,
-        seal: Seal,
-        ears: Ears,
+        seal: Authenticator,
+        observations: SharedObservations,
         found: mpsc::Sender<SocketAddr>,
     ) -> io::Result<Self> {
         Ok(Self {
             takes_ipv4_as_ipv6: socket.local_addr()?.is_ipv6(),
             socket,
             seal,
-            ears,
+            observations,
             found,
             received: vec![0; DATAGRAM_BYTES_MAX],
             count: 0,
@@ -100,20 +100,20 @@ impl SealedSocket {
 
     /// Decodes a received datagram. Returns `None` if it is rejected, or only carries the sender's token.
     fn read(&mut self, length: usize, source: SocketAddr) -> Option<ChitchatMessage> {
-        let (mut heard, now) = self.ears.lock();
-        let Opened { from, body } = match self.seal.open(&self.received[..length]) {
+        let (mut heard, now) = self.observations.lock();
+        let Verified { from, body } = match self.seal.open(&self.received[..length]) {
             Ok(opened) => opened,
             Err(refusal) => {
                 heard.traffic.refused += 1;
                 match refusal {
-                    Refusal::Misdirected {
+                    Rejection::Misdirected {
                         from,
-                        wants_answer: true,
+                        wants_response: true,
                     } => {
                         drop(heard);
                         self.send_now(from, &[], source);
                     }
-                    Refusal::Unauthenticated if heard.strangers.note(source.ip(), now) => warn!(
+                    Rejection::Unauthenticated if heard.strangers.note(source.ip(), now) => warn!(
                         %source,
                         "gossip is ignored: its sender uses another secret, or belongs to a group of another name"
                     ),
@@ -122,17 +122,17 @@ impl SealedSocket {
                 return None;
             }
         };
-        heard.sightings.hear(from, source, now);
+        heard.peers.hear(from, source, now);
         if body.is_empty() {
             // An empty body is the response to a datagram with a wrong token. The token is known now, so the driver can
             // retry.
             self.found.try_send(source).ok();
             return None;
         }
-        let sightings = &mut heard.sightings;
-        let message = unpack(body, |mention| sightings.mention(from, mention, now));
+        let peers = &mut heard.peers;
+        let message = unpack(body, |mention| peers.mention(from, mention, now));
         // Record the sender again: its first datagram is also the first that carries its id.
-        sightings.hear(from, source, now);
+        peers.hear(from, source, now);
         let message = message.and_then(|message| ChitchatMessage::deserialize(&mut &message[..]).ok());
         if message.is_none() {
             heard.traffic.refused += 1;
@@ -146,7 +146,7 @@ impl SealedSocket {
         let datagram = self.seal.seal(to, body);
         match self.socket.try_send_to(&datagram, self.reachable(target)) {
             Ok(bytes) => {
-                let (mut heard, _) = self.ears.lock();
+                let (mut heard, _) = self.observations.lock();
                 heard.traffic.sent += 1;
                 heard.traffic.sent_bytes += bytes as u64;
             }
@@ -173,9 +173,9 @@ impl Socket for SealedSocket {
         }
         // tokio treats a new socket as not writable until its readiness has been polled once.
         self.socket.writable().await.ok();
-        let (heard, now) = self.ears.lock();
-        let sightings = &heard.sightings;
-        let token = sightings.token(to);
+        let (heard, now) = self.observations.lock();
+        let peers = &heard.peers;
+        let token = peers.token(to);
         if token == Token::UNKNOWN {
             drop(heard);
             // The target would reject the message without its token. Request the token; the driver retries through
@@ -184,12 +184,12 @@ impl Socket for SealedSocket {
             return Ok(());
         }
         self.count += 1;
-        let is_settled = sightings
+        let is_settled = peers
             .id(token)
-            .and_then(|target| sightings.settled(target, now))
+            .and_then(|target| peers.settled(target, now))
             .is_some();
         let is_full = !is_settled || self.count.is_multiple_of(FULL_EVERY);
-        let body = pack(&message, |id| sightings.settled(id, now).filter(|_| !is_full));
+        let body = pack(&message, |id| peers.settled(id, now).filter(|_| !is_full));
         drop(heard);
         if let Some(body) = body {
             self.send_now(token, &body, to);

@@ -142,7 +142,7 @@ async fn a_killed_member_is_suspected_and_then_down() {
 }
 
 #[tokio::test]
-async fn nobody_suspects_a_member_that_has_left() {
+async fn a_member_that_has_left_is_not_suspected() {
     let [a, b, c] = three().await;
     c.leave().await;
     drop(c);
@@ -244,7 +244,7 @@ async fn silence_in_one_direction_is_named() {
     let to = b.address();
     let mute = move |network| Box::new(Mute { network, to }) as Box<dyn Transport>;
     let a = driver::start(options("a", &[&c]), up(), mute).await.unwrap();
-    let expected = Silence {
+    let expected = BrokenLink {
         listener: "b".to_owned(),
         speaker: "a".to_owned(),
         is_mutual: false,

@@ -9,7 +9,7 @@ use chitchat::ChitchatId;
 use ring::digest;
 
 use crate::facts::{Facts, Lifecycle, Published};
-use crate::sightings::{Life, Sighting, Sightings};
+use crate::peers::{Liveness, PeerRecord, PeerTable};
 
 /// This member's view of its group.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,7 @@ pub struct View {
     /// Whether all live members agree on which members are up. They disagree for a few seconds after a change.
     pub is_agreed: bool,
     /// Pairs of live members that cannot reach each other directly.
-    pub silences: Vec<Silence>,
+    pub silences: Vec<BrokenLink>,
     /// Names that are used by several live processes.
     pub conflicts: Vec<Conflict>,
     /// Hosts whose datagrams failed authentication in the last minute, most likely because of a different secret.
@@ -70,7 +70,7 @@ impl State {
 
 /// A broken link: `listener` receives no datagrams directly from `speaker`, although both are alive and reach others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Silence {
+pub struct BrokenLink {
     /// The member that receives nothing.
     pub listener: String,
     /// The member whose datagrams do not arrive.
@@ -79,7 +79,7 @@ pub struct Silence {
     pub is_mutual: bool,
 }
 
-impl fmt::Display for Silence {
+impl fmt::Display for BrokenLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (listener, speaker) = (&self.listener, &self.speaker);
         if self.is_mutual {
@@ -138,45 +138,45 @@ impl View {
 }
 
 /// One incarnation of a member.
-struct Run<'a> {
+struct Incarnation<'a> {
     id: &'a ChitchatId,
     published: &'a Published,
     /// `None` for this process itself.
-    sighting: Option<&'a Sighting>,
+    record: Option<&'a PeerRecord>,
 }
 
-impl Run<'_> {
-    fn life(&self, now: Duration) -> Life {
-        self.sighting.map_or(Life::Alive, |sighting| sighting.life(now))
+impl Incarnation<'_> {
+    fn life(&self, now: Duration) -> Liveness {
+        self.record.map_or(Liveness::Alive, |record| record.life(now))
     }
 
     fn first(&self) -> Duration {
-        self.sighting.map_or(Duration::ZERO, |sighting| sighting.first)
+        self.record.map_or(Duration::ZERO, |record| record.first)
     }
 
     fn last(&self, now: Duration) -> Duration {
-        self.sighting.map_or(now, Sighting::last)
+        self.record.map_or(now, PeerRecord::last)
     }
 
     fn address(&self) -> SocketAddr {
-        let source = self.sighting.and_then(Sighting::source);
+        let source = self.record.and_then(PeerRecord::source);
         source.unwrap_or(self.id.gossip_advertise_addr)
     }
 
     fn member(&self, now: Duration) -> Member {
         let state = match (self.published.facts.state, self.life(now)) {
             (Lifecycle::Leaving, _) => State::Leaving,
-            (_, Life::Suspected) => State::Suspected,
-            (_, Life::Down | Life::Unproven) => State::Down,
-            (Lifecycle::Joining, Life::Alive) => State::Joining,
-            (Lifecycle::Up, Life::Alive) => State::Up,
+            (_, Liveness::Suspected) => State::Suspected,
+            (_, Liveness::Down | Liveness::Unproven) => State::Down,
+            (Lifecycle::Joining, Liveness::Alive) => State::Joining,
+            (Lifecycle::Up, Liveness::Alive) => State::Up,
         };
         Member {
             name: self.id.node_id.to_string(),
             facts: self.published.facts.clone(),
             address: self.address(),
             state,
-            phi: self.sighting.map_or(0.0, |sighting| sighting.phi(now)),
+            phi: self.record.map_or(0.0, |record| record.phi(now)),
             silent_for: now.saturating_sub(self.last(now)),
         }
     }
@@ -185,11 +185,11 @@ impl Run<'_> {
 /// Builds the view at `now` from the metadata in `published`. Also stores this member's own observations of the others
 /// in `published`.
 pub(crate) fn build(
-    sightings: &Sightings,
+    peers: &PeerTable,
     published: &mut BTreeMap<ChitchatId, Published>,
     now: Duration,
 ) -> View {
-    let runs = runs(sightings, published, now);
+    let runs = runs(peers, published, now);
     let members: Vec<Member> = runs.values().map(|runs| runs[0].member(now)).collect();
     let conflicts = runs.values().filter_map(|runs| conflict(runs, now)).collect();
     let alive: BTreeSet<&str> = members
@@ -199,13 +199,13 @@ pub(crate) fn build(
         .collect();
     let sees = hash(&alive);
     let unheard = runs.values().filter(|runs| {
-        let sighting = runs[0].sighting;
+        let record = runs[0].record;
         alive.contains(&*runs[0].id.node_id)
-            && sighting.is_some_and(|sighting| sighting.is_unheard(alive.len(), now))
+            && record.is_some_and(|record| record.is_unheard(alive.len(), now))
     });
     let unheard = unheard.map(|runs| runs[0].id.node_id.to_string()).collect();
 
-    let own_name = &*sightings.own().node_id;
+    let own_name = &*peers.own().node_id;
     let living = runs
         .iter()
         .filter(|(name, _)| alive.contains(*name) && **name != own_name);
@@ -217,7 +217,7 @@ pub(crate) fn build(
     deaf.insert(own_name, &unheard);
     let silences = silences(&deaf);
 
-    if let Some(own) = published.get_mut(sightings.own()) {
+    if let Some(own) = published.get_mut(peers.own()) {
         own.sees = sees;
         own.unheard = unheard;
     }
@@ -232,24 +232,24 @@ pub(crate) fn build(
 
 /// Groups incarnations by member name, with the one to display first.
 fn runs<'a>(
-    sightings: &'a Sightings,
+    peers: &'a PeerTable,
     published: &'a BTreeMap<ChitchatId, Published>,
     now: Duration,
-) -> BTreeMap<&'a str, Vec<Run<'a>>> {
-    let others = sightings.iter().map(|(id, sighting)| (id, Some(sighting)));
-    let mut runs: BTreeMap<&str, Vec<Run<'_>>> = BTreeMap::new();
-    for (id, sighting) in others.chain([(sightings.own(), None)]) {
+) -> BTreeMap<&'a str, Vec<Incarnation<'a>>> {
+    let others = peers.iter().map(|(id, record)| (id, Some(record)));
+    let mut runs: BTreeMap<&str, Vec<Incarnation<'_>>> = BTreeMap::new();
+    for (id, record) in others.chain([(peers.own(), None)]) {
         let Some(published) = published.get(id) else {
             continue;
         };
-        let run = Run {
+        let run = Incarnation {
             id,
             published,
-            sighting,
+            record,
         };
         let has_left = published.facts.state == Lifecycle::Leaving;
         let is_old_news = has_left && now.saturating_sub(run.last(now)) > LEFT_SHOWN_FOR;
-        if run.life(now) != Life::Unproven && !is_old_news {
+        if run.life(now) != Liveness::Unproven && !is_old_news {
             runs.entry(&*id.node_id).or_default().push(run);
         }
     }
@@ -257,20 +257,20 @@ fn runs<'a>(
         // Prefer the newest live incarnation. Liveness comes first because a member whose clock was set back restarts
         // with a lower generation.
         runs.sort_by_key(|run| {
-            let is_own = run.sighting.is_none();
-            std::cmp::Reverse((is_own, run.life(now) == Life::Alive, run.id.generation_id))
+            let is_own = run.record.is_none();
+            std::cmp::Reverse((is_own, run.life(now) == Liveness::Alive, run.id.generation_id))
         });
     }
     runs
 }
 
 /// Reports a conflict if several incarnations are still alive some seconds after the newest one appeared.
-fn conflict(runs: &[Run<'_>], now: Duration) -> Option<Conflict> {
-    let last_came = runs.iter().map(Run::first).max()?;
+fn conflict(runs: &[Incarnation<'_>], now: Duration) -> Option<Conflict> {
+    let last_came = runs.iter().map(Incarnation::first).max()?;
     let living = runs
         .iter()
-        .filter(|run| run.life(now) == Life::Alive && run.last(now) > last_came + RESTART_MAX);
-    let addresses: Vec<SocketAddr> = living.map(Run::address).collect();
+        .filter(|run| run.life(now) == Liveness::Alive && run.last(now) > last_came + RESTART_MAX);
+    let addresses: Vec<SocketAddr> = living.map(Incarnation::address).collect();
     (addresses.len() > 1).then(|| Conflict {
         name: runs[0].id.node_id.to_string(),
         addresses,
@@ -278,7 +278,7 @@ fn conflict(runs: &[Run<'_>], now: Duration) -> Option<Conflict> {
 }
 
 /// Lists the broken links between live members. `deaf` maps each member to those that it receives nothing from.
-fn silences(deaf: &BTreeMap<&str, &Vec<String>>) -> Vec<Silence> {
+fn silences(deaf: &BTreeMap<&str, &Vec<String>>) -> Vec<BrokenLink> {
     let is_deaf_to = |listener: &str, speaker: &str| {
         let unheard = deaf.get(listener);
         unheard.is_some_and(|unheard| unheard.iter().any(|name| name == speaker))
@@ -291,7 +291,7 @@ fn silences(deaf: &BTreeMap<&str, &Vec<String>>) -> Vec<Silence> {
         {
             let is_mutual = is_deaf_to(speaker, listener);
             if !is_mutual || *listener < speaker.as_str() {
-                silences.push(Silence {
+                silences.push(BrokenLink {
                     listener: (*listener).to_owned(),
                     speaker: speaker.clone(),
                     is_mutual,
@@ -326,20 +326,20 @@ const RESTART_MAX: Duration = Duration::from_secs(5);
 mod tests {
     use super::*;
     use crate::datagram::Token;
-    use crate::message::{Mention, Who};
+    use crate::message::{DigestEntry, MemberRef};
 
     /// The observations of the member `own`.
-    struct Ears {
-        sightings: Sightings,
+    struct Observer {
+        peers: PeerTable,
         published: BTreeMap<ChitchatId, Published>,
         now: Duration,
     }
 
-    impl Ears {
+    impl Observer {
         fn new() -> Self {
             let own = id("own", 1, 1);
             Self {
-                sightings: Sightings::new(own.clone()),
+                peers: PeerTable::new(own.clone()),
                 published: BTreeMap::from([(own, up())]),
                 now: Duration::ZERO,
             }
@@ -351,19 +351,18 @@ mod tests {
                 self.now += Duration::from_millis(250);
                 for id in heard {
                     let heartbeat = u64::try_from(self.now.as_millis()).unwrap();
-                    let mention = Mention::new(Who::Id((*id).clone()), heartbeat);
-                    self.sightings.mention(Token::UNKNOWN, &mention, self.now);
+                    let mention = DigestEntry::new(MemberRef::Id((*id).clone()), heartbeat);
+                    self.peers.mention(Token::UNKNOWN, &mention, self.now);
                     self.published.entry((*id).clone()).or_insert_with(up);
                 }
                 for id in direct {
-                    self.sightings
-                        .hear(Token::of(id), id.gossip_advertise_addr, self.now);
+                    self.peers.hear(Token::of(id), id.gossip_advertise_addr, self.now);
                 }
             }
         }
 
         fn view(&mut self) -> View {
-            build(&self.sightings, &mut self.published, self.now)
+            build(&self.peers, &mut self.published, self.now)
         }
 
         fn states(&mut self) -> Vec<(String, State, u16)> {
@@ -396,66 +395,66 @@ mod tests {
     #[test]
     fn silent_members_are_suspected_then_down_and_those_that_left_are_not() {
         let (a, b) = (id("a", 1, 2), id("b", 1, 3));
-        let mut ears = Ears::new();
-        ears.pass(30, &[&a, &b], &[&a, &b]);
+        let mut observer = Observer::new();
+        observer.pass(30, &[&a, &b], &[&a, &b]);
         let own = row("own", State::Up, 1);
         assert_eq!(
-            ears.states(),
+            observer.states(),
             [row("a", State::Up, 2), row("b", State::Up, 3), own.clone()]
         );
 
-        ears.published.get_mut(&b).unwrap().facts.state = Lifecycle::Leaving;
+        observer.published.get_mut(&b).unwrap().facts.state = Lifecycle::Leaving;
         for (seconds, state) in [(2, State::Suspected), (4, State::Down)] {
-            ears.pass(seconds, &[], &[]);
+            observer.pass(seconds, &[], &[]);
             let expected = [row("a", state, 2), row("b", State::Leaving, 3), own.clone()];
-            assert_eq!(ears.states(), expected);
+            assert_eq!(observer.states(), expected);
         }
-        ears.pass(60, &[], &[]);
-        assert_eq!(ears.states(), [row("a", State::Down, 2), own]);
+        observer.pass(60, &[], &[]);
+        assert_eq!(observer.states(), [row("a", State::Down, 2), own]);
     }
 
     #[test]
     fn a_restarted_member_replaces_its_former_run_at_once() {
         let (old, new) = (id("a", 1, 2), id("a", 2, 3));
-        let mut ears = Ears::new();
-        ears.pass(30, &[&old], &[&old]);
-        ears.pass(1, &[&new], &[]);
+        let mut observer = Observer::new();
+        observer.pass(30, &[&old], &[&old]);
+        observer.pass(1, &[&new], &[]);
         let own = row("own", State::Up, 1);
-        assert_eq!(ears.states(), [row("a", State::Up, 3), own.clone()]);
-        ears.pass(30, &[&new], &[]);
-        assert_eq!(ears.view().conflicts, []);
+        assert_eq!(observer.states(), [row("a", State::Up, 3), own.clone()]);
+        observer.pass(30, &[&new], &[]);
+        assert_eq!(observer.view().conflicts, []);
 
         // The member's clock was set back, so its next incarnation has a lower generation.
         let back = id("a", 0, 4);
-        ears.pass(3, &[&back], &[]);
-        assert_eq!(ears.states(), [row("a", State::Up, 4), own]);
-        ears.pass(30, &[&back], &[]);
-        assert_eq!(ears.view().conflicts, []);
+        observer.pass(3, &[&back], &[]);
+        assert_eq!(observer.states(), [row("a", State::Up, 4), own]);
+        observer.pass(30, &[&back], &[]);
+        assert_eq!(observer.view().conflicts, []);
     }
 
     #[test]
     fn two_living_processes_with_one_name_are_a_conflict() {
         let (one, two, twin) = (id("a", 1, 2), id("a", 2, 3), id("own", 2, 4));
-        let mut ears = Ears::new();
-        ears.pass(10, &[&one], &[]);
-        ears.pass(10, &[&one, &two, &twin], &[]);
+        let mut observer = Observer::new();
+        observer.pass(10, &[&one], &[]);
+        observer.pass(10, &[&one, &two, &twin], &[]);
         let conflict = |name: &str, ports: [u16; 2]| Conflict {
             name: name.to_owned(),
             addresses: ports.map(|port| ([10, 0, 0, 1], port).into()).to_vec(),
         };
-        let view = ears.view();
+        let view = observer.view();
         assert_eq!(view.conflicts, [conflict("a", [3, 2]), conflict("own", [1, 4])]);
         assert_eq!(view.members.len(), 2);
     }
 
     #[test]
-    fn who_does_not_hear_whom_is_told_for_living_members() {
+    fn broken_links_between_live_members_are_listed() {
         let (a, b, c) = (id("a", 1, 2), id("b", 1, 3), id("c", 1, 4));
-        let mut ears = Ears::new();
-        ears.pass(10, &[&a, &b, &c], &[&a]);
-        ears.published.get_mut(&b).unwrap().unheard = vec!["own".to_owned(), "gone".to_owned()];
-        ears.published.get_mut(&a).unwrap().unheard = vec!["c".to_owned()];
-        let silences = ears.view().silences;
+        let mut observer = Observer::new();
+        observer.pass(10, &[&a, &b, &c], &[&a]);
+        observer.published.get_mut(&b).unwrap().unheard = vec!["own".to_owned(), "gone".to_owned()];
+        observer.published.get_mut(&a).unwrap().unheard = vec!["c".to_owned()];
+        let silences = observer.view().silences;
         let silences: Vec<String> = silences.iter().map(ToString::to_string).collect();
         let expected = [
             "c cannot reach a, though a can reach c",
@@ -463,24 +462,27 @@ mod tests {
             "c cannot reach own, though own can reach c",
         ];
         assert_eq!(silences, expected);
-        let own = &ears.published[ears.sightings.own()];
+        let own = &observer.published[observer.peers.own()];
         assert_eq!(own.unheard, ["b", "c"]);
     }
 
     #[test]
     fn members_agree_when_all_see_the_same_ones_up() {
         let (a, b) = (id("a", 1, 2), id("b", 1, 3));
-        let mut ears = Ears::new();
-        assert!(ears.view().is_agreed, "alone");
-        ears.pass(10, &[&a, &b], &[&a, &b]);
-        assert!(!ears.view().is_agreed, "the others have not said whom they see");
-        let sees = ears.published[ears.sightings.own()].sees.clone();
+        let mut observer = Observer::new();
+        assert!(observer.view().is_agreed, "alone");
+        observer.pass(10, &[&a, &b], &[&a, &b]);
+        assert!(
+            !observer.view().is_agreed,
+            "the others have not said whom they see"
+        );
+        let sees = observer.published[observer.peers.own()].sees.clone();
         assert_eq!(sees, hash(&BTreeSet::from(["a", "b", "own"])));
         for id in [&a, &b] {
-            ears.published.get_mut(id).unwrap().sees = sees.clone();
+            observer.published.get_mut(id).unwrap().sees = sees.clone();
         }
-        assert!(ears.view().is_agreed);
-        ears.pass(10, &[&a], &[&a]);
-        assert!(!ears.view().is_agreed, "this member sees b no longer");
+        assert!(observer.view().is_agreed);
+        observer.pass(10, &[&a], &[&a]);
+        assert!(!observer.view().is_agreed, "this member sees b no longer");
     }
 }

@@ -14,7 +14,7 @@ pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
     if config.kubernetes.is_none() || config.addresses.is_empty() {
         return Ok(());
     }
-    address::go_on_as(POD_USER)
+    address::drop_root(POD_USER)
         .with_context(|| format!("going on as the user {POD_USER}, without being root"))
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use adc::message::are_addresses;
-use adc::server::{Desk, Keeper, PasswordKey, Shown, Tls};
+use adc::server::{BackupKey, HubAdmin, PasswordKey, StatusCounters, Tls};
 use adc::session::bot::ban_target;
 use adc::session::{About, Hybrid, Rate, Rates, Settings};
 use adc::state::{BanTarget, Limits};
@@ -34,7 +34,7 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
     let (password_key, tls) = read_files(adc)?;
     let shown_tls = tls.clone();
     let (node, replica) = start_node::<Adc>(config).await?;
-    replica.keep_with(Arc::new(Keeper::new(password_key.clone())));
+    replica.keep_with(Arc::new(BackupKey::new(password_key.clone())));
     let socket = sockets
         .take_tcp_listener(0)
         .context("taking the client socket passed by the parent")?;
@@ -42,7 +42,7 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
     let client_address = passed
         .context("reading the address of the passed socket")?
         .unwrap_or(adc.listen);
-    let desk = Desk::new(replica.clone(), limits(adc), password_key.as_ref());
+    let desk = HubAdmin::new(replica.clone(), limits(adc), password_key.as_ref());
     let (may_open, is_allowed) = oneshot::channel();
     let users = desk::follow_users_file(desk.clone(), replica.health(), adc.users_file.clone(), may_open);
     let metrics = Metrics::register(registry).context("registering metrics")?;
@@ -69,7 +69,7 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
     };
     let (stop, is_closed) = (until.clone(), adc.admission.registered_only);
     let served = serve::<Adc>(options, replica.clone(), until);
-    let (state, member_address, shown) = (replica, adc.member_listen, Shown::new(metrics));
+    let (state, member_address, shown) = (replica, adc.member_listen, StatusCounters::new(metrics));
     let detail = move || adc::server::detail(&state, member_address, shown_tls.as_ref(), &shown);
     Ok(Started {
         node,

@@ -9,8 +9,8 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, netdevice};
 
 use super::{Kernel, is};
-use crate::hardware::OwnInterface;
 use crate::plan::{Interface, Obstacle};
+use crate::virtual_mac::MacvlanInterface;
 
 // Constants from linux/if_link.h.
 const IFLA_INFO_KIND: u16 = 1;
@@ -31,12 +31,16 @@ const TOO_SMALL_FOR_IPV6: u32 = 1279;
 impl Kernel {
     /// Creates a macvlan interface on the parent `below`. From then on, the parent responds to ARP only for its own
     /// addresses.
-    pub(crate) fn make(&mut self, own: &OwnInterface, below: &Interface) -> Result<Interface, Obstacle> {
+    pub(crate) fn create_macvlan(
+        &mut self,
+        own: &MacvlanInterface,
+        below: &Interface,
+    ) -> Result<Interface, Obstacle> {
         let made = self.remake(own, below);
         made.map_err(|source| obstacle(source, &below.name))
     }
 
-    fn remake(&mut self, own: &OwnInterface, below: &Interface) -> io::Result<Interface> {
+    fn remake(&mut self, own: &MacvlanInterface, below: &Interface) -> io::Result<Interface> {
         // A killed process may have left this interface on a different parent.
         self.delete(own)?;
         let kind = [
@@ -45,7 +49,7 @@ impl Kernel {
         ];
         let attributes = [
             DefaultNla::new(libc::IFLA_IFNAME, [own.name.as_bytes(), &[0]].concat()),
-            DefaultNla::new(libc::IFLA_ADDRESS, own.hardware.to_vec()),
+            DefaultNla::new(libc::IFLA_ADDRESS, own.mac.to_vec()),
             number(libc::IFLA_LINK, below.index),
             number(libc::IFLA_MTU, TOO_SMALL_FOR_IPV6),
             nest(libc::IFLA_LINKINFO, &kind)?,
@@ -68,13 +72,13 @@ impl Kernel {
         Ok(made)
     }
 
-    /// Removes an interface that [`Self::make`] created, if it exists.
-    pub(crate) fn unmake(&mut self, own: &OwnInterface) -> Result<(), Obstacle> {
+    /// Removes an interface that [`Self::create_macvlan`] created, if it exists.
+    pub(crate) fn remove_macvlan(&mut self, own: &MacvlanInterface) -> Result<(), Obstacle> {
         let removed = self.delete(own);
         removed.map_err(|source| obstacle(source, &own.name))
     }
 
-    fn delete(&mut self, own: &OwnInterface) -> io::Result<()> {
+    fn delete(&mut self, own: &MacvlanInterface) -> io::Result<()> {
         let index = match netdevice::name_to_index(&self.socket, &own.name) {
             Err(Errno::NODEV) => return Ok(()),
             index => index?,

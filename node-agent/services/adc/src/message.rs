@@ -30,6 +30,9 @@ pub use lines::{LineError, LineReader};
 pub use proxy::{ProxyHeader, proxy_header};
 pub use redirect::{PROTOCOLS, Redirects, are_addresses};
 
+#[doc(hidden)]
+pub use self::LineBuilder as Line;
+
 /// A line without its `\n`, checked as a whole: UTF-8, header, escapes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message<'a> {
@@ -297,9 +300,9 @@ pub fn escape(value: &str) -> Cow<'_, str> {
 
 /// Builds one ADC line.
 #[derive(Debug, Clone)]
-pub struct Line(String);
+pub struct LineBuilder(String);
 
-impl Line {
+impl LineBuilder {
     /// Starts a line with its type, command and header, such as `"ISUP"` or `"BMSG AAAB"`.
     #[must_use]
     pub fn new(head: &str) -> Self {

@@ -10,9 +10,12 @@ use crate::message::{Cid, Sid};
 use crate::session::{Reach, Unproved};
 use crate::state::{Command, Front, LinkId};
 
+#[doc(hidden)]
+pub use self::PeerRequest as Question;
+
 /// A request to another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
+pub enum PeerRequest {
     /// Asks the leader to propose this command to the log.
     Order(Command),
     /// Checks that the other member's hub is running. The response is [`Reply::Here`].
@@ -77,7 +80,7 @@ pub struct Relayed {
     pub line: String,
 }
 
-/// The response to a [`Question`].
+/// The response to a [`PeerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// The command is applied. If it came from a front, this is the front's new state.
@@ -133,7 +136,7 @@ mod tests {
     /// The bytes that members of other versions read.
     #[test]
     fn golden_bytes() {
-        let question = Question::Relay {
+        let request = PeerRequest::Relay {
             epoch: 7,
             first: 300,
             seen: 2,
@@ -143,31 +146,31 @@ mod tests {
                 line: "x\n".to_owned(),
             }],
         };
-        let bytes = encode(&question);
+        let bytes = encode(&request);
         assert_eq!(bytes, [2, 7, 0xac, 2, 2, 1, 1, 2, 1, 2, b'x', b'\n']);
-        assert_eq!(decode::<Question>(&bytes), Ok(question));
-        assert_eq!(encode(&Question::Ping), [1]);
-        assert_eq!(encode(&Question::Order(Command::Expire)), [0, 3]);
+        assert_eq!(decode::<PeerRequest>(&bytes), Ok(request));
+        assert_eq!(encode(&PeerRequest::Ping), [1]);
+        assert_eq!(encode(&PeerRequest::Order(Command::Expire)), [0, 3]);
         assert_eq!(encode(&Reply::Ordered(None)), [0, 0]);
         assert_eq!(encode(&Reply::NotOrdered), [1]);
         assert_eq!(encode(&Reply::Here), [2]);
         assert_eq!(encode(&Reply::Relayed { next: 300 }), [3, 0xac, 2]);
-        let proof = Question::Prove(Proof {
+        let proof = PeerRequest::Prove(Proof {
             token: "T".to_owned(),
             address: IpAddr::from([192, 0, 2, 7]),
             udp_port: Some(5),
         });
         let bytes = encode(&proof);
         assert_eq!(bytes, [3, 1, b'T', 0, 192, 0, 2, 7, 1, 5]);
-        assert_eq!(decode::<Question>(&bytes), Ok(proof));
-        let release = Question::Release {
+        assert_eq!(decode::<PeerRequest>(&bytes), Ok(proof));
+        let release = PeerRequest::Release {
             sid: Sid::from_number(0),
             link: 300,
         };
         let bytes = encode(&release);
         assert_eq!(bytes, [4, 1, 0xac, 2]);
-        assert_eq!(decode::<Question>(&bytes), Ok(release));
-        let guess = Question::WrongPassword(Guess {
+        assert_eq!(decode::<PeerRequest>(&bytes), Ok(release));
+        let guess = PeerRequest::WrongPassword(Guess {
             address: IpAddr::from([192, 0, 2, 7]),
             cid: Cid([8; 24]),
             nick: "op".to_owned(),
@@ -175,7 +178,7 @@ mod tests {
         let bytes = encode(&guess);
         let expected = [&[5, 0, 192, 0, 2, 7][..], &[8; 24], &[2, b'o', b'p']].concat();
         assert_eq!(bytes, expected);
-        assert_eq!(decode::<Question>(&bytes), Ok(guess));
+        assert_eq!(decode::<PeerRequest>(&bytes), Ok(guess));
         assert_eq!(encode(&Reply::Proved(true)), [4, 1]);
         let banned = Err(Unproved::Banned {
             reason: "x".to_owned(),

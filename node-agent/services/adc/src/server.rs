@@ -2,17 +2,17 @@
 //! leader. No other part of the crate opens sockets.
 
 mod accept;
-mod conveyor;
+mod admin;
+mod backup;
+mod batcher;
 mod counters;
-mod desk;
 mod events;
 mod hub;
-mod keeper;
-mod link;
+mod peer_client;
 mod relays;
+mod render;
 mod roster;
 mod tls;
-mod words;
 mod worker;
 
 use std::net::SocketAddr;
@@ -23,18 +23,21 @@ use replication::{Replica, ServeError, Service, Shutdown};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
-pub use counters::{Metrics, Shown};
-pub use desk::{Desk, DeskError, Registration};
-pub use keeper::Keeper;
+pub use admin::{HubAdmin, HubAdminError, Registration};
+pub use backup::BackupKey;
+pub use counters::{Metrics, StatusCounters};
 pub use tls::Tls;
+// Former names, kept for existing callers.
+#[doc(hidden)]
+pub use {BackupKey as Keeper, HubAdmin as Desk, HubAdminError as DeskError, StatusCounters as Shown};
 
 use crate::session::Settings;
 use crate::state::{AdcState, BanTarget, Limits};
 use crate::vault::{KEY_BYTES, Vault};
 use accept::Acceptor;
 use counters::Counters;
-use link::Link;
-use worker::{Common, TO_HUB_MAX, WorkerHandle};
+use peer_client::PeerClient;
+use worker::{TO_HUB_MAX, WorkerHandle, WorkerShared};
 
 /// Maximum number of worker threads when their number is derived from the CPU count.
 const THREADS_MAX: usize = 8;
@@ -101,7 +104,7 @@ impl Service for Adc {
 
     async fn serve(options: Options, replica: Replica<AdcState>, until: Shutdown) -> Result<(), ServeError> {
         let counters = Arc::new(Counters::new(options.metrics.clone()));
-        let common = Arc::new(Common {
+        let common = Arc::new(WorkerShared {
             settings: Arc::new(options.settings.clone()),
             rules: worker::Rules {
                 line_bytes_max: options.line_bytes_max,
@@ -123,7 +126,7 @@ impl Service for Adc {
         let orders = workers.iter().map(|worker| worker.orders.clone()).collect();
         let acceptor = Acceptor::new(&options, replica.clone(), counters.clone(), orders, is_ready);
         let health = replica.health();
-        let (link, from_peers) = Link::new(replica.clone());
+        let (link, from_peers) = PeerClient::new(replica.clone());
         let parts = hub::Parts {
             replica,
             link,
@@ -169,7 +172,7 @@ pub fn detail(
     replica: &Replica<AdcState>,
     member_address: Option<SocketAddr>,
     tls: Option<&Tls>,
-    shown: &Shown,
+    shown: &StatusCounters,
 ) -> serde_json::Value {
     replica.local(|state| {
         serde_json::json!({

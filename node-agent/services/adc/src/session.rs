@@ -25,7 +25,7 @@ use std::time::Duration;
 use data_encoding::BASE32_NOPAD;
 use subtle::ConstantTimeEq;
 
-use crate::message::{Cid, Features, Header, Line, Message, Redirects, Salt, Sid, password_answer};
+use crate::message::{Cid, Features, Header, LineBuilder, Message, Redirects, Salt, Sid, password_answer};
 use crate::state::{Class, Departure, Refusal};
 
 pub use flood::{Bucket, Rate, Rates};
@@ -312,7 +312,7 @@ impl Session {
             Input::Line([]) => {}
             Input::Line(line) => self.line(now, line),
             Input::LineTooLong => {
-                self.send(Line::new("ISTA 140").arg("That line was too long, and was dropped"))
+                self.send(LineBuilder::new("ISTA 140").arg("That line was too long, and was dropped"))
             }
             Input::Sid(sid) => self.identify(sid, None),
             Input::SidForPinger(sid, census) => self.identify(sid, Some(census)),
@@ -331,7 +331,7 @@ impl Session {
         std::mem::take(&mut self.out)
     }
 
-    fn send(&mut self, line: Line) {
+    fn send(&mut self, line: LineBuilder) {
         self.out.push(Output::Send(line.end()));
     }
 
@@ -349,7 +349,7 @@ impl Session {
                     reason: "not ADC".to_owned(),
                 });
             } else if is_setup {
-                self.setup_error(Line::new("ISTA 140").arg("That line is not a valid ADC message"));
+                self.setup_error(LineBuilder::new("ISTA 140").arg("That line is not a valid ADC message"));
             }
             return;
         };
@@ -369,7 +369,7 @@ impl Session {
         }
     }
 
-    fn setup_error(&mut self, status: Line) {
+    fn setup_error(&mut self, status: LineBuilder) {
         self.errors += 1;
         if self.errors > SETUP_ERRORS_MAX {
             self.refuse_code(240, "Too many errors", None);
@@ -379,7 +379,7 @@ impl Session {
     }
 
     fn wrong_state(&mut self, message: &Message<'_>) {
-        let status = Line::new("ISTA 144")
+        let status = LineBuilder::new("ISTA 144")
             .arg("This command is not allowed at this stage of the login")
             .named("FC", message.fourcc());
         self.setup_error(status);
@@ -415,7 +415,7 @@ impl Session {
             return;
         };
         if let Some((password, salt)) = account {
-            self.send(Line::new("IGPA").arg(&BASE32_NOPAD.encode(&salt)));
+            self.send(LineBuilder::new("IGPA").arg(&BASE32_NOPAD.encode(&salt)));
             self.phase = Phase::Verify {
                 login,
                 password,
@@ -469,7 +469,7 @@ impl Session {
         self.phase = Phase::Normal { class };
         let settings = self.settings.clone();
         for line in settings.motd.lines() {
-            self.send(Line::new("IMSG").arg(line));
+            self.send(LineBuilder::new("IMSG").arg(line));
         }
         if self.has_menus && class >= Class::Operator {
             bot::menus().into_iter().for_each(|menu| self.send(menu));

@@ -10,6 +10,7 @@
 
 mod claims;
 mod command;
+mod describe;
 mod effects;
 mod orders;
 mod persons;
@@ -18,7 +19,6 @@ mod redirects;
 mod rights;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -30,7 +30,9 @@ pub use claims::{Claim, Refusal, merged_inf};
 pub use command::{Command, Event, Front, Limits, Outcome};
 pub use effects::{Departure, Effect, EffectsGone, LinkId};
 pub use orders::{AuditEntry, Order, OrderError, Ordered};
-pub use records::{Account, Ban, BanTarget, Class, Home, Mute, Said, SealedPassword, User};
+#[doc(hidden)]
+pub use records::ChatLine as Said;
+pub use records::{Account, Ban, BanTarget, ChatLine, Class, Home, Mute, SealedPassword, User};
 
 use crate::message::{Cid, Sid, SidBlock, fold_nick};
 use effects::Effects;
@@ -61,7 +63,7 @@ pub struct AdcState {
     last_ban: u64,
     mutes: BTreeMap<String, Mute>,
     topic: Option<Arc<str>>,
-    history: VecDeque<Said>,
+    history: VecDeque<ChatLine>,
     audit: VecDeque<AuditEntry>,
     /// Derived from `users`, as are `by_cid` and `orphans`: not in snapshots.
     by_nick: BTreeMap<String, Sid>,
@@ -84,7 +86,7 @@ struct Snapshot {
     last_ban: u64,
     mutes: BTreeMap<String, Mute>,
     topic: Option<Arc<str>>,
-    history: VecDeque<Said>,
+    history: VecDeque<ChatLine>,
     audit: VecDeque<AuditEntry>,
     effects: u64,
 }
@@ -185,7 +187,7 @@ impl AdcState {
     }
 
     /// The last lines of chat, oldest first.
-    pub fn history(&self) -> impl ExactSizeIterator<Item = &Said> + DoubleEndedIterator {
+    pub fn history(&self) -> impl ExactSizeIterator<Item = &ChatLine> + DoubleEndedIterator {
         self.history.iter()
     }
 
@@ -340,7 +342,7 @@ impl AdcState {
         if self.mutes.contains_key(&user.folded_nick) {
             return;
         }
-        let said = Said {
+        let said = ChatLine {
             number: self.effects.next(),
             unix_ms: at.unix_ms,
             sid,
@@ -430,7 +432,7 @@ impl State for AdcState {
     }
 
     fn describe(command: &Command) -> Words {
-        words::describe(command)
+        describe::describe(command)
     }
 
     fn snapshot(&self) -> Vec<u8> {

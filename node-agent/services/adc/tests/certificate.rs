@@ -21,7 +21,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use uuid::Uuid;
 
 /// Timeout of every wait. It is generous enough for any machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn settings() -> Settings {
     let rate = Rate {
@@ -38,7 +38,7 @@ fn settings() -> Settings {
         users_max: 10,
         about: About::default(),
         hybrid: None,
-        setup_max: PATIENCE,
+        setup_max: TIMEOUT,
         share_bytes_min: 0,
         slots_min: 0,
         hubs_max: 10,
@@ -74,8 +74,8 @@ fn options(socket: std::net::TcpListener, tls: Tls) -> Options {
         connections_per_address_max: 0,
         line_bytes_max: 1 << 16,
         send_queue_bytes_max: 1 << 20,
-        slow_reader_max: PATIENCE,
-        keep_alive: PATIENCE,
+        slow_reader_max: TIMEOUT,
+        keep_alive: TIMEOUT,
         history_lines_on_join: 0,
         password_key: None,
         proxies: Vec::new(),
@@ -127,7 +127,7 @@ impl User {
             .with_no_client_auth();
         let name = ServerName::try_from("hub.test").unwrap();
         let mut stream = TcpStream::connect(hub)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let mut connection = ClientConnection::new(config.into(), name).unwrap();
         connection.complete_io(&mut stream)?;
         Ok(Self(StreamOwned::new(connection, stream)))
@@ -152,12 +152,12 @@ async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let waited = tokio::time::timeout(PATIENCE, waiting).await;
-    waited.unwrap_or_else(|_| panic!("{what} did not happen within {PATIENCE:?}"));
+    let waited = tokio::time::timeout(TIMEOUT, waiting).await;
+    waited.unwrap_or_else(|_| panic!("{what} did not happen within {TIMEOUT:?}"));
 }
 
 #[tokio::test]
-async fn renewed_certificate_is_for_new_users_and_a_broken_one_for_nobody() {
+async fn renewed_certificate_serves_new_users_and_a_broken_one_is_ignored() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let first = renew(directory);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use adc::server::{Desk, DeskError, Registration};
+use adc::server::{HubAdmin, HubAdminError, Registration};
 use adc::session::bot::read_ban_target;
 use adc::state::{Class, Order};
 use anyhow::{Context as _, anyhow};
@@ -30,7 +30,7 @@ const CLASSES: &str = "a class is registered, operator or owner";
 const BY_FILE: &str = "the file of registered users";
 
 /// The hub as the admin port sees it.
-pub(super) struct Adapter(pub(super) Desk);
+pub(super) struct Adapter(pub(super) HubAdmin);
 
 impl HubDesk for Adapter {
     fn users(&self) -> Vec<HubUser> {
@@ -155,11 +155,11 @@ fn class_of(name: &str) -> Option<Class> {
     class.filter(|class| *class > Class::Guest)
 }
 
-fn failed(error: DeskError) -> HubError {
+fn failed(error: HubAdminError) -> HubError {
     match error {
-        DeskError::NotLeader { leader } => HubError::NotLeader { leader },
-        DeskError::Refused(_) | DeskError::Invalid(_) => HubError::Refused(error.to_string()),
-        DeskError::Unavailable(_) => HubError::Unavailable(error.to_string()),
+        HubAdminError::NotLeader { leader } => HubError::NotLeader { leader },
+        HubAdminError::Refused(_) | HubAdminError::Invalid(_) => HubError::Refused(error.to_string()),
+        HubAdminError::Unavailable(_) => HubError::Unavailable(error.to_string()),
     }
 }
 
@@ -175,7 +175,7 @@ struct Listed {
 /// Keeps the hub's registered users the same as those of `file` while this member leads. Never returns. Sends
 /// `may_open` once the users are registered: a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
-    desk: Desk,
+    desk: HubAdmin,
     health: Health,
     file: Option<PathBuf>,
     may_open: oneshot::Sender<()>,
@@ -254,12 +254,12 @@ pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
 
 /// Registers the users of the file, and removes those that were registered from it and are not in it. Returns
 /// the nicks that the hub refused, each with the reason.
-async fn bring(desk: &Desk, users: &[Registration]) -> Result<Vec<String>, DeskError> {
+async fn bring(desk: &HubAdmin, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
     let mut refused = Vec::new();
     for user in users.iter().filter(|user| !desk.is_listed(user)) {
         match desk.order(BY_FILE, desk.listing(user)?).await {
             Ok(_) => {}
-            Err(DeskError::Refused(reason)) => refused.push(format!("{}: {reason}", user.nick)),
+            Err(HubAdminError::Refused(reason)) => refused.push(format!("{}: {reason}", user.nick)),
             Err(error) => return Err(error),
         }
     }

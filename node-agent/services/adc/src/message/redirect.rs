@@ -1,6 +1,6 @@
 //! Redirects to other hubs (ADC-EXT, RDEX).
 
-use super::{Line, feature_list, fields};
+use super::{LineBuilder, feature_list, fields};
 
 /// The protocols that this hub redirects to, as bits of `RP`: ADC, ADC over TLS, NMDC.
 pub const PROTOCOLS: u8 = 7;
@@ -56,7 +56,7 @@ impl Redirects {
     /// Adds to a `QUI` those addresses of a comma-separated list that the client supports. Every client gets the first
     /// one in `RD`. Clients with `RP` also get the others in `RX`, and `PT1` if the redirect is permanent.
     #[must_use]
-    pub fn name(self, quit: Line, list: &str, is_for_good: bool) -> Line {
+    pub fn name(self, quit: LineBuilder, list: &str, is_for_good: bool) -> LineBuilder {
         let mut followed = self.followed(list);
         let Some(first) = followed.next() else {
             return quit;
@@ -107,7 +107,7 @@ mod tests {
 
     fn quit(inf: &str, list: &str, is_for_good: bool) -> String {
         Redirects::of(inf)
-            .name(Line::new("IQUI AAAB"), list, is_for_good)
+            .name(LineBuilder::new("IQUI AAAB"), list, is_for_good)
             .end()
     }
 

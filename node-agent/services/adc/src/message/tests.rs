@@ -89,7 +89,7 @@ fn a_pid_proves_its_cid_and_never_shows() {
 }
 
 #[test]
-fn passwords_are_answered_by_tiger_of_password_and_salt() {
+fn challenge_response_is_tiger_of_password_and_salt() {
     // From libgcrypt's TIGER1 of "secret" and 24 zero bytes.
     let salt = [0; SALT_BYTES];
     assert_eq!(
@@ -124,7 +124,7 @@ fn nicks_are_compared_composed_and_folded() {
 }
 
 #[test]
-fn sids_skip_nobody_and_roll_over() {
+fn sids_skip_zero_and_roll_over() {
     assert_eq!(Sid::from_number(0).to_string(), "AAAB");
     assert_eq!(Sid::from_number(u64::from(Sid::COUNT) - 2).to_string(), "7777");
     assert_eq!(Sid::from_number(u64::from(Sid::COUNT) - 1).to_string(), "AAAB");
@@ -173,7 +173,7 @@ proptest! {
         values in proptest::collection::vec(".{0,40}", 1..6),
     ) {
         let sid = Sid::from_number(number);
-        let mut line = Line::new(&format!("BMSG {sid}"));
+        let mut line = LineBuilder::new(&format!("BMSG {sid}"));
         for value in &values {
             line = line.arg(value);
         }

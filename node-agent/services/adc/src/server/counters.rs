@@ -122,9 +122,9 @@ impl Counters {
 
 /// The counters that the status of a running member shows.
 #[derive(Debug, Clone)]
-pub struct Shown(Metrics);
+pub struct StatusCounters(Metrics);
 
-impl Shown {
+impl StatusCounters {
     /// Shows these counters.
     #[must_use]
     pub const fn new(metrics: Metrics) -> Self {

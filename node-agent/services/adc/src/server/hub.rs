@@ -3,14 +3,14 @@
 
 mod bot;
 mod clients;
-mod duties;
-mod guesses;
 mod hybrid;
-mod letters;
+mod maintenance;
+mod notify;
+mod offline;
 mod passwords;
 mod rights;
 mod takeover;
-mod tell;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,17 +24,17 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 
 use super::Counters;
-use super::conveyor::{Carried, Conveyor, Opened};
+use super::batcher::{BatchResponse, EventBatcher, FrontChange};
 use super::events::{ToHub, ToWorker};
-use super::link::{Asked, FromPeers, Incoming, Link, News};
-use super::relays::{Passed, Relays};
+use super::peer_client::{FromPeers, Incoming, PeerClient, PeerNotice, ValidationRequest};
+use super::relays::{RelayResult, Relays};
 use super::roster::Roster;
 use super::worker::WorkerHandle;
 use crate::message::{Sid, SidBlock};
 use crate::session::Settings;
 use crate::state::{AdcState, Claim, Event, Limits, LinkId};
 use crate::vault::Vault;
-use duties::Duties;
+use maintenance::Maintenance;
 
 /// Interval of the hub task's periodic work.
 const TICK: Duration = Duration::from_millis(50);
@@ -51,7 +51,7 @@ const BORROW_BELOW: u64 = 512;
 /// Dependencies of the hub task.
 pub(super) struct Parts {
     pub(super) replica: Replica<AdcState>,
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<PeerClient>,
     pub(super) from_peers: FromPeers,
     pub(super) workers: Vec<WorkerHandle>,
     pub(super) from_workers: mpsc::Receiver<Vec<ToHub>>,
@@ -92,7 +92,7 @@ pub(super) struct Hub {
     /// Broadcast lines that have not been passed to the worker threads yet.
     lines: BytesMut,
     lines_count: u32,
-    conveyor: Conveyor,
+    batcher: EventBatcher,
     relays: Relays,
     /// Relayed lines from other members, held until this member's users know their senders.
     held: Vec<Incoming>,
@@ -100,11 +100,11 @@ pub(super) struct Hub {
     is_borrowing: bool,
     waiting_for_sid: VecDeque<LinkId>,
     orphans: clients::Orphans,
-    duties: Duties,
-    seconds: hybrid::Seconds,
+    maintenance: Maintenance,
+    seconds: hybrid::SecondAddresses,
     rights: rights::Rights,
-    guesses: guesses::Guesses,
-    letters: letters::Letters,
+    throttle: throttle::LoginThrottle,
+    letters: offline::OfflineMessages,
     /// Users who were notified that their chat lines wait for a quorum.
     waiting: BTreeSet<Sid>,
     heal_at: Instant,
@@ -121,12 +121,12 @@ pub(super) struct Hub {
 
 /// Channels to the hub task, other than that from the worker threads.
 struct Results {
-    carried: mpsc::Receiver<Carried>,
-    passed: mpsc::Receiver<Passed>,
+    responses: mpsc::Receiver<BatchResponse>,
+    passed: mpsc::Receiver<RelayResult>,
     pulses: mpsc::Receiver<(NodeId, bool)>,
     incoming: mpsc::Receiver<Incoming>,
-    proofs: mpsc::Receiver<Asked>,
-    news: mpsc::Receiver<News>,
+    proofs: mpsc::Receiver<ValidationRequest>,
+    news: mpsc::Receiver<PeerNotice>,
     proved: mpsc::Receiver<hybrid::Proved>,
 }
 
@@ -147,9 +147,9 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         tokio::select! {
             Some(batch) = from_workers.recv() => hub.hear(batch),
             _ = applied.changed() => {}
-            Some(result) = results.carried.recv() => hub.carried(result),
+            Some(result) = results.responses.recv() => hub.responses(result),
             Some(result) = results.passed.recv() => hub.relays.passed(result),
-            Some(result) = results.pulses.recv() => hub.duties.pulse(result),
+            Some(result) = results.pulses.recv() => hub.maintenance.pulse(result),
             Some(lines) = results.incoming.recv() => hub.held.push(lines),
             Some(proved) = results.proved.recv() => hub.proved(proved),
             // Sending fails if the peer has stopped waiting.
@@ -166,12 +166,12 @@ pub(super) async fn run(parts: Parts, until: &Shutdown) {
         while let Ok(batch) = from_workers.try_recv() {
             hub.hear(batch);
         }
-        hub.go_on().await;
+        hub.advance().await;
         // Once ready, the hub keeps accepting clients even if the leader wrongly declares its front lost.
         let is_ready = drained.is_none() && (*hub.ready.borrow() || hub.is_open_here());
         hub.ready
             .send_if_modified(|ready| std::mem::replace(ready, is_ready) != is_ready);
-        let is_quiet = hub.conveyor.is_empty() && hub.counters.connections() == 0;
+        let is_quiet = hub.batcher.is_empty() && hub.counters.connections() == 0;
         if drained.is_some_and(|until| is_quiet || until <= Instant::now()) {
             return;
         }
@@ -190,10 +190,10 @@ impl Hub {
     fn new(parts: Parts) -> (Self, mpsc::Receiver<Vec<ToHub>>, Results) {
         let (me, epoch) = (parts.replica.id(), rand::random());
         let (link, limits, tasks) = (parts.link, parts.limits, parts.tasks);
-        let (conveyor, carried) = Conveyor::new(link.clone(), me, epoch, limits, tasks.clone());
+        let (batcher, responses) = EventBatcher::new(link.clone(), me, epoch, limits, tasks.clone());
         let (relays, passed) = Relays::new(link.clone(), me, epoch, tasks.clone());
-        let (seconds, proved) = hybrid::Seconds::new(link.clone(), tasks.clone());
-        let (duties, pulses) = Duties::new(link, me, limits, tasks);
+        let (seconds, proved) = hybrid::SecondAddresses::new(link.clone(), tasks.clone());
+        let (maintenance, pulses) = Maintenance::new(link, me, limits, tasks);
         let hub = Self {
             replica: parts.replica,
             me,
@@ -203,18 +203,18 @@ impl Hub {
             cursor: 0,
             lines: BytesMut::new(),
             lines_count: 0,
-            conveyor,
+            batcher,
             relays,
             held: Vec::new(),
             sids: VecDeque::new(),
             is_borrowing: false,
             waiting_for_sid: VecDeque::new(),
             orphans: clients::Orphans::default(),
-            duties,
+            maintenance,
             seconds,
             rights: rights::Rights::default(),
-            guesses: guesses::Guesses::default(),
-            letters: letters::Letters::default(),
+            throttle: throttle::LoginThrottle::default(),
+            letters: offline::OfflineMessages::default(),
             waiting: BTreeSet::new(),
             heal_at: Instant::now(),
             limits,
@@ -227,7 +227,7 @@ impl Hub {
             ready: parts.ready,
         };
         let results = Results {
-            carried,
+            responses,
             passed,
             pulses,
             incoming: parts.from_peers.lines,
@@ -239,15 +239,15 @@ impl Hub {
     }
 
     /// Handles a notification from another member.
-    fn learn(&mut self, news: News) {
+    fn learn(&mut self, news: PeerNotice) {
         match news {
-            News::Released(sid, link) => self.release(sid, link),
-            News::WrongPassword(guess) => self.guesses.count(Instant::now(), &guess),
+            PeerNotice::Released(sid, link) => self.release(sid, link),
+            PeerNotice::WrongPassword(guess) => self.throttle.count(Instant::now(), &guess),
         }
     }
 
     /// Runs after every event: sends new effects to the users, and starts queued batches and relays.
-    async fn go_on(&mut self) {
+    async fn advance(&mut self) {
         self.tell();
         self.follow_accounts();
         let relays = &mut self.relays;
@@ -255,10 +255,10 @@ impl Hub {
         for relayed in undelivered {
             self.deliver(relayed);
         }
-        self.deliver_letters();
+        self.deliver_offline_messages();
         self.prove_early();
         self.deliver_held();
-        self.conveyor.start();
+        self.batcher.start();
         self.relays.start(self.cursor);
         self.flush().await;
     }
@@ -266,8 +266,8 @@ impl Hub {
     /// Whether the front is open in this member's own copy of the directory too. Only then does that copy list the
     /// users from before a restart as orphans, so that returning clients get their old SIDs.
     fn is_open_here(&self) -> bool {
-        let here = |state: &AdcState| self.conveyor.is_open_in(state.front(self.me));
-        self.conveyor.is_open() && self.replica.local(here)
+        let here = |state: &AdcState| self.batcher.is_open_in(state.front(self.me));
+        self.batcher.is_open() && self.replica.local(here)
     }
 
     fn users(&self) -> usize {
@@ -325,11 +325,11 @@ impl Hub {
         }
     }
 
-    fn carried(&mut self, carried: Carried) {
-        if self.conveyor.carried(carried) == Opened::Anew {
+    fn responses(&mut self, responses: BatchResponse) {
+        if self.batcher.responses(responses) == FrontChange::Reopened {
             info!(front = self.me, "this member accepts users");
             let claims = self.claims_of_users();
-            self.conveyor.put_first(claims);
+            self.batcher.put_first(claims);
             self.borrow();
         }
     }
@@ -338,7 +338,7 @@ impl Hub {
         let left: u64 = self.sids.iter().map(|block| u64::from(block.count)).sum();
         if left < BORROW_BELOW && !self.is_borrowing {
             self.is_borrowing = true;
-            self.conveyor.put(Event::Borrow { count: BORROW });
+            self.batcher.put(Event::Borrow { count: BORROW });
         }
     }
 
@@ -358,9 +358,9 @@ impl Hub {
         self.check_front();
         self.claim_again();
         self.tend_passwords();
-        self.explain_silence();
+        self.notify_no_quorum();
         let fronts: Vec<_> = self.replica.local(|state| state.fronts().collect());
-        self.duties.tick(&self.replica, &fronts);
+        self.maintenance.tick(&self.replica, &fronts);
         self.counters.set_users(self.roster.len(), self.users());
     }
 
@@ -373,7 +373,7 @@ impl Hub {
         }
         for (_, client) in std::mem::take(&mut self.clients) {
             if let Client::User { sid } = client {
-                self.conveyor.put(Event::Release { sid });
+                self.batcher.put(Event::Release { sid });
             }
         }
     }

@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use super::link::{Incoming, Link};
+use super::peer_client::{Incoming, PeerClient};
 use crate::message::Sid;
-use crate::peer::{Question, Relayed};
+use crate::peer::{PeerRequest, Relayed};
 use crate::session::Reach;
 use crate::state::Front;
 
@@ -26,17 +26,17 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The result of a batch: the member, and the next sequence number that it expects; `None` if it did not respond.
-pub(super) type Passed = (NodeId, Option<u64>);
+pub(super) type RelayResult = (NodeId, Option<u64>);
 
 /// Lines to the other members, and from them.
 pub(super) struct Relays {
-    link: Arc<Link>,
+    link: Arc<PeerClient>,
     me: NodeId,
     epoch: u64,
     queues: Queues,
     /// For each other member: its epoch, and the next sequence number expected from it.
     expected: BTreeMap<NodeId, (u64, u64)>,
-    passed: mpsc::Sender<Passed>,
+    passed: mpsc::Sender<RelayResult>,
     tasks: TaskTracker,
 }
 
@@ -65,11 +65,11 @@ struct Outgoing {
 impl Relays {
     /// Creates the relays without any peers, and the channel for their responses.
     pub(super) fn new(
-        link: Arc<Link>,
+        link: Arc<PeerClient>,
         me: NodeId,
         epoch: u64,
         tasks: TaskTracker,
-    ) -> (Self, mpsc::Receiver<Passed>) {
+    ) -> (Self, mpsc::Receiver<RelayResult>) {
         // Each member has at most one batch in flight.
         let (passed, results) = mpsc::channel(64);
         let relays = Self {
@@ -124,7 +124,7 @@ impl Relays {
             }
             peer.retry_at = None;
             peer.is_busy = true;
-            let question = Question::Relay {
+            let request = PeerRequest::Relay {
                 epoch: self.epoch,
                 first: peer.first,
                 seen,
@@ -133,7 +133,7 @@ impl Relays {
             };
             let (link, passed, id) = (self.link.clone(), self.passed.clone(), *id);
             self.tasks.spawn(async move {
-                let next = link.relay(id, &question).await;
+                let next = link.relay(id, &request).await;
                 // Fails when the service has ended.
                 passed.send((id, next)).await.ok();
             });
@@ -141,7 +141,7 @@ impl Relays {
     }
 
     /// Handles the result of a batch: removes the delivered lines from the queue.
-    pub(super) fn passed(&mut self, (peer, next): Passed) {
+    pub(super) fn passed(&mut self, (peer, next): RelayResult) {
         let Some(peer) = self.queues.peers.get_mut(&peer) else {
             return;
         };
@@ -185,7 +185,7 @@ impl Queues {
                 ..Outgoing::default()
             });
             if peer.epoch != front.epoch || (front.lost && peer.is_open) {
-                peer.take_letters(&mut undelivered);
+                peer.take_direct_lines(&mut undelivered);
             }
             if peer.epoch != front.epoch {
                 peer.epoch = front.epoch;
@@ -199,7 +199,7 @@ impl Queues {
             let forgotten = |id: &NodeId| fronts.clone().all(|(front, _)| front != *id);
             for (_, mut peer) in self.peers.extract_if(.., |id, _| forgotten(id)) {
                 self.spent = self.spent.max(peer.end());
-                peer.take_letters(&mut undelivered);
+                peer.take_direct_lines(&mut undelivered);
             }
         }
         undelivered
@@ -224,7 +224,7 @@ impl Outgoing {
 
     /// Removes the direct lines from the queue. Empty placeholders stay, so that the other lines keep their sequence
     /// numbers.
-    fn take_letters(&mut self, letters: &mut Vec<Relayed>) {
+    fn take_direct_lines(&mut self, letters: &mut Vec<Relayed>) {
         for line in &mut self.lines {
             if matches!(line.reach, Reach::One(to) if to != Sid::NOBODY) {
                 let nothing = Relayed {

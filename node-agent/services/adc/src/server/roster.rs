@@ -155,17 +155,17 @@ impl Roster {
     pub(super) fn packed_list_without(&mut self, own: Sid) -> Option<PackedList> {
         let users = &self.users;
         let own_segment = users.get(&own).map(|entry| entry.segment);
-        let mut pieces = Vec::with_capacity(self.segments.len());
+        let mut chunks = Vec::with_capacity(self.segments.len());
         for (number, segment) in self.segments.iter_mut().enumerate() {
             if own_segment != Some(number) && !segment.sids.is_empty() {
                 let ready = segment
                     .ready
                     .get_or_insert_with(|| Ready::of(&segment.sids, users));
                 let packed = ready.packed.get_or_insert_with(|| Packed::new(&ready.lines));
-                pieces.push(packed.clone());
+                chunks.push(packed.clone());
             }
         }
-        if pieces.iter().map(Packed::length).sum::<usize>() < PACKED_BYTES_MIN {
+        if chunks.iter().map(Packed::length).sum::<usize>() < PACKED_BYTES_MIN {
             return None;
         }
         let rest = own_segment.and_then(|segment| self.segments[segment].ready.as_ref());
@@ -176,7 +176,7 @@ impl Roster {
             _ => return None,
         };
         Some(PackedList {
-            stream: packed::stream(pieces.iter()),
+            stream: packed::stream(chunks.iter()),
             rest,
         })
     }

@@ -1,7 +1,7 @@
 //! A worker thread: it owns the sockets and sessions of its connections, and knows nothing of other members.
 //!
 //! Each iteration first handles all pending input, then writes once to each user that has output. Broadcast lines may
-//! be delayed briefly to coalesce them: see [`Round`].
+//! be delayed briefly to coalesce them: see [`BroadcastPacer`].
 
 mod connection;
 mod pending;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::accept::Accepted;
 use super::events::{Admitted, ToHub, ToWorker};
 use super::{Counters, Tls};
-use crate::message::{Line, Sid};
+use crate::message::{LineBuilder, Sid};
 use crate::session::{Input, Settings};
 use crate::state::{BanTarget, Departure, LinkId};
 pub(super) use connection::Rules;
@@ -40,7 +40,7 @@ const BACKLOG_MAX: usize = 16_384;
 const REST_DIVISOR: u32 = 2;
 const REST_MAX: Duration = Duration::from_millis(10);
 /// After a broadcast that took less than this, the next one may start at once.
-const ROUND_MIN: Duration = Duration::from_millis(1);
+const BROADCAST_MIN: Duration = Duration::from_millis(1);
 /// Limit on the bytes of direct lines in all queues of a worker, or two full queues if that is more. Unlike broadcast
 /// lines they are not shared, so each slow reader could otherwise hold `sendQueueBytesMax` of its own.
 const UNSHARED_BYTES_MAX: usize = 32 << 20;
@@ -49,7 +49,7 @@ const TICK: Duration = Duration::from_millis(500);
 
 /// Settings and counters shared by all connections of a member.
 #[derive(Debug)]
-pub(super) struct Common {
+pub(super) struct WorkerShared {
     pub(super) settings: Arc<Settings>,
     pub(super) rules: Rules,
     pub(super) tls: Option<Tls>,
@@ -58,7 +58,7 @@ pub(super) struct Common {
     pub(super) counters: Arc<Counters>,
 }
 
-impl Common {
+impl WorkerShared {
     /// Whether this is the address of a load balancer.
     fn is_proxy(&self, address: IpAddr) -> bool {
         self.proxies.iter().any(|network| network.holds(address))
@@ -76,7 +76,7 @@ pub(super) struct WorkerHandle {
 impl WorkerHandle {
     pub(super) fn start(
         number: usize,
-        common: Arc<Common>,
+        common: Arc<WorkerShared>,
         to_hub: mpsc::Sender<Vec<ToHub>>,
     ) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -103,13 +103,13 @@ impl WorkerHandle {
 /// broadcast therefore starts after a pause of half the last one's duration, and includes the lines that arrived
 /// meanwhile ([`Pending`]). A small hub never pauses.
 #[derive(Default)]
-struct Round {
+struct BroadcastPacer {
     links: Vec<LinkId>,
     /// When the next broadcast may start; at once if `None`.
     due: Option<Instant>,
 }
 
-impl Round {
+impl BroadcastPacer {
     fn is_due(&self) -> bool {
         self.due.is_none_or(|due| due <= Instant::now())
     }
@@ -117,17 +117,17 @@ impl Round {
     /// Records a broadcast that started at `since` and has just ended.
     fn took(&mut self, since: Instant) {
         let (now, took) = (Instant::now(), since.elapsed());
-        self.due = (took >= ROUND_MIN).then(|| now + (took / REST_DIVISOR).min(REST_MAX));
+        self.due = (took >= BROADCAST_MIN).then(|| now + (took / REST_DIVISOR).min(REST_MAX));
     }
 }
 
 struct Worker {
-    common: Arc<Common>,
+    common: Arc<WorkerShared>,
     connections: BTreeMap<LinkId, Box<Connection>>,
     /// Connections to write to in this iteration.
     dirty: Vec<LinkId>,
     /// Connections to write to in the next broadcast.
-    round: Round,
+    broadcast: BroadcastPacer,
     /// Broadcast lines that are not in the users' queues yet.
     pending: Pending,
     /// Requests that wait for the hub.
@@ -145,12 +145,12 @@ struct Worker {
 }
 
 impl Worker {
-    fn new(common: Arc<Common>, to_hub: mpsc::Sender<Vec<ToHub>>, sockets: Sockets) -> Self {
+    fn new(common: Arc<WorkerShared>, to_hub: mpsc::Sender<Vec<ToHub>>, sockets: Sockets) -> Self {
         Self {
             common,
             connections: BTreeMap::new(),
             dirty: Vec::new(),
-            round: Round::default(),
+            broadcast: BroadcastPacer::default(),
             pending: Pending::default(),
             backlog: Vec::new(),
             to_hub,
@@ -184,7 +184,7 @@ impl Worker {
                     Err(_) => return,
                 },
                 _ = tick.tick() => self.tick(),
-                () = rest(self.round.due), if self.has_round() => {}
+                () = rest(self.broadcast.due), if self.has_broadcast() => {}
             }
             while let Ok(orders) = from_hub.try_recv() {
                 self.obey(orders);
@@ -337,8 +337,8 @@ impl Worker {
     }
 
     /// Whether broadcast lines wait to be written.
-    const fn has_round(&self) -> bool {
-        !self.round.links.is_empty() || !self.pending.is_empty()
+    const fn has_broadcast(&self) -> bool {
+        !self.broadcast.links.is_empty() || !self.pending.is_empty()
     }
 
     /// Appends the pending broadcast lines to the queues of all users.
@@ -350,7 +350,7 @@ impl Worker {
         for connection in self.connections.values_mut() {
             if connection.is_user() {
                 connection.hub_sends(lines.clone());
-                connection.mark_for_round(&mut self.round.links);
+                connection.mark_for_broadcast(&mut self.broadcast.links);
                 users += 1;
             }
         }
@@ -386,7 +386,7 @@ impl Worker {
         for (link, connection) in &mut self.connections {
             if !connection.is_closing() {
                 let sid = connection.sid().unwrap_or(Sid::NOBODY);
-                let quit = Line::new(&format!("IQUI {sid}"))
+                let quit = LineBuilder::new(&format!("IQUI {sid}"))
                     .named("MS", "The hub moves: you are connected again in a moment")
                     .named("TL", 1 + link % (spread_s + 1));
                 connection.sends(quit.end().into());
@@ -403,13 +403,13 @@ impl Worker {
         for link in std::mem::take(&mut self.dirty) {
             self.write(link, limit);
         }
-        if self.has_round() && self.round.is_due() {
+        if self.has_broadcast() && self.broadcast.is_due() {
             self.hand_out();
             let since = Instant::now();
-            for link in std::mem::take(&mut self.round.links) {
+            for link in std::mem::take(&mut self.broadcast.links) {
                 self.write(link, limit);
             }
-            self.round.took(since);
+            self.broadcast.took(since);
         }
         // The check visits all connections, so run it only when enough bytes have been queued.
         if self.unchecked_bytes > UNSHARED_BYTES_MAX / 8 {

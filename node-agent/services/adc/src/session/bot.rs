@@ -1,15 +1,15 @@
 //! Parses hub commands in the main chat, such as `+help` and `+kick NICK reason`. Other users never see them.
 
-mod slip;
 mod target;
 mod time;
+mod typo;
 
-use crate::message::{Line, escape};
+use crate::message::{LineBuilder, escape};
 use crate::state::{Class, Order};
 
-pub use slip::{gives_password, is_command};
 pub use target::{ban_target, read_ban_target};
 pub use time::parse_duration;
+pub use typo::{gives_password, is_command};
 
 /// A parsed hub command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,10 +125,10 @@ const MENUS: [(&str, &str); 5] = [
 const MENU_ON_USERS: u8 = 2;
 
 /// The lines that add the menus to a client.
-pub(super) fn menus() -> Vec<Line> {
+pub(super) fn menus() -> Vec<LineBuilder> {
     let line = |(name, command): &(&str, &str)| {
         let sent = format!("BMSG %[mySID] {}\n", escape(command));
-        Line::new("ICMD")
+        LineBuilder::new("ICMD")
             .arg(name)
             .named("CT", MENU_ON_USERS)
             .named("TT", sent)
@@ -179,8 +179,8 @@ pub fn help_with(class: Class, offers: Offers) -> String {
 /// # Errors
 /// A message for the user, when the command is unknown or incomplete.
 pub fn parse(text: &str) -> Result<Request, String> {
-    let (command, rest) = take(slip::visible(text))?;
-    let command = slip::corrected(&command);
+    let (command, rest) = take(typo::visible(text))?;
+    let command = typo::corrected(&command);
     let usage = || format!("The command is not complete: {}", usage(&command));
     let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     match command.as_str() {
@@ -273,7 +273,7 @@ fn about(command: &str, who: String, rest: &str) -> Result<Option<Request>, Stri
         }
         _ => {
             let (class, password) = take(rest)?;
-            let Some(class) = slip::class_named(&class).filter(|_| !password.is_empty()) else {
+            let Some(class) = typo::class_named(&class).filter(|_| !password.is_empty()) else {
                 return Ok(None);
             };
             return Ok(Some(Request::RegisterOther {

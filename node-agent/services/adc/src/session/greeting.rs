@@ -1,7 +1,7 @@
 //! The state PROTOCOL: the feature negotiation between client and hub (ADC 1.0.3, SUP, SID; ADC-EXT, PING, RDEX).
 
 use super::{Census, Output, Phase, Session, Settings};
-use crate::message::{Header, Line, Message, PROTOCOLS, Sid};
+use crate::message::{Header, LineBuilder, Message, PROTOCOLS, Sid};
 
 /// Maximum size of a client's `SUP` features, in bytes. A longer list is treated as empty.
 const OFFER_BYTES_MAX: usize = 256;
@@ -23,7 +23,7 @@ impl Session {
         let has = |names: &[&str]| offer.iter().any(|feature| names.contains(feature));
         if !has(&["BASE", "BAS0"]) {
             let text = "This hub needs BASE";
-            let status = Line::new("ISTA 245").arg(text).named("FC", "BASE");
+            let status = LineBuilder::new("ISTA 245").arg(text).named("FC", "BASE");
             self.refuse(status, text, Some(-1));
         } else if !has(&["TIGR"]) {
             self.refuse_code(
@@ -52,10 +52,10 @@ impl Session {
         // The hub does not announce ZLIF: then it would have to take compressed lines. It sends them to
         // clients that announce ZLIF.
         let hybrid = self.settings.hybrid.map_or("", |_| "ADHBRI");
-        self.send(Line::new("ISUP ADBASE ADTIGR ADUCM0 ADUCMD ADPING").raw(hybrid));
-        self.send(Line::new("ISID").arg(&sid.to_string()));
+        self.send(LineBuilder::new("ISUP ADBASE ADTIGR ADUCM0 ADUCMD ADPING").raw(hybrid));
+        self.send(LineBuilder::new("ISID").arg(&sid.to_string()));
         let settings = self.settings.clone();
-        let info = Line::new("IINF CT32")
+        let info = LineBuilder::new("IINF CT32")
             .named("NI", &settings.name)
             .named("DE", &settings.description)
             .named("AP", "Quorate")
@@ -69,7 +69,7 @@ impl Session {
 }
 
 /// The hub's `INF` with what pingers ask for.
-fn for_pinger(info: Line, settings: &Settings, census: Census) -> Line {
+fn for_pinger(info: LineBuilder, settings: &Settings, census: Census) -> LineBuilder {
     let about = &settings.about;
     let texts = [
         ("HH", &about.address),

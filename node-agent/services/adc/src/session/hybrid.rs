@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::refusal::Banned;
 use super::{Origin, Output, Phase, Session};
-use crate::message::{Line, Message, feature_list, fields};
+use crate::message::{LineBuilder, Message, feature_list, fields};
 use crate::state::Departure;
 
 /// The hub's addresses at which clients prove their second address.
@@ -37,7 +37,7 @@ impl Hybrid {
             IpAddr::V4(_) => ('6', self.ipv6.into()),
             IpAddr::V6(_) => ('4', self.ipv4.into()),
         };
-        Line::new("ITCP")
+        LineBuilder::new("ITCP")
             .named(&format!("I{family}"), address)
             .named(&format!("P{family}"), self.port)
             .named("TO", token)
@@ -97,8 +97,10 @@ impl Session {
             return;
         }
         self.send(match result {
-            Ok(()) => Line::new("ISTA 000").arg("Your address is proved"),
-            Err(Unproved::Unknown) => Line::new("ISTA 240").arg("This token is not valid for this address"),
+            Ok(()) => LineBuilder::new("ISTA 000").arg("Your address is proved"),
+            Err(Unproved::Unknown) => {
+                LineBuilder::new("ISTA 240").arg("This token is not valid for this address")
+            }
             Err(Unproved::Banned { reason, left_s }) => Banned::new(&reason, left_s).status,
         });
         self.close(Departure::Left);

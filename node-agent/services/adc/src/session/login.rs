@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use super::{Origin, Settings, hybrid};
 use crate::message::{
-    Cid, Header, Line, Message, NickError, Pid, Sid, Tag, check_nick, feature_list, fields, is_hubs_to_say,
-    tag, unescape, without_tags,
+    Cid, Header, LineBuilder, Message, NickError, Pid, Sid, Tag, check_nick, feature_list, fields,
+    is_hubs_to_say, tag, unescape, without_tags,
 };
 use crate::state::INF_BYTES_MAX;
 
@@ -63,8 +63,8 @@ impl LoginError {
         }
     }
 
-    pub(super) fn status(self) -> Line {
-        let status = |code: u16| Line::new(&format!("ISTA {code}")).arg(self.text());
+    pub(super) fn status(self) -> LineBuilder {
+        let status = |code: u16| LineBuilder::new(&format!("ISTA {code}")).arg(self.text());
         match self {
             Self::NotOwnSid | Self::TooLong => status(240),
             Self::Missing(field) => status(243).named("FM", field),

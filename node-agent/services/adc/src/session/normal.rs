@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::flood::Verdict;
 use super::{Output, Reach, Session, bot, login};
-use crate::message::{Header, Line, Message, Sid, unescape, without_tags};
+use crate::message::{Header, LineBuilder, Message, Sid, unescape, without_tags};
 use crate::state::{Class, Departure};
 
 /// Commands that only the hub sends, or that only the hub receives: never relayed.
@@ -72,7 +72,7 @@ impl Session {
             Verdict::Pass => true,
             Verdict::First => {
                 let text = format!("You {what} too much: some of it is dropped");
-                self.send(Line::new("ISTA 110").arg(&text));
+                self.send(LineBuilder::new("ISTA 110").arg(&text));
                 false
             }
             Verdict::Again => false,
@@ -85,7 +85,7 @@ impl Session {
                 let gives_up = |name| message.params().any(|param| param == name);
                 if gives_up("RMBASE") || gives_up("RMTIGR") {
                     let text = "This hub needs BASE and TIGR";
-                    let status = Line::new("ISTA 245").arg(text).named("FC", "BASE");
+                    let status = LineBuilder::new("ISTA 245").arg(text).named("FC", "BASE");
                     self.refuse(status, text, None);
                 }
             }
@@ -93,7 +93,11 @@ impl Session {
             b"ZON" => {
                 // Compressed bytes would follow, not lines.
                 let text = "This hub compresses what it sends, and takes nothing compressed";
-                self.refuse(Line::new("ISTA 244").arg(text).named("FC", "HZON"), text, None);
+                self.refuse(
+                    LineBuilder::new("ISTA 244").arg(text).named("FC", "HZON"),
+                    text,
+                    None,
+                );
             }
             b"GET" | b"SND" => {
                 // `FC` names the missing feature (ADC 1.0.3, STA 45). Only filters belong to a feature; for
@@ -101,10 +105,10 @@ impl Session {
                 let is_filter = message.params().next() == Some("blom");
                 let missing = if is_filter { "BLOM" } else { message.fourcc() };
                 let text = "This hub keeps no filters of hashes, and no files";
-                self.send(Line::new("ISTA 145").arg(text).named("FC", missing));
+                self.send(LineBuilder::new("ISTA 145").arg(text).named("FC", missing));
             }
             b"PAS" => {
-                let status = Line::new("ISTA 144").arg("No password was requested");
+                let status = LineBuilder::new("ISTA 144").arg("No password was requested");
                 self.send(status.named("FC", "HPAS"));
             }
             // A status message needs no response. Unknown commands are ignored.
@@ -184,7 +188,7 @@ impl Session {
     }
 
     fn tell(&mut self, text: &str) {
-        self.send(Line::new("IMSG").arg(text));
+        self.send(LineBuilder::new("IMSG").arg(text));
     }
 
     /// Whether a search is long enough. Very short searches match everything and load every client.
@@ -200,7 +204,7 @@ impl Session {
             return true;
         }
         let text = format!("Search for at least {least} characters");
-        self.send(Line::new("ISTA 110").arg(&text));
+        self.send(LineBuilder::new("ISTA 110").arg(&text));
         false
     }
 }

@@ -1,7 +1,7 @@
 //! Ends sessions that the hub refuses: with a status, and a `QUI` that says whether and when to come back.
 
 use super::{Phase, Session};
-use crate::message::{Line, Sid};
+use crate::message::{LineBuilder, Sid};
 use crate::state::{Departure, Refusal};
 
 /// Seconds after which a client may try a full hub again, as in uhub.
@@ -41,8 +41,8 @@ impl Session {
     }
 
     /// Ends the session with a status, and a `QUI` that says after how many seconds to come back (-1: never).
-    pub(super) fn refuse(&mut self, status: Line, text: &str, retry_s: Option<i64>) {
-        let mut quit = Line::new(&format!("IQUI {}", self.sid)).named("MS", text);
+    pub(super) fn refuse(&mut self, status: LineBuilder, text: &str, retry_s: Option<i64>) {
+        let mut quit = LineBuilder::new(&format!("IQUI {}", self.sid)).named("MS", text);
         if let Some(retry) = retry_s {
             quit = quit.named("TL", retry);
         }
@@ -54,7 +54,7 @@ impl Session {
     }
 
     pub(super) fn refuse_code(&mut self, code: u16, text: &str, retry_s: Option<i64>) {
-        self.refuse(Line::new(&format!("ISTA {code}")).arg(text), text, retry_s);
+        self.refuse(LineBuilder::new(&format!("ISTA {code}")).arg(text), text, retry_s);
     }
 
     pub(super) fn timed_out(&mut self) {
@@ -73,8 +73,8 @@ impl Session {
 
     fn refuse_full(&mut self) {
         let text = "The hub is full";
-        self.send(Line::new("ISTA 211").arg(text));
-        let quit = Line::new(&format!("IQUI {}", self.sid))
+        self.send(LineBuilder::new("ISTA 211").arg(text));
+        let quit = LineBuilder::new(&format!("IQUI {}", self.sid))
             .named("MS", text)
             .named("TL", FULL_RETRY_S);
         self.send(match &self.settings.redirect_when_full {
@@ -113,7 +113,7 @@ impl Session {
 
 /// The refusal for a banned client.
 pub(super) struct Banned {
-    pub(super) status: Line,
+    pub(super) status: LineBuilder,
     text: String,
     /// After how many seconds the client may come back (-1: never).
     retry_s: i64,
@@ -124,10 +124,13 @@ impl Banned {
     pub(super) fn new(reason: &str, left_s: Option<u64>) -> Self {
         let text = format!("You are banned: {reason}");
         let (status, retry_s) = match left_s {
-            None => (Line::new("ISTA 231").arg(&text), -1),
+            None => (LineBuilder::new("ISTA 231").arg(&text), -1),
             Some(left) => {
                 let retry_s = i64::try_from(left).unwrap_or(i64::MAX);
-                (Line::new("ISTA 232").arg(&text).named("TL", retry_s), retry_s)
+                (
+                    LineBuilder::new("ISTA 232").arg(&text).named("TL", retry_s),
+                    retry_s,
+                )
             }
         };
         Self {

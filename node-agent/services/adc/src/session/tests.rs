@@ -415,7 +415,7 @@ fn only_the_hub_says_who_is_what() {
 }
 
 #[test]
-fn what_looks_like_a_command_reaches_nobody_else() {
+fn what_looks_like_a_command_reaches_no_other_user() {
     for line in [
         "BMSG AAAB +kick\\sbob",
         "BMSG AAAB !reg\\scarol\\soperator\\sHunter2",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{Refusal, Said};
+use super::{ChatLine, Refusal};
 use crate::message::{Sid, SidBlock};
 
 /// Id of a connection, unique within one epoch of its front.
@@ -68,7 +68,7 @@ pub enum Effect {
         changes: Arc<str>,
     },
     /// A user said something in the main chat.
-    Said(Said),
+    Said(ChatLine),
     /// A user is gone.
     Left {
         /// The SID that the user had.
@@ -195,7 +195,7 @@ impl Effects {
 /// The length of an effect's client-controlled text, in bytes.
 fn text_bytes(effect: &Effect) -> usize {
     match effect {
-        Effect::Said(Said { text, .. })
+        Effect::Said(ChatLine { text, .. })
         | Effect::Joined { inf: text, .. }
         | Effect::Updated { changes: text, .. }
         | Effect::Returned {

@@ -263,7 +263,7 @@ pub struct Mute {
 
 /// A line of the main chat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Said {
+pub struct ChatLine {
     /// The number of the [`super::Effect`] that told users this line.
     pub number: u64,
     /// When it was said, in milliseconds since the Unix epoch.

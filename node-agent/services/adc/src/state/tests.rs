@@ -600,7 +600,7 @@ fn a_ban_of_a_nick_is_a_ban_of_the_person() {
 }
 
 #[test]
-fn an_address_is_banned_with_the_person_where_nobody_else_is_hit() {
+fn an_unshared_address_is_banned_with_the_person() {
     let covered = |address: &str, neighbour: &str, for_ms| {
         let mut log = Log::new();
         for (number, nick, address) in [(0, "pest", address), (1, "ann", neighbour)] {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::super::events::ToWorker;
-use super::super::words;
+use super::super::render;
 use super::{Client, Hub};
 use crate::date::utc;
 use crate::message::Sid;
@@ -30,7 +30,7 @@ impl Hub {
 
     fn put_orders(&mut self, sid: Sid, orders: Vec<Order>) {
         for order in orders {
-            self.conveyor.put(Event::Order { sid, order });
+            self.batcher.put(Event::Order { sid, order });
         }
     }
 
@@ -73,7 +73,7 @@ impl Hub {
                     self.rights.is_told(sid);
                     self.rights.knows(link, password.clone());
                     let order = Order::Register { password };
-                    return self.conveyor.put(Event::Order { sid, order });
+                    return self.batcher.put(Event::Order { sid, order });
                 }
                 Err(error) => error.to_owned(),
             },
@@ -91,7 +91,7 @@ impl Hub {
                         class,
                         password,
                     };
-                    return self.conveyor.put(Event::Order { sid, order });
+                    return self.batcher.put(Event::Order { sid, order });
                 }
                 Err(error) => error.to_owned(),
             },
@@ -161,7 +161,7 @@ impl Hub {
         self.replica.local(|state| {
             let newest = state.history().next_back().map(|said| said.number);
             if self.history.0 != newest {
-                let lines: String = state.history().map(words::remembered).collect();
+                let lines: String = state.history().map(render::history_line).collect();
                 self.history = (newest, Bytes::from(lines));
             }
         });

@@ -48,7 +48,7 @@ impl Hub {
             _ => None,
         };
         if speaker.is_none_or(|sid| self.may_speak(sid)) {
-            self.conveyor.put(event);
+            self.batcher.put(event);
         }
     }
 
@@ -118,7 +118,7 @@ impl Hub {
     }
 
     fn claim(&mut self, link: LinkId, login: Login) {
-        if let Some(prompt) = self.guesses.ends(link) {
+        if let Some(prompt) = self.throttle.ends(link) {
             self.rights.knows(link, prompt.password);
         }
         if let (Some(features), true) = (login.second, self.settings.hybrid.is_some()) {
@@ -169,7 +169,7 @@ impl Hub {
             },
             None => {}
         }
-        self.conveyor.put(Event::Claim(claim));
+        self.batcher.put(Event::Claim(claim));
     }
 
     fn refuse(&mut self, link: LinkId, refusal: Refusal) {
@@ -209,7 +209,7 @@ impl Hub {
             let holder = state.user_by_cid(&claim.cid);
             holder.and_then(|holder| holder.home.front())
         });
-        front.is_none_or(|front| front != self.me && !self.duties.is_surely_there(front))
+        front.is_none_or(|front| front != self.me && !self.maintenance.is_surely_there(front))
     }
 
     pub(super) fn claim_again(&mut self) {
@@ -228,12 +228,12 @@ impl Hub {
     }
 
     fn ended(&mut self, link: LinkId, departure: Departure) {
-        self.guesses.ends(link);
+        self.throttle.ends(link);
         match self.clients.get_mut(&link) {
             Some(Client::User { sid }) => {
                 let sid = *sid;
                 self.clients.remove(&link);
-                self.conveyor.put(Event::Leave { sid, departure });
+                self.batcher.put(Event::Leave { sid, departure });
             }
             Some(Client::Claiming {
                 is_gone, again_at, ..
@@ -251,7 +251,7 @@ impl Hub {
     pub(super) fn cut(&mut self, link: LinkId, sid: Sid) {
         self.clients.remove(&link);
         self.seal();
-        let lines = super::super::words::last_words(sid, "", &Departure::Moved, None, 0).into();
+        let lines = super::super::render::last_words(sid, "", &Departure::Moved, None, 0).into();
         self.order(link, ToWorker::Close { link, lines });
     }
 
@@ -323,7 +323,7 @@ impl Hub {
             _ => Some(relayed),
         };
         if let Some(relayed) = refused {
-            self.keep_letter(to, relayed.line);
+            self.queue_offline_message(to, relayed.line);
         }
     }
 

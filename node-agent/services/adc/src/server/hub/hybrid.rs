@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use super::super::events::ToWorker;
-use super::super::link::Link;
+use super::super::peer_client::PeerClient;
 use super::super::roster;
 use super::{Client, Hub};
 use crate::message::Sid;
@@ -37,8 +37,8 @@ const EARLY_COUNT_MAX: usize = 64;
 pub(super) type Proved = (LinkId, Result<(), Unproved>);
 
 /// Local users that may validate a second IP address, and pending validations.
-pub(super) struct Seconds {
-    link: Arc<Link>,
+pub(super) struct SecondAddresses {
+    link: Arc<PeerClient>,
     /// Key of this member's tokens, random in each process.
     secret: [u8; 32],
     waiting: BTreeMap<LinkId, Waiting>,
@@ -65,8 +65,8 @@ struct Waiting {
     since: Instant,
 }
 
-impl Seconds {
-    pub(super) fn new(link: Arc<Link>, tasks: TaskTracker) -> (Self, mpsc::Receiver<Proved>) {
+impl SecondAddresses {
+    pub(super) fn new(link: Arc<PeerClient>, tasks: TaskTracker) -> (Self, mpsc::Receiver<Proved>) {
         let (proved, results) = mpsc::channel(ASKED_MAX);
         let seconds = Self {
             link,
@@ -188,7 +188,7 @@ impl Hub {
         let inf = self.roster.get(sid).map(|entry| entry.inf.clone());
         let inf = inf.unwrap_or_default();
         let fields = second_fields(proof, &features.unwrap_or_default(), &inf);
-        self.conveyor.put(Event::Update { sid, fields });
+        self.batcher.put(Event::Update { sid, fields });
         let now = self.replica.unix_ms();
         let banned = self.replica.local(|state| {
             let ban = state.ban_of_second(now, sid, proof.address)?;

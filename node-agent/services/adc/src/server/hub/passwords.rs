@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::super::events::ToWorker;
 use super::Hub;
-use super::guesses::Prompt;
+use super::throttle::Prompt;
 use crate::message::{Cid, Sid, fields, look_of};
-use crate::peer::{Guess, Question};
+use crate::peer::{Guess, PeerRequest};
 use crate::session::Barred;
 use crate::state::{BanTarget, Command, LinkId, Order, folded};
 
@@ -38,7 +38,7 @@ impl Hub {
             guess: Guess { address, cid, nick },
             password,
         };
-        match self.guesses.want(Instant::now(), link, prompt) {
+        match self.throttle.want(Instant::now(), link, prompt) {
             Ok(Some(prompt)) => self.ask_for_password(link, prompt),
             Ok(None) => {}
             Err(wait) => {
@@ -51,8 +51,8 @@ impl Hub {
 
     /// Records a wrong password, which delays the client's next attempts on all members.
     pub(super) fn wrong_password(&mut self, link: LinkId) {
-        if let Some(guess) = self.guesses.wrong(Instant::now(), link) {
-            self.duties.tell_all(&Question::WrongPassword(guess));
+        if let Some(guess) = self.throttle.wrong(Instant::now(), link) {
+            self.maintenance.tell_all(&PeerRequest::WrongPassword(guess));
         }
     }
 
@@ -63,7 +63,7 @@ impl Hub {
                 .replica
                 .local(|state| state.user(sid).map(|user| (user.folded_nick.clone(), user.cid)));
             if let Some((nick, cid)) = user {
-                self.guesses.has_nick(nick, cid);
+                self.throttle.has_nick(nick, cid);
             }
         }
     }
@@ -71,10 +71,10 @@ impl Hub {
     /// Sends the challenges whose delay has passed, and reports wrong passwords.
     pub(super) fn tend_passwords(&mut self) {
         let now = Instant::now();
-        while let Some((link, prompt)) = self.guesses.due(now) {
+        while let Some((link, prompt)) = self.throttle.due(now) {
             self.ask_for_password(link, prompt);
         }
-        if let Some((count, last)) = self.guesses.report(now) {
+        if let Some((count, last)) = self.throttle.report(now) {
             self.report_guesses(count, &last);
         }
     }
@@ -87,7 +87,7 @@ impl Hub {
             tracing::warn!("cannot decrypt a password: is passwordKeyFile the same on every member?");
             random_text()
         });
-        self.guesses.asks(link, prompt);
+        self.throttle.asks(link, prompt);
         let account = Some((password, rand::random()));
         self.order(link, ToWorker::Account { link, account });
     }
@@ -112,7 +112,7 @@ impl Hub {
             },
             limits: self.limits,
         };
-        self.duties.report(command);
+        self.maintenance.report(command);
     }
 }
 

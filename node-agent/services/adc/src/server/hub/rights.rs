@@ -77,7 +77,7 @@ impl Hub {
             self.say_to(sid, LOST);
             self.cut(link, sid);
             let departure = Departure::Moved;
-            self.conveyor.put(Event::Leave { sid, departure });
+            self.batcher.put(Event::Leave { sid, departure });
         }
         let known = std::mem::take(&mut self.rights.told);
         for (sid, class) in to_come {

@@ -3,8 +3,8 @@
 
 use super::super::events::ToWorker;
 use super::{Client, Hub};
-use crate::message::{Line, Sid};
-use crate::peer::Question;
+use crate::message::{LineBuilder, Sid};
+use crate::peer::PeerRequest;
 use crate::state::{AdcState, Claim, Class, Event, LinkId, folded};
 
 /// The message for the old connection, in case it is still alive.
@@ -24,7 +24,7 @@ impl Hub {
         if front == self.me {
             self.release(sid, link);
         } else {
-            self.duties.tell(front, Question::Release { sid, link });
+            self.maintenance.tell(front, PeerRequest::Release { sid, link });
         }
         true
     }
@@ -49,11 +49,11 @@ impl Hub {
         self.clients.remove(&link);
         self.seal();
         // `TL-1` tells the old client not to reconnect: two clients with one identity would replace each other forever.
-        let quit = Line::new(&format!("IQUI {sid}"))
+        let quit = LineBuilder::new(&format!("IQUI {sid}"))
             .named("MS", REPLACED)
             .named("TL", -1);
         let lines = quit.end().into();
         self.order(link, ToWorker::Close { link, lines });
-        self.conveyor.put(Event::Release { sid });
+        self.batcher.put(Event::Release { sid });
     }
 }

@@ -98,12 +98,12 @@ impl Packed {
 }
 
 /// Builds the zlib stream of these chunks, with `IZOF` as its last line.
-pub(super) fn stream<'a>(pieces: impl Iterator<Item = &'a Packed>) -> Vec<Bytes> {
+pub(super) fn stream<'a>(chunks: impl Iterator<Item = &'a Packed>) -> Vec<Bytes> {
     let mut stream = vec![Bytes::from_static(HEAD)];
     let mut checksum = Checksum::EMPTY;
-    for piece in pieces {
-        checksum = checksum.then(piece.checksum, piece.length);
-        stream.push(piece.deflated.clone());
+    for chunk in chunks {
+        checksum = checksum.then(chunk.checksum, chunk.length);
+        stream.push(chunk.deflated.clone());
     }
     checksum = checksum.then(Checksum::of(LAST_LINE), LAST_LINE.len());
     let mut end = BytesMut::from(LAST_HEAD);
@@ -150,14 +150,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_in_any_order_are_one_stream(
-            pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..6),
+        fn chunks_in_any_order_are_one_stream(
+            chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..6),
             rest in prop::collection::vec(any::<u8>(), 0..20),
         ) {
-            let packed: Vec<Packed> = pieces.iter().map(|piece| Packed::new(piece)).collect();
+            let packed: Vec<Packed> = chunks.iter().map(|chunk| Packed::new(chunk)).collect();
             let whole = stream(packed.iter()).concat();
             let sent = [whole.clone(), rest].concat();
-            let plain = [&pieces.concat()[..], LAST_LINE].concat();
+            let plain = [&chunks.concat()[..], LAST_LINE].concat();
             prop_assert_eq!(unpacked(&sent), (plain, whole.len()));
         }
     }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::socket::{self, News, Sockets};
+use super::socket::{self, Readiness, Sockets};
 use super::wire::Wire;
-use super::{Admitted, Common};
+use super::{Admitted, WorkerShared};
 use crate::message::{LineReader, ProxyHeader, Sid, feature_list, proxy_header, swap_shared_sids, swap_sids};
 use crate::peer::Proof;
 use crate::server::Tls;
@@ -54,7 +54,7 @@ pub(super) struct Connection {
     /// Whether the connection is queued for a write in this iteration of the worker.
     is_marked: bool,
     /// Whether the connection is queued for the next broadcast.
-    is_in_round: bool,
+    is_in_broadcast: bool,
     rules: Rules,
     started: Instant,
     session: Session,
@@ -88,7 +88,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn open(accepted: Accepted, common: &Common, sockets: &Sockets) -> io::Result<Self> {
+    pub(super) fn open(accepted: Accepted, common: &WorkerShared, sockets: &Sockets) -> io::Result<Self> {
         let (link, address) = (accepted.link, accepted.address);
         socket::prepare(&accepted.stream, common.rules.keep_alive)?;
         sockets.add(link, &accepted.stream)?;
@@ -100,7 +100,7 @@ impl Connection {
             ends: false,
             may_read: true,
             is_marked: false,
-            is_in_round: false,
+            is_in_broadcast: false,
             rules: common.rules,
             started: now,
             session: Session::new(common.settings.clone(), Origin { address }),
@@ -191,20 +191,20 @@ impl Connection {
     }
 
     /// Queues the connection for the next broadcast, unless it is queued for any write already.
-    pub(super) fn mark_for_round(&mut self, links: &mut Vec<LinkId>) {
-        if !self.is_marked && !std::mem::replace(&mut self.is_in_round, true) {
+    pub(super) fn mark_for_broadcast(&mut self, links: &mut Vec<LinkId>) {
+        if !self.is_marked && !std::mem::replace(&mut self.is_in_broadcast, true) {
             links.push(self.link);
         }
     }
 
     /// Records an epoll event. Returns whether a blocked socket has become writable.
-    pub(super) fn hear(&mut self, news: News) -> bool {
+    pub(super) fn hear(&mut self, news: Readiness) -> bool {
         self.is_readable |= news.is_readable;
         self.ends |= news.ends;
         let may_write = news.is_writable && self.blocked.take().is_some();
         if may_write {
             // Fails when the client is gone. Reading will say so.
-            socket::set_patience(&self.stream, self.rules.keep_alive).ok();
+            socket::set_user_timeout(&self.stream, self.rules.keep_alive).ok();
         }
         may_write
     }
@@ -344,8 +344,8 @@ impl Connection {
             // copy of the lines.
             Some(packed) if !self.wire.is_tls() && self.alias.is_none() => {
                 self.sends(Bytes::from_static(b"IZON\n"));
-                for piece in packed.stream {
-                    self.sends(piece);
+                for chunk in packed.stream {
+                    self.sends(chunk);
                 }
                 self.packed_until = self.sent_bytes + self.queued_bytes as u64;
                 for lines in packed.rest {

@@ -9,7 +9,7 @@ const PENDING_BYTES_MAX: usize = 64 << 10;
 /// Broadcast lines, in order.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     bytes: usize,
     count: u64,
 }
@@ -19,18 +19,18 @@ impl Pending {
     pub(super) fn add(&mut self, lines: Bytes, count: u32) -> bool {
         self.bytes += lines.len();
         self.count += u64::from(count);
-        self.pieces.push(lines);
+        self.chunks.push(lines);
         self.bytes >= PENDING_BYTES_MAX
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        self.chunks.is_empty()
     }
 
     /// Takes all lines as one chunk, with their count.
     pub(super) fn take(&mut self) -> Option<(Bytes, u64)> {
-        let Self { pieces, count, .. } = std::mem::take(self);
-        match &pieces[..] {
+        let Self { chunks, count, .. } = std::mem::take(self);
+        match &chunks[..] {
             [] => None,
             [one] => Some((one.clone(), count)),
             several => Some((several.concat().into(), count)),
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_becomes_one_piece_in_its_order() {
+    fn pending_lines_become_one_chunk_in_order() {
         let mut pending = Pending::default();
         assert!(pending.take().is_none() && pending.is_empty());
         let one = Bytes::from_static(b"BMSG AAAB a\n");

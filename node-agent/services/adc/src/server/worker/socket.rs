@@ -20,7 +20,7 @@ const READ_BYTES: usize = 16 << 10;
 /// Maximum number of events per `epoll_wait` call.
 const EVENTS_MAX: usize = 1024;
 /// Maximum number of chunks in one vectored write.
-const PIECES_MAX: usize = 64;
+const CHUNKS_MAX: usize = 64;
 
 /// The dead-connection timeout is divided into this many intervals. The first TCP keep-alive probe is sent after three
 /// of them, and another after each further one.
@@ -28,7 +28,7 @@ const PROBES: u32 = 9;
 
 /// An epoll event for one socket.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct News {
+pub(super) struct Readiness {
     pub(super) link: LinkId,
     pub(super) is_readable: bool,
     pub(super) is_writable: bool,
@@ -73,7 +73,7 @@ impl Sockets {
     }
 
     /// Returns the pending events without blocking, and whether there may be more.
-    pub(super) fn news(&self) -> (Vec<News>, bool) {
+    pub(super) fn news(&self) -> (Vec<Readiness>, bool) {
         let mut events = Vec::with_capacity(EVENTS_MAX);
         let at_once = Timespec {
             tv_sec: 0,
@@ -86,7 +86,7 @@ impl Sockets {
         let news = |event: &epoll::Event| {
             // The structure is packed, so its fields are copied before they are used.
             let (flags, data) = (event.flags, event.data);
-            News {
+            Readiness {
                 link: data.u64(),
                 is_readable: flags.intersects(epoll::EventFlags::IN | end),
                 is_writable: flags.intersects(epoll::EventFlags::OUT | end),
@@ -117,7 +117,7 @@ pub(super) fn prepare(stream: &TcpStream, gone_after: Duration) -> io::Result<()
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&keep_alive)?;
     socket.set_tcp_nodelay(true)?;
-    set_patience(stream, gone_after)
+    set_user_timeout(stream, gone_after)
 }
 
 /// Sets how long sent bytes may stay unacknowledged, or wait for room at the other end, before the kernel
@@ -125,7 +125,7 @@ pub(super) fn prepare(stream: &TcpStream, gone_after: Duration) -> io::Result<()
 ///
 /// # Errors
 /// When the other end is gone already.
-pub(super) fn set_patience(stream: &TcpStream, gone_after: Duration) -> io::Result<()> {
+pub(super) fn set_user_timeout(stream: &TcpStream, gone_after: Duration) -> io::Result<()> {
     SockRef::from(stream).set_tcp_user_timeout(Some(gone_after))
 }
 
@@ -137,16 +137,16 @@ pub(super) fn write<'a>(
     mut stream: &TcpStream,
     waiting: impl Iterator<Item = &'a Bytes>,
 ) -> io::Result<usize> {
-    let mut pieces = [IoSlice::new(&[]); PIECES_MAX];
+    let mut chunks = [IoSlice::new(&[]); CHUNKS_MAX];
     let mut used = 0;
-    for (piece, bytes) in pieces.iter_mut().zip(waiting) {
-        *piece = IoSlice::new(bytes);
+    for (chunk, bytes) in chunks.iter_mut().zip(waiting) {
+        *chunk = IoSlice::new(bytes);
         used += 1;
     }
     loop {
-        let written = match &pieces[..used] {
-            [piece] => stream.write(piece),
-            pieces => stream.write_vectored(pieces),
+        let written = match &chunks[..used] {
+            [chunk] => stream.write(chunk),
+            chunks => stream.write_vectored(chunks),
         };
         match written {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}

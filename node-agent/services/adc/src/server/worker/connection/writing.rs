@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::super::socket;
 use super::Connection;
-use crate::message::{Line, Sid};
+use crate::message::{LineBuilder, Sid};
 use crate::server::events::ToHub;
 use crate::state::Departure;
 
@@ -25,7 +25,7 @@ impl Connection {
     /// Writes what waits, as far as the socket takes it. Returns whether the connection lives.
     pub(in crate::server::worker) fn write(&mut self) -> bool {
         self.is_marked = false;
-        self.is_in_round = false;
+        self.is_in_broadcast = false;
         if self.blocked.is_some() {
             return true;
         }
@@ -41,7 +41,7 @@ impl Connection {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.blocked = Some(Instant::now());
                     // A client that does not read is still alive, so the timeout for slow readers applies.
-                    socket::set_patience(&self.stream, self.rules.slow_reader_max).ok();
+                    socket::set_user_timeout(&self.stream, self.rules.slow_reader_max).ok();
                     return true;
                 }
                 Err(_) => return false,
@@ -132,7 +132,7 @@ impl Connection {
         }
         self.queued_bytes = self.queue.iter().map(Bytes::len).sum();
         let sid = self.session.sid().unwrap_or(Sid::NOBODY);
-        let quit = Line::new(&format!("IQUI {sid}"))
+        let quit = LineBuilder::new(&format!("IQUI {sid}"))
             .named("MS", text)
             .named("TL", SLOW_RETRY_S);
         if !is_packed {

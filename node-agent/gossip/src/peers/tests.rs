@@ -6,7 +6,7 @@ use rand::seq::index;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::driver::LOOK_EVERY;
+use crate::driver::REFRESH_EVERY;
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -17,9 +17,9 @@ fn id(name: &str, generation: u64, port: u16) -> ChitchatId {
 }
 
 /// Feeds in a digest entry from an unknown sender. Returns whether the member was accepted.
-fn mention(sightings: &mut Sightings, id: &ChitchatId, heartbeat: u64, now: Duration) -> bool {
-    let mention = Mention::new(Who::Id(id.clone()), heartbeat);
-    sightings.mention(Token::UNKNOWN, &mention, now).is_some()
+fn mention(peers: &mut PeerTable, id: &ChitchatId, heartbeat: u64, now: Duration) -> bool {
+    let mention = DigestEntry::new(MemberRef::Id(id.clone()), heartbeat);
+    peers.mention(Token::UNKNOWN, &mention, now).is_some()
 }
 
 /// Simulates the gossip of chitchat and the driver in virtual time. Every datagram carries heartbeats.
@@ -29,7 +29,7 @@ struct Group {
     events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
     /// Number of events so far.
     count: u64,
-    members: Vec<Talker>,
+    members: Vec<SimulatedMember>,
 }
 
 struct Link {
@@ -39,7 +39,7 @@ struct Link {
     pauses: bool,
 }
 
-struct Talker {
+struct SimulatedMember {
     heartbeats: Vec<u64>,
     arrivals: Vec<Option<Arrivals>>,
     paused_until: Duration,
@@ -69,7 +69,7 @@ const GOOD: Link = Link {
 
 impl Group {
     fn new(members: usize, link: Link, seed: u64) -> Self {
-        let member = |_| Talker {
+        let member = |_| SimulatedMember {
             heartbeats: vec![0; members],
             arrivals: (0..members).map(|_| None).collect(),
             paused_until: Duration::ZERO,
@@ -140,19 +140,19 @@ impl Group {
     }
 
     fn look(&mut self, who: usize, now: Duration) {
-        self.at(now + LOOK_EVERY, Event::Look(who));
+        self.at(now + REFRESH_EVERY, Event::Look(who));
         let member = &mut self.members[who];
         let mut silent = Vec::new();
         for (other, arrivals) in member.arrivals.iter().enumerate() {
             let Some(arrivals) = arrivals else { continue };
             let silence = now - arrivals.last();
             member.suspicion = member.suspicion.max(arrivals.phi(now));
-            if silence > ASKED_AFTER {
+            if silence > PROBE_AFTER {
                 silent.push((Reverse(silence), other));
             }
         }
         silent.sort_unstable();
-        for (_, other) in silent.into_iter().take(ASKED_MAX) {
+        for (_, other) in silent.into_iter().take(PROBES_MAX) {
             self.send(who, other, true, now);
         }
     }
@@ -182,7 +182,7 @@ impl Group {
     }
 }
 
-impl Talker {
+impl SimulatedMember {
     fn learn(&mut self, heartbeats: &[u64], own: usize, now: Duration) {
         for (member, heartbeat) in heartbeats.iter().enumerate() {
             if member == own || *heartbeat <= self.heartbeats[member] {
@@ -241,56 +241,56 @@ fn a_dead_member_is_suspected_well_within_two_seconds() {
 #[test]
 fn a_member_is_alive_when_its_heartbeat_grows() {
     let (own, other) = (id("a", 1, 1), id("b", 1, 2));
-    let mut sightings = Sightings::new(own);
-    let life = |sightings: &Sightings, now| sightings.seen[&other].life(now);
+    let mut peers = PeerTable::new(own);
+    let life = |peers: &PeerTable, now| peers.seen[&other].life(now);
 
     // A member that has just started also learns of members that died recently.
-    assert!(mention(&mut sightings, &other, 70, ms(0)));
-    assert_eq!(life(&sightings, ms(10)), Life::Unproven);
-    mention(&mut sightings, &other, 70, ms(500));
-    assert_eq!(life(&sightings, ms(510)), Life::Unproven);
-    assert_eq!(life(&sightings, ms(5_000)), Life::Down);
+    assert!(mention(&mut peers, &other, 70, ms(0)));
+    assert_eq!(life(&peers, ms(10)), Liveness::Unproven);
+    mention(&mut peers, &other, 70, ms(500));
+    assert_eq!(life(&peers, ms(510)), Liveness::Unproven);
+    assert_eq!(life(&peers, ms(5_000)), Liveness::Down);
 
-    mention(&mut sightings, &other, 71, ms(6_000));
-    assert_eq!(life(&sightings, ms(6_100)), Life::Alive);
+    mention(&mut peers, &other, 71, ms(6_000));
+    assert_eq!(life(&peers, ms(6_100)), Liveness::Alive);
     // A replayed old heartbeat changes nothing.
-    mention(&mut sightings, &other, 70, ms(7_900));
-    assert_eq!(life(&sightings, ms(8_000)), Life::Suspected);
-    assert_eq!(life(&sightings, ms(11_000)), Life::Down);
+    mention(&mut peers, &other, 70, ms(7_900));
+    assert_eq!(life(&peers, ms(8_000)), Liveness::Suspected);
+    assert_eq!(life(&peers, ms(11_000)), Liveness::Down);
 }
 
 #[test]
 fn a_token_stands_for_a_member_that_is_known_for_some_time() {
     let (own, other) = (id("a", 1, 1), id("b", 1, 2));
-    let mut sightings = Sightings::new(own.clone());
-    assert!(mention(&mut sightings, &other, 1, ms(5_000)));
-    let settled = |id, now| sightings.settled(id, now).is_some();
+    let mut peers = PeerTable::new(own.clone());
+    assert!(mention(&mut peers, &other, 1, ms(5_000)));
+    let settled = |id, now| peers.settled(id, now).is_some();
     assert_eq!(
         [settled(&own, ms(12_000)), settled(&other, ms(12_000))],
         [true, false]
     );
-    let token = sightings.settled(&other, ms(16_000)).unwrap();
+    let token = peers.settled(&other, ms(16_000)).unwrap();
 
-    let by_token = |token| Mention::new(Who::Token(token), 2);
+    let by_token = |token| DigestEntry::new(MemberRef::Token(token), 2);
     let stranger = by_token(Token::of(&id("c", 1, 3)));
-    assert_eq!(sightings.mention(token, &stranger, ms(16_000)), None);
+    assert_eq!(peers.mention(token, &stranger, ms(16_000)), None);
     assert_eq!(
-        sightings.mention(token, &by_token(Token::of(&own)), ms(16_000)),
+        peers.mention(token, &by_token(Token::of(&own)), ms(16_000)),
         Some(own)
     );
     assert_eq!(
-        sightings.mention(token, &by_token(token), ms(16_000)),
+        peers.mention(token, &by_token(token), ms(16_000)),
         Some(other.clone())
     );
     assert_eq!(
-        sightings.seen[&other].life(ms(16_100)),
-        Life::Alive,
+        peers.seen[&other].life(ms(16_100)),
+        Liveness::Alive,
         "its heartbeat has grown"
     );
 }
 
 #[test]
-fn a_pause_of_the_own_process_makes_nobody_suspicious() {
+fn a_pause_of_this_process_raises_no_suspicion() {
     let start = tokio::time::Instant::now().into_std();
     let mut clock = Clock::new(start);
     assert_eq!(clock.at(start + ms(250)), ms(250));
@@ -306,26 +306,26 @@ fn silence_between_two_members_is_noticed_later_in_larger_groups() {
 
 #[test]
 fn living_members_keep_their_places_when_the_list_is_full() {
-    let mut sightings = Sightings::new(id("own", 1, 1));
+    let mut peers = PeerTable::new(id("own", 1, 1));
     let name = |number: usize| id(&format!("m{number}"), 1, 2);
     for number in 0..MEMBERS_MAX {
         for heartbeat in [1, 2] {
-            assert!(mention(&mut sightings, &name(number), heartbeat, ms(0)));
+            assert!(mention(&mut peers, &name(number), heartbeat, ms(0)));
         }
     }
     let late = id("late", 1, 2);
-    assert!(!mention(&mut sightings, &late, 1, ms(100)), "all live");
+    assert!(!mention(&mut peers, &late, 1, ms(100)), "all live");
 
     // All but one are down, and one of these has restarted.
     let now = ms(60_000);
     let restarted = id("m7", 2, 2);
-    mention(&mut sightings, &name(0), 3, now);
-    assert!(mention(&mut sightings, &restarted, 1, now));
-    assert!(mention(&mut sightings, &late, 1, now));
-    assert!(!sightings.contains(&name(7)), "the former run goes first");
-    assert!(sightings.contains(&name(0)));
-    assert_eq!(sightings.seen.len(), MEMBERS_MAX);
+    mention(&mut peers, &name(0), 3, now);
+    assert!(mention(&mut peers, &restarted, 1, now));
+    assert!(mention(&mut peers, &late, 1, now));
+    assert!(!peers.contains(&name(7)), "the former run goes first");
+    assert!(peers.contains(&name(0)));
+    assert_eq!(peers.seen.len(), MEMBERS_MAX);
 
     let nameless = id("a b", 1, 2);
-    assert!(!mention(&mut sightings, &nameless, 1, now));
+    assert!(!mention(&mut peers, &nameless, 1, now));
 }

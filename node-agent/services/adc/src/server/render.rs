@@ -2,15 +2,15 @@
 
 use bytes::{BufMut as _, BytesMut};
 
-use crate::message::{Line, Redirects, Sid, escape, fields, unescape};
+use crate::message::{LineBuilder, Redirects, Sid, escape, fields, unescape};
 use crate::session::bot::is_command;
-use crate::state::{Departure, Said};
+use crate::state::{ChatLine, Departure};
 
 /// Seconds after which a user that lost its session may log in again.
 const AGAIN_S: u64 = 1;
 
 /// Adds a line of chat (ADC 1.0.3, MSG; `TS` of the extensions: the hub's time).
-pub(super) fn put_said(lines: &mut BytesMut, said: &Said) {
+pub(super) fn put_said(lines: &mut BytesMut, said: &ChatLine) {
     lines.put_slice(b"BMSG ");
     lines.put_slice(&said.sid.text());
     lines.put_u8(b' ');
@@ -24,7 +24,7 @@ pub(super) fn put_said(lines: &mut BytesMut, said: &Said) {
 /// Formats a line of the chat history. The hub is its sender, because the author may have left. Returns an empty string
 /// if the line looks like a command: version 0.1.0 recognised fewer mistyped commands, so its history may hold
 /// passwords.
-pub(super) fn remembered(said: &Said) -> String {
+pub(super) fn history_line(said: &ChatLine) -> String {
     // Extension parameters are not replayed from the history.
     let text = fields(&said.text).next().unwrap_or_default();
     if is_command(&unescape(text)) {
@@ -38,7 +38,7 @@ pub(super) fn remembered(said: &Said) -> String {
     } else {
         format!("<{nick}>")
     };
-    Line::new("IMSG")
+    LineBuilder::new("IMSG")
         .raw(&format!(
             "{}{}",
             escape(&format!("[{hour:02}:{minute:02} UTC] {who} ")),
@@ -50,18 +50,18 @@ pub(super) fn remembered(said: &Said) -> String {
 
 /// Formats a chat message from the hub itself.
 pub(super) fn notice(text: &str) -> String {
-    let lines = text.lines().map(|line| Line::new("IMSG").arg(line).end());
+    let lines = text.lines().map(|line| LineBuilder::new("IMSG").arg(line).end());
     lines.collect()
 }
 
 /// The hub's `INF` with the topic as its description.
 pub(super) fn topic(topic: &str) -> String {
-    Line::new("IINF").named("DE", topic).end()
+    LineBuilder::new("IINF").named("DE", topic).end()
 }
 
 /// Formats the `QUI` that notifies other users of a departure (ADC 1.0.3, QUI).
 pub(super) fn gone(sid: Sid, departure: &Departure, by: Option<Sid>) -> String {
-    let quit = Line::new(&format!("IQUI {sid}"));
+    let quit = LineBuilder::new(&format!("IQUI {sid}"));
     match departure {
         // `DI`: clients end their transfers with a user that was kicked.
         Departure::Kicked { reason, .. } => initiated(quit, by).named("MS", reason).named("DI", 1).end(),
@@ -70,7 +70,7 @@ pub(super) fn gone(sid: Sid, departure: &Departure, by: Option<Sid>) -> String {
     }
 }
 
-fn initiated(quit: Line, by: Option<Sid>) -> Line {
+fn initiated(quit: LineBuilder, by: Option<Sid>) -> LineBuilder {
     match by {
         Some(by) => quit.named("ID", by),
         None => quit,
@@ -85,7 +85,7 @@ pub(super) fn last_words(
     by: Option<Sid>,
     unix_ms: u64,
 ) -> String {
-    let quit = Line::new(&format!("IQUI {sid}"));
+    let quit = LineBuilder::new(&format!("IQUI {sid}"));
     match departure {
         Departure::Kicked {
             reason,
@@ -99,7 +99,7 @@ pub(super) fn last_words(
                 (true, None) => (231, Some("-1".to_owned())),
                 (true, Some(left)) => (232, Some(left.to_string())),
             };
-            let mut status = Line::new(&format!("ISTA {code}")).arg(reason);
+            let mut status = LineBuilder::new(&format!("ISTA {code}")).arg(reason);
             let mut quit = initiated(quit, by).named("MS", reason);
             if let Some(retry) = retry {
                 if code == 232 {
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn passwords_that_were_stored_as_chat_are_not_told() {
         let told = |text: &str| {
-            let said = Said {
+            let said = ChatLine {
                 number: 0,
                 unix_ms: 0,
                 sid: Sid::from_number(0),
@@ -168,7 +168,7 @@ mod tests {
                 text: text.into(),
                 third_person: false,
             };
-            remembered(&said)
+            history_line(&said)
         };
         assert_eq!(
             told("hi\\sall XXmore"),

@@ -13,7 +13,7 @@ const PASSWORD_BYTES_MAX: usize = 256;
 
 /// Handle for administering the hub. Cheap to clone.
 #[derive(Clone)]
-pub struct Desk {
+pub struct HubAdmin {
     replica: Replica<AdcState>,
     limits: Limits,
     vault: Option<Arc<Vault>>,
@@ -21,7 +21,7 @@ pub struct Desk {
 
 /// Why an order was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DeskError {
+pub enum HubAdminError {
     /// Another member leads, or none does.
     #[error("not the leader")]
     NotLeader {
@@ -54,22 +54,22 @@ impl Registration {
     ///
     /// # Errors
     /// When the nick is invalid, or the password does not have 1 to 256 bytes.
-    pub fn check(&self) -> Result<(), DeskError> {
+    pub fn check(&self) -> Result<(), HubAdminError> {
         if crate::message::check_nick(&self.nick).is_err() {
-            return Err(DeskError::Invalid("this nick is invalid"));
+            return Err(HubAdminError::Invalid("this nick is invalid"));
         }
         check_password(&self.password)
     }
 }
 
-fn check_password(password: &str) -> Result<(), DeskError> {
+fn check_password(password: &str) -> Result<(), HubAdminError> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        return Err(DeskError::Invalid("a password has 1 to 256 bytes"));
+        return Err(HubAdminError::Invalid("a password has 1 to 256 bytes"));
     }
     Ok(())
 }
 
-impl Desk {
+impl HubAdmin {
     /// A handle for the hub that this member belongs to.
     #[must_use]
     pub fn new(replica: Replica<AdcState>, limits: Limits, key: Option<&PasswordKey>) -> Self {
@@ -90,10 +90,10 @@ impl Desk {
     ///
     /// # Errors
     /// When the order was refused, or its outcome is unknown.
-    pub async fn order(&self, by: &str, order: Order) -> Result<String, DeskError> {
+    pub async fn order(&self, by: &str, order: Order) -> Result<String, HubAdminError> {
         let orders = self
             .read(|state| state.orders_for(Class::Owner, order, &self.limits))
-            .map_err(DeskError::Refused)?;
+            .map_err(HubAdminError::Refused)?;
         let mut done = Vec::new();
         for order in orders {
             done.push(self.order_one(by, order).await?);
@@ -101,17 +101,17 @@ impl Desk {
         Ok(done.join("; "))
     }
 
-    async fn order_one(&self, by: &str, order: Order) -> Result<String, DeskError> {
+    async fn order_one(&self, by: &str, order: Order) -> Result<String, HubAdminError> {
         let command = Command::Order {
             by: by.to_owned(),
             order,
             limits: self.limits,
         };
         match self.replica.propose(command).await {
-            Ok(Outcome::Ordered(ordered)) => ordered.map_err(DeskError::Refused),
+            Ok(Outcome::Ordered(ordered)) => ordered.map_err(HubAdminError::Refused),
             Ok(Outcome::Applied) => Ok("done".to_owned()),
-            Err(ProposeError::NotLeader { leader }) => Err(DeskError::NotLeader { leader }),
-            Err(error) => Err(DeskError::Unavailable(error)),
+            Err(ProposeError::NotLeader { leader }) => Err(HubAdminError::NotLeader { leader }),
+            Err(error) => Err(HubAdminError::Unavailable(error)),
         }
     }
 
@@ -119,7 +119,7 @@ impl Desk {
     ///
     /// # Errors
     /// When there is no key for passwords, or the password does not have 1 to 256 bytes.
-    pub fn registration(&self, registration: &Registration) -> Result<Order, DeskError> {
+    pub fn registration(&self, registration: &Registration) -> Result<Order, HubAdminError> {
         let Registration {
             nick,
             class,
@@ -132,9 +132,9 @@ impl Desk {
         })
     }
 
-    fn seal(&self, nick: &str, password: &str) -> Result<SealedPassword, DeskError> {
+    fn seal(&self, nick: &str, password: &str) -> Result<SealedPassword, HubAdminError> {
         check_password(password)?;
-        let vault = self.vault.as_ref().ok_or(DeskError::Invalid(
+        let vault = self.vault.as_ref().ok_or(HubAdminError::Invalid(
             "accounts are disabled: the configuration names no passwordKeyFile",
         ))?;
         Ok(vault.seal(&folded(nick, &self.limits), password, rand::random()))
@@ -160,7 +160,7 @@ impl Desk {
     ///
     /// # Errors
     /// When there is no key for passwords, or the password does not have 1 to 256 bytes.
-    pub fn listing(&self, registration: &Registration) -> Result<Order, DeskError> {
+    pub fn listing(&self, registration: &Registration) -> Result<Order, HubAdminError> {
         let Registration {
             nick,
             class,

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use super::link::Link;
+use super::peer_client::PeerClient;
 use crate::message::Sid;
 use crate::state::{Command, Event, Front, Limits};
 
@@ -27,19 +27,19 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// The leader's response to a command: the state of the front. The outer `None` means that the command was not applied,
 /// or that the outcome is unknown.
-pub(super) type Carried = Option<Option<Front>>;
+pub(super) type BatchResponse = Option<Option<Front>>;
 
 /// What the hub must do after the leader's response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Opened {
+pub(super) enum FrontChange {
     Unchanged,
     /// The front has opened. Its users are orphans, and have to be claimed again.
-    Anew,
+    Reopened,
 }
 
 /// Collects the events of a front, and sends them to the leader.
-pub(super) struct Conveyor {
-    link: Arc<Link>,
+pub(super) struct EventBatcher {
+    link: Arc<PeerClient>,
     front: NodeId,
     epoch: u64,
     limits: Limits,
@@ -51,22 +51,22 @@ pub(super) struct Conveyor {
     retry_at: Option<Instant>,
     /// Since when events have been queued without any being applied.
     waits_since: Option<Instant>,
-    carried: mpsc::Sender<Carried>,
+    responses: mpsc::Sender<BatchResponse>,
     tasks: TaskTracker,
 }
 
-impl Conveyor {
+impl EventBatcher {
     /// Creates a batcher for a front that is not open yet, and the channel for the leader's responses.
     pub(super) fn new(
-        link: Arc<Link>,
+        link: Arc<PeerClient>,
         front: NodeId,
         epoch: u64,
         limits: Limits,
         tasks: TaskTracker,
-    ) -> (Self, mpsc::Receiver<Carried>) {
+    ) -> (Self, mpsc::Receiver<BatchResponse>) {
         // Only one command is in flight at a time.
-        let (carried, results) = mpsc::channel(1);
-        let conveyor = Self {
+        let (responses, results) = mpsc::channel(1);
+        let batcher = Self {
             link,
             front,
             epoch,
@@ -77,10 +77,10 @@ impl Conveyor {
             is_busy: false,
             retry_at: None,
             waits_since: None,
-            carried,
+            responses,
             tasks,
         };
-        (conveyor, results)
+        (batcher, results)
     }
 
     /// Queues an event. Chat and updates are dropped if too many events wait.
@@ -150,10 +150,10 @@ impl Conveyor {
         } else {
             Command::Open { front, epoch, limits }
         };
-        let (link, carried) = (self.link.clone(), self.carried.clone());
+        let (link, responses) = (self.link.clone(), self.responses.clone());
         self.tasks.spawn(async move {
             // Fails when the service has ended.
-            carried.send(link.order(command).await).await.ok();
+            responses.send(link.order(command).await).await.ok();
         });
     }
 
@@ -169,11 +169,11 @@ impl Conveyor {
     }
 
     /// Handles the leader's response: removes the applied events from the queue.
-    pub(super) fn carried(&mut self, carried: Carried) -> Opened {
+    pub(super) fn responses(&mut self, responses: BatchResponse) -> FrontChange {
         self.is_busy = false;
-        let Some(front) = carried else {
+        let Some(front) = responses else {
             self.retry_at = Some(Instant::now() + RETRY);
-            return Opened::Unchanged;
+            return FrontChange::Unchanged;
         };
         let was_open = self.is_open;
         match front.filter(|front| front.epoch == self.epoch) {
@@ -190,9 +190,9 @@ impl Conveyor {
             None => self.is_open = false,
         }
         if self.is_open && !was_open {
-            Opened::Anew
+            FrontChange::Reopened
         } else {
-            Opened::Unchanged
+            FrontChange::Unchanged
         }
     }
 }

@@ -7,10 +7,10 @@ use bytes::BytesMut;
 use replication::NodeId;
 
 use super::super::events::{Admitted, ToWorker};
-use super::super::{roster, words};
+use super::super::{render, roster};
 use super::{Client, Hub};
 use crate::message::Sid;
-use crate::state::{Class, Departure, Effect, Event, LinkId, Said, folded};
+use crate::state::{ChatLine, Class, Departure, Effect, Event, LinkId, folded};
 
 /// Maximum number of effects that are read at once: the directory is locked meanwhile.
 const EFFECTS_READ_MAX: usize = 4096;
@@ -27,7 +27,7 @@ struct Read {
     /// Classes of the users that log in at this member.
     classes: BTreeMap<Sid, Class>,
     /// Recent chat history; empty if no user logs in at this member.
-    history: Vec<Said>,
+    history: Vec<ChatLine>,
     topic: Option<String>,
     is_all: bool,
 }
@@ -71,7 +71,7 @@ impl Hub {
             Some(Read {
                 classes: entering.iter().map(|sid| (*sid, class(sid))).collect(),
                 history: {
-                    let mut last: Vec<Said> = state.history().rev().take(history).cloned().collect();
+                    let mut last: Vec<ChatLine> = state.history().rev().take(history).cloned().collect();
                     last.reverse();
                     last
                 },
@@ -110,14 +110,14 @@ impl Hub {
             }
             Effect::Updated { sid, changes } => self.updated(*sid, changes),
             Effect::Said(said) => {
-                words::put_said(&mut self.lines, said);
+                render::put_said(&mut self.lines, said);
                 self.lines_count += 1;
             }
             Effect::Left { sid, departure, .. } => self.left(*sid, departure),
             Effect::Topic { topic } => {
                 let text = topic.as_deref().unwrap_or_default();
-                self.all(words::topic(text).as_bytes());
-                self.all(words::notice(&format!("Topic: {text}")).as_bytes());
+                self.all(render::topic(text).as_bytes());
+                self.all(render::notice(&format!("Topic: {text}")).as_bytes());
             }
             Effect::Answered { front, sid, text } => {
                 if *front == self.me {
@@ -131,7 +131,7 @@ impl Hub {
     pub(super) fn say_to(&mut self, sid: Sid, text: &str) {
         if let Some(link) = self.link_of(sid) {
             self.seal();
-            let lines = words::notice(text).into();
+            let lines = render::notice(text).into();
             self.order(link, ToWorker::One { link, lines });
         }
     }
@@ -183,7 +183,7 @@ impl Hub {
                 _ => {
                     self.clients.remove(&link);
                     let departure = Departure::Left;
-                    self.conveyor.put(Event::Leave { sid, departure });
+                    self.batcher.put(Event::Leave { sid, departure });
                 }
             }
         }
@@ -193,13 +193,13 @@ impl Hub {
         let Newcomer { sid, link } = *newcomer;
         let mut welcome = String::new();
         if let Some(topic) = &read.topic {
-            welcome.push_str(&words::topic(topic));
-            welcome.push_str(&words::notice(&format!("Topic: {topic}")));
+            welcome.push_str(&render::topic(topic));
+            welcome.push_str(&render::notice(&format!("Topic: {topic}")));
         }
         // The client gets later lines as chat. One that was away for a moment may have missed some of the
         // earlier ones.
         let before = read.history.iter().filter(|said| said.number < self.cursor);
-        welcome.extend(before.map(words::remembered));
+        welcome.extend(before.map(render::history_line));
         if let (Some(hybrid), Some((first, token))) = (self.settings.hybrid, self.seconds.request(sid, link))
         {
             welcome.push_str(&hybrid.request(first, &token));
@@ -243,12 +243,12 @@ impl Hub {
             self.seal();
             let inf = self.roster.get(sid).map(|entry| entry.inf.clone());
             let inf = inf.unwrap_or_default();
-            let lines = words::last_words(sid, &inf, departure, by, self.replica.unix_ms()).into();
+            let lines = render::last_words(sid, &inf, departure, by, self.replica.unix_ms()).into();
             self.order(link, ToWorker::Close { link, lines });
         }
         self.note_departure(sid);
         if self.roster.remove(sid).is_some() {
-            self.all(words::gone(sid, departure, by).as_bytes());
+            self.all(render::gone(sid, departure, by).as_bytes());
         }
     }
 
@@ -313,7 +313,7 @@ impl Hub {
         }
         if !is_start {
             for said in said {
-                words::put_said(&mut self.lines, &said);
+                render::put_said(&mut self.lines, &said);
                 self.lines_count += 1;
             }
         }

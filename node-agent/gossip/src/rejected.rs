@@ -6,14 +6,14 @@ use std::time::Duration;
 
 /// Recent senders that failed authentication. Any host can add entries, so both the list and its logging are limited.
 #[derive(Default)]
-pub(crate) struct Strangers(BTreeMap<IpAddr, Stranger>);
+pub(crate) struct RejectedSenders(BTreeMap<IpAddr, RejectedSender>);
 
-struct Stranger {
+struct RejectedSender {
     last: Duration,
     reported: Duration,
 }
 
-impl Strangers {
+impl RejectedSenders {
     /// Records a rejected datagram. Returns whether it should be logged.
     pub(crate) fn note(&mut self, address: IpAddr, now: Duration) -> bool {
         self.0
@@ -26,9 +26,9 @@ impl Strangers {
             }
             return is_due;
         }
-        let is_noted = self.0.len() < STRANGERS_MAX;
+        let is_noted = self.0.len() < SENDERS_MAX;
         if is_noted {
-            let stranger = Stranger {
+            let stranger = RejectedSender {
                 last: now,
                 reported: now,
             };
@@ -48,7 +48,7 @@ impl Strangers {
 }
 
 /// Maximum number of senders kept: enough to diagnose a wrong secret.
-const STRANGERS_MAX: usize = 16;
+const SENDERS_MAX: usize = 16;
 const REPORTED_EVERY: Duration = Duration::from_secs(600);
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_stranger_is_reported_now_and_then() {
-        let mut strangers = Strangers::default();
+        let mut strangers = RejectedSenders::default();
         let address = IpAddr::from([10, 0, 0, 2]);
         let reported: Vec<u64> = (0..1300)
             .filter(|second| strangers.note(address, Duration::from_secs(*second)))
@@ -70,10 +70,10 @@ mod tests {
 
     #[test]
     fn a_flood_from_many_addresses_fills_neither_memory_nor_log() {
-        let mut strangers = Strangers::default();
+        let mut strangers = RejectedSenders::default();
         let reported = (0..1000_u32)
             .filter(|address| strangers.note(IpAddr::from(address.to_be_bytes()), Duration::ZERO))
             .count();
-        assert_eq!((reported, strangers.0.len()), (STRANGERS_MAX, STRANGERS_MAX));
+        assert_eq!((reported, strangers.0.len()), (SENDERS_MAX, SENDERS_MAX));
     }
 }

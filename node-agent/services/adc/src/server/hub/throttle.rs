@@ -27,7 +27,7 @@ const FORGIVEN_AFTER: Duration = Duration::from_secs(15 * 60);
 const ASKED_MAX: usize = 4;
 /// Maximum number of sources, nicks and nick owners tracked. Beyond it, the least recently active source or nick is
 /// evicted, and the alphabetically first owner.
-const REMEMBERED_MAX: usize = 10_000;
+const TRACKED_MAX: usize = 10_000;
 /// The audit log has only 1,000 entries, meant for operators' actions. So wrong passwords get at most one entry a
 /// minute, and only if there are three or more.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ const REPORT_MIN: u32 = 3;
 
 /// The source of login attempts. Wrong passwords are counted per source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum AttemptSource {
     /// The client that last used the nick.
     Client(Cid),
     /// All other clients behind an address. IPv6 addresses count by their first 64 bits, since a household
@@ -53,12 +53,12 @@ pub(super) struct Prompt {
 
 /// Recent wrong passwords, and pending password challenges.
 #[derive(Debug, Default)]
-pub(super) struct Guesses {
+pub(super) struct LoginThrottle {
     /// Clients that were sent a challenge and have not responded.
     asked: BTreeMap<LinkId, Prompt>,
     /// Throttled clients, by the time at which they are sent their challenge.
     held: BTreeMap<(Instant, LinkId), Prompt>,
-    places: BTreeMap<Place, Errors>,
+    places: BTreeMap<AttemptSource, Errors>,
     nicks: BTreeMap<String, Errors>,
     /// The client that last used each registered nick.
     owners: BTreeMap<String, Cid>,
@@ -87,17 +87,17 @@ impl Errors {
     }
 }
 
-impl Guesses {
+impl LoginThrottle {
     /// Remembers the client with which a registered user came in.
     pub(super) fn has_nick(&mut self, nick: String, cid: Cid) {
-        if self.owners.len() >= REMEMBERED_MAX {
+        if self.owners.len() >= TRACKED_MAX {
             self.owners.pop_first();
         }
         self.owners.insert(nick, cid);
     }
 
     /// Handles a login attempt for a registered nick. Returns the prompt if the challenge may be sent at once.
-    /// Otherwise [`Guesses::due`] returns it later.
+    /// Otherwise [`LoginThrottle::due`] returns it later.
     ///
     /// # Errors
     /// The time after which the client may retry, if the delay is too long to wait on this connection.
@@ -108,8 +108,8 @@ impl Guesses {
         prompt: Prompt,
     ) -> Result<Option<Prompt>, Duration> {
         let Guess { nick, .. } = &prompt.guess;
-        let place = self.place_of(&prompt.guess);
-        let is_same = |other: &&Prompt| other.guess.nick == *nick && self.place_of(&other.guess) == place;
+        let place = self.source_of(&prompt.guess);
+        let is_same = |other: &&Prompt| other.guess.nick == *nick && self.source_of(&other.guess) == place;
         if self.asked.values().filter(is_same).count() >= ASKED_MAX {
             return Err(HELD_MAX);
         }
@@ -125,7 +125,7 @@ impl Guesses {
                 errors.free_at = now + wait + each;
             }
         }
-        if let (Place::Address(_), Some(errors)) = (place, self.nicks.get(nick)) {
+        if let (AttemptSource::Address(_), Some(errors)) = (place, self.nicks.get(nick)) {
             wait = wait.max(errors.wait(now).min(WAIT_FOR_NICK_MAX));
         }
         if wait.is_zero() {
@@ -164,7 +164,7 @@ impl Guesses {
 
     /// Counts a wrong password that was given here or at another member.
     pub(super) fn count(&mut self, now: Instant, guess: &Guess) {
-        let place = self.place_of(guess);
+        let place = self.source_of(guess);
         count(&mut self.places, place, now);
         count(&mut self.nicks, guess.nick.clone(), now);
     }
@@ -182,11 +182,11 @@ impl Guesses {
         Some((std::mem::take(&mut self.unreported), self.last.take()?))
     }
 
-    fn place_of(&self, guess: &Guess) -> Place {
+    fn source_of(&self, guess: &Guess) -> AttemptSource {
         if self.owners.get(&guess.nick) == Some(&guess.cid) {
-            return Place::Client(guess.cid);
+            return AttemptSource::Client(guess.cid);
         }
-        Place::Address(match guess.address {
+        AttemptSource::Address(match guess.address {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             address => address,
         })
@@ -195,7 +195,7 @@ impl Guesses {
 
 /// Counts a wrong password for one source or one nick.
 fn count<K: Ord + Clone>(errors: &mut BTreeMap<K, Errors>, key: K, now: Instant) {
-    if errors.len() >= REMEMBERED_MAX && !errors.contains_key(&key) {
+    if errors.len() >= TRACKED_MAX && !errors.contains_key(&key) {
         let quietest = errors.iter().min_by_key(|(_, errors)| errors.last);
         if let Some(quietest) = quietest.map(|(key, _)| key.clone()) {
             errors.remove(&quietest);
@@ -230,27 +230,33 @@ mod tests {
     }
 
     /// Sends wrong passwords as fast as the hub allows. Returns how many were checked.
-    fn guess(guesses: &mut Guesses, mut now: Instant, lasts: Duration, address: &str, client: u8) -> u32 {
+    fn guess(
+        throttle: &mut LoginThrottle,
+        mut now: Instant,
+        lasts: Duration,
+        address: &str,
+        client: u8,
+    ) -> u32 {
         let end = now + lasts;
         let mut heard = 0;
         for link in 0.. {
-            let asked = match guesses.want(now, link, prompt(address, client)) {
+            let asked = match throttle.want(now, link, prompt(address, client)) {
                 Err(wait) => {
                     now += wait;
                     None
                 }
                 Ok(Some(prompt)) => Some(prompt),
                 Ok(None) => {
-                    now = guesses.held.first_key_value().unwrap().0.0;
-                    guesses.due(now).map(|(_, prompt)| prompt)
+                    now = throttle.held.first_key_value().unwrap().0.0;
+                    throttle.due(now).map(|(_, prompt)| prompt)
                 }
             };
             if now >= end {
                 break;
             }
             if let Some(asked) = asked {
-                guesses.asks(link, asked);
-                guesses.wrong(now, link);
+                throttle.asks(link, asked);
+                throttle.wrong(now, link);
                 heard += 1;
             }
         }
@@ -259,55 +265,56 @@ mod tests {
 
     #[test]
     fn guessing_gets_slower_and_its_victim_comes_in() {
-        let mut guesses = Guesses::default();
+        let mut throttle = LoginThrottle::default();
         let now = Instant::now();
-        guesses.has_nick("owner".to_owned(), Cid([1; 24]));
-        let heard = guess(&mut guesses, now, Duration::from_secs(3600), "192.0.2.7", 9);
+        throttle.has_nick("owner".to_owned(), Cid([1; 24]));
+        let heard = guess(&mut throttle, now, Duration::from_secs(3600), "192.0.2.7", 9);
         assert!((30..100).contains(&heard), "{heard}");
         let now = now + Duration::from_secs(3600);
         // The owner's own client does not wait, not even behind the same address.
         let own = prompt("192.0.2.7", 1);
-        assert_eq!(guesses.want(now, 1, own.clone()), Ok(Some(own)));
+        assert_eq!(throttle.want(now, 1, own.clone()), Ok(Some(own)));
         // With a new client from elsewhere it waits a moment.
-        assert_eq!(guesses.want(now, 2, prompt("198.51.100.1", 2)), Ok(None));
-        assert!(guesses.due(now + WAIT_FOR_NICK_MAX).is_some());
+        assert_eq!(throttle.want(now, 2, prompt("198.51.100.1", 2)), Ok(None));
+        assert!(throttle.due(now + WAIT_FOR_NICK_MAX).is_some());
         // Knowing the owner's CID does not help an attacker.
-        let heard = guess(&mut guesses, now, Duration::from_secs(3600), "192.0.2.7", 1);
+        let heard = guess(&mut throttle, now, Duration::from_secs(3600), "192.0.2.7", 1);
         assert!(heard < 100, "{heard}");
         // The error count is reset later.
         let later = now + Duration::from_secs(3600) + FORGIVEN_AFTER;
-        assert!(guesses.want(later, 3, prompt("192.0.2.7", 9)).unwrap().is_some());
+        assert!(throttle.want(later, 3, prompt("192.0.2.7", 9)).unwrap().is_some());
     }
 
     #[test]
     fn guesses_at_once_are_no_way_around() {
-        let mut guesses = Guesses::default();
+        let mut throttle = LoginThrottle::default();
         let now = Instant::now();
         for link in 0..100 {
-            if let Ok(Some(prompt)) = guesses.want(now, link, prompt("192.0.2.7", 9)) {
-                guesses.asks(link, prompt);
+            if let Ok(Some(prompt)) = throttle.want(now, link, prompt("192.0.2.7", 9)) {
+                throttle.asks(link, prompt);
             }
             // A household has many addresses.
-            if let Ok(Some(prompt)) = guesses.want(now, link + 100, prompt(&format!("2001:db8::{link}"), 9)) {
-                guesses.asks(link + 100, prompt);
+            if let Ok(Some(prompt)) = throttle.want(now, link + 100, prompt(&format!("2001:db8::{link}"), 9))
+            {
+                throttle.asks(link + 100, prompt);
             }
         }
-        assert_eq!(guesses.asked.len(), 2 * ASKED_MAX);
+        assert_eq!(throttle.asked.len(), 2 * ASKED_MAX);
     }
 
     #[test]
     fn reports_are_few_and_memory_is_bounded() {
-        let mut guesses = Guesses::default();
+        let mut throttle = LoginThrottle::default();
         let now = Instant::now();
         let mut reports = Vec::new();
         for number in 0..10_050_u32 {
             let [_, _, high, low] = number.to_be_bytes();
             let now = now + Duration::from_millis(12) * number;
-            guesses.asks(1, prompt(&format!("10.0.{high}.{low}"), 9));
-            guesses.wrong(now, 1);
-            reports.extend(guesses.report(now).map(|(count, _)| count));
+            throttle.asks(1, prompt(&format!("10.0.{high}.{low}"), 9));
+            throttle.wrong(now, 1);
+            reports.extend(throttle.report(now).map(|(count, _)| count));
         }
         assert_eq!(reports, [3, 5000, 5000]);
-        assert_eq!(guesses.places.len(), REMEMBERED_MAX);
+        assert_eq!(throttle.places.len(), TRACKED_MAX);
     }
 }

@@ -7,20 +7,20 @@ use std::net::Ipv4Addr;
 
 /// A macvlan interface that carries one virtual IP and its virtual MAC address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OwnInterface {
+pub(crate) struct MacvlanInterface {
     /// Interface name, within Linux's limit of 15 bytes.
     pub(crate) name: String,
-    pub(crate) hardware: [u8; 6],
+    pub(crate) mac: [u8; 6],
 }
 
-impl OwnInterface {
+impl MacvlanInterface {
     /// Derives the interface from the address, so it is the same on every machine and unique in the network.
     pub(crate) fn of(address: Ipv4Addr) -> Self {
         let [first, second, third, fourth] = address.octets();
         Self {
             name: format!("vmac-{:08x}", u32::from(address)),
             // The leading 0x02 marks a locally administered MAC address (IEEE 802).
-            hardware: [0x02, 0x51, first, second, third, fourth],
+            mac: [0x02, 0x51, first, second, third, fourth],
         }
     }
 }

@@ -29,13 +29,13 @@ const PRIORITY: u32 = 1;
 
 impl Kernel {
     /// Suppresses ICMP "port unreachable" messages from `address`.
-    pub(crate) fn hush(&mut self, address: IpAddr) -> io::Result<()> {
+    pub(crate) fn suppress_port_unreachable(&mut self, address: IpAddr) -> io::Result<()> {
         let added = self.rule(libc::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, address);
         unless(added, Errno::EXIST)
     }
 
-    /// Removes the rule that [`Self::hush`] added, even if a killed process added it.
-    pub(crate) fn unhush(&mut self, address: IpAddr) -> io::Result<()> {
+    /// Removes the rule that [`Self::suppress_port_unreachable`] added, even if a killed process added it.
+    pub(crate) fn allow_port_unreachable(&mut self, address: IpAddr) -> io::Result<()> {
         let removed = self.rule(libc::RTM_DELRULE, 0, address);
         unless(removed, Errno::NOENT)
     }

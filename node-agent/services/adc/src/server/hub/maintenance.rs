@@ -11,38 +11,38 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use super::super::link::Link;
+use super::super::peer_client::PeerClient;
 use super::{Client, Hub};
 use crate::message::Sid;
-use crate::peer::Question;
+use crate::peer::PeerRequest;
 use crate::state::{AdcState, Command, Event, Front, Limits, LinkId};
 
 /// How often a front is pinged.
-const PULSE: Duration = Duration::from_millis(200);
+const PING_EVERY: Duration = Duration::from_millis(200);
 /// How long after a failed ping a front is pinged again.
-const PULSE_AGAIN: Duration = Duration::from_millis(60);
+const PING_RETRY: Duration = Duration::from_millis(60);
 /// A front that responded this recently is considered alive.
-const SURELY: Duration = Duration::from_millis(500);
+const RECENT: Duration = Duration::from_millis(500);
 /// Number of consecutive failed pings after which a front is declared lost. If that was wrong, the front reclaims its
 /// users without their noticing.
 const REFUSALS_MAX: u32 = 3;
 /// Time without a response after which a front is declared lost.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(4);
 /// Maximum number of notifications to other members in flight. Further ones are dropped.
-const NEWS_MAX: usize = 64;
+const NOTICES_MAX: usize = 64;
 /// Interval at which the leader checks for expired grace periods, bans and mutes.
 const EXPIRE: Duration = Duration::from_secs(1);
 /// Delay after which users are notified that their chat lines wait for a quorum. An election takes less.
-const SILENCE_EXPLAINED: Duration = Duration::from_secs(3);
+const NO_QUORUM_NOTICE_AFTER: Duration = Duration::from_secs(3);
 /// How often the directory and the connections are compared.
-const HEAL: Duration = Duration::from_secs(1);
+const RECONCILE_EVERY: Duration = Duration::from_secs(1);
 
 /// Pings the other fronts, and proposes the hub's own commands.
-pub(super) struct Duties {
-    link: Arc<Link>,
+pub(super) struct Maintenance {
+    link: Arc<PeerClient>,
     me: NodeId,
     limits: Limits,
-    peers: BTreeMap<NodeId, Pulse>,
+    peers: BTreeMap<NodeId, PingState>,
     pulses: mpsc::Sender<(NodeId, bool)>,
     expire_at: Instant,
     /// One permit, held by the command in flight.
@@ -53,7 +53,7 @@ pub(super) struct Duties {
 }
 
 #[derive(Debug)]
-struct Pulse {
+struct PingState {
     heard: Instant,
     ask_at: Instant,
     is_asked: bool,
@@ -67,7 +67,7 @@ struct Pulse {
     is_new: bool,
 }
 
-impl Pulse {
+impl PingState {
     const fn new(now: Instant) -> Self {
         Self {
             heard: now,
@@ -87,10 +87,10 @@ impl Pulse {
             self.heard = now;
             (self.is_known, self.is_new) = (true, false);
             self.refusals = 0;
-            self.ask_at = now + PULSE;
+            self.ask_at = now + PING_EVERY;
         } else {
             self.refusals += 1;
-            self.ask_at = now + PULSE_AGAIN;
+            self.ask_at = now + PING_RETRY;
         }
     }
 
@@ -107,19 +107,19 @@ impl Pulse {
 
     fn is_lost(&self, now: Instant) -> bool {
         let refuses = self.refusals >= REFUSALS_MAX && !self.is_new;
-        refuses || now.saturating_duration_since(self.heard) > SILENCE_MAX
+        refuses || now.saturating_duration_since(self.heard) > UNREACHABLE_MAX
     }
 }
 
-impl Duties {
+impl Maintenance {
     pub(super) fn new(
-        link: Arc<Link>,
+        link: Arc<PeerClient>,
         me: NodeId,
         limits: Limits,
         tasks: TaskTracker,
     ) -> (Self, mpsc::Receiver<(NodeId, bool)>) {
         let (pulses, results) = mpsc::channel(64);
-        let duties = Self {
+        let maintenance = Self {
             link,
             me,
             limits,
@@ -127,17 +127,17 @@ impl Duties {
             pulses,
             expire_at: Instant::now(),
             is_busy: Arc::new(tokio::sync::Semaphore::new(1)),
-            news: Arc::new(tokio::sync::Semaphore::new(NEWS_MAX)),
+            news: Arc::new(tokio::sync::Semaphore::new(NOTICES_MAX)),
             tasks,
         };
-        (duties, results)
+        (maintenance, results)
     }
 
     /// Whether a front responded to a ping a moment ago.
     pub(super) fn is_surely_there(&self, front: NodeId) -> bool {
         self.peers
             .get(&front)
-            .is_some_and(|pulse| pulse.is_known && pulse.refusals == 0 && pulse.heard.elapsed() < SURELY)
+            .is_some_and(|pulse| pulse.is_known && pulse.refusals == 0 && pulse.heard.elapsed() < RECENT)
     }
 
     /// Records the result of a ping.
@@ -149,7 +149,7 @@ impl Duties {
 
     pub(super) fn tick(&mut self, replica: &Replica<AdcState>, fronts: &[(NodeId, Front)]) {
         let members: Vec<NodeId> = replica.peers().into_iter().map(|peer| peer.id).collect();
-        self.feel(&members);
+        self.ping_due(&members);
         let now = Instant::now();
         for (id, front) in fronts {
             if let Some(pulse) = self.peers.get_mut(id) {
@@ -193,11 +193,11 @@ impl Duties {
     }
 
     /// Pings the members whose next ping is due.
-    fn feel(&mut self, members: &[NodeId]) {
+    fn ping_due(&mut self, members: &[NodeId]) {
         let now = Instant::now();
         self.peers.retain(|id, _| members.contains(id));
         for id in members {
-            let pulse = self.peers.entry(*id).or_insert(Pulse::new(now));
+            let pulse = self.peers.entry(*id).or_insert(PingState::new(now));
             if pulse.is_asked || pulse.ask_at > now {
                 continue;
             }
@@ -220,21 +220,21 @@ impl Duties {
     }
 
     /// Sends a best-effort notification to another member.
-    pub(super) fn tell(&self, peer: NodeId, question: Question) {
+    pub(super) fn tell(&self, peer: NodeId, request: PeerRequest) {
         let Ok(permit) = self.news.clone().try_acquire_owned() else {
             return;
         };
         let link = self.link.clone();
         self.tasks.spawn(async move {
-            link.tell(peer, &question).await;
+            link.tell(peer, &request).await;
             drop(permit);
         });
     }
 
     /// Sends a best-effort notification to all other members.
-    pub(super) fn tell_all(&self, question: &Question) {
+    pub(super) fn tell_all(&self, request: &PeerRequest) {
         for peer in self.peers.keys().filter(|peer| **peer != self.me) {
-            self.tell(*peer, question.clone());
+            self.tell(*peer, request.clone());
         }
     }
 
@@ -260,24 +260,24 @@ impl Hub {
         let (front, is_told) = self
             .replica
             .local(|state| (state.front(self.me), state.next_effect() == self.cursor));
-        if front.is_some_and(|front| front.lost) && self.conveyor.is_open() {
+        if front.is_some_and(|front| front.lost) && self.batcher.is_open() {
             warn!(
                 front = self.me,
                 "the leader declared this member lost; reclaiming its users"
             );
-            self.conveyor.lost();
+            self.batcher.lost();
         }
-        if self.conveyor.is_empty() && is_told && self.heal_at <= Instant::now() {
-            self.heal_at = Instant::now() + HEAL;
-            self.heal();
+        if self.batcher.is_empty() && is_told && self.heal_at <= Instant::now() {
+            self.heal_at = Instant::now() + RECONCILE_EVERY;
+            self.reconcile();
             self.check_rights();
             self.tidy_seconds();
         }
     }
 
     /// Notifies each user whose chat lines wait for a quorum, once.
-    pub(super) fn explain_silence(&mut self) {
-        let unheard: BTreeSet<Sid> = self.conveyor.unheard(SILENCE_EXPLAINED).collect();
+    pub(super) fn notify_no_quorum(&mut self) {
+        let unheard: BTreeSet<Sid> = self.batcher.unheard(NO_QUORUM_NOTICE_AFTER).collect();
         for sid in unheard.difference(&self.waiting.clone()) {
             self.say_to(
                 *sid,
@@ -289,7 +289,7 @@ impl Hub {
 
     /// Reconciles this front's users in the directory with its actual connections. Called when no batch is in flight,
     /// so they differ only if a batch arrived so late that its numbers had been reused.
-    fn heal(&mut self) {
+    fn reconcile(&mut self) {
         let me = self.me;
         let users: BTreeMap<LinkId, Sid> = self.replica.local(|state| {
             let links = state
@@ -303,7 +303,7 @@ impl Hub {
         for (link, sid) in &users {
             if !self.clients.contains_key(link) {
                 let departure = crate::state::Departure::Left;
-                self.conveyor.put(Event::Leave { sid: *sid, departure });
+                self.batcher.put(Event::Leave { sid: *sid, departure });
             }
         }
         let is_missing = |(link, client): &(&LinkId, &Client)| {
@@ -314,7 +314,7 @@ impl Hub {
             for claim in claims {
                 let has_place = matches!(&claim, Event::Claim(claim) if users.contains_key(&claim.link));
                 if !has_place {
-                    self.conveyor.put(claim);
+                    self.batcher.put(claim);
                 }
             }
         }
@@ -329,7 +329,7 @@ mod tests {
     fn front_that_came_back_is_not_given_up_before_the_way_to_it_is_known() {
         let begin = Instant::now();
         let front = |epoch, lost| Front { epoch, next: 0, lost };
-        let mut pulse = Pulse::new(begin);
+        let mut pulse = PingState::new(begin);
         pulse.seen(front(1, false), begin);
         pulse.answered(true, begin);
         for _ in 0..REFUSALS_MAX {
@@ -345,7 +345,7 @@ mod tests {
             pulse.seen(front(2, false), begin);
             assert!(!pulse.is_lost(begin), "it has just begun");
         }
-        assert!(pulse.is_lost(begin + SILENCE_MAX * 2), "and was gone at once");
+        assert!(pulse.is_lost(begin + UNREACHABLE_MAX * 2), "and was gone at once");
         pulse.answered(true, begin);
         for _ in 0..REFUSALS_MAX {
             pulse.answered(false, begin);

@@ -9,7 +9,7 @@ use replication::{AskError, NodeId, Replica};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::message::Sid;
-use crate::peer::{self, Guess, Proof, Question, Relayed, Reply};
+use crate::peer::{self, Guess, PeerRequest, Proof, Relayed, Reply};
 use crate::session::Unproved;
 use crate::state::{AdcState, Command, Front, LinkId};
 
@@ -26,7 +26,7 @@ const PROOF_WAIT: Duration = Duration::from_secs(3);
 /// Capacity of the queue of address validations from other members.
 const PROOFS_MAX: usize = 64;
 /// Capacity of the queue of notifications from other members.
-const NEWS_MAX: usize = 64;
+const NOTICES_MAX: usize = 64;
 /// Capacity of the queue of relayed batches from other members. Each member has at most one in flight.
 const INCOMING_MAX: usize = 64;
 
@@ -43,10 +43,10 @@ pub(super) struct Incoming {
 }
 
 /// An address validation that another member requests, and the channel for the response.
-pub(super) type Asked = (Proof, oneshot::Sender<Result<(), Unproved>>);
+pub(super) type ValidationRequest = (Proof, oneshot::Sender<Result<(), Unproved>>);
 
 /// A notification from another member, which needs only an acknowledgement.
-pub(super) enum News {
+pub(super) enum PeerNotice {
     /// This user has reconnected at another member. The id is that of its old connection.
     Released(Sid, LinkId),
     WrongPassword(Guess),
@@ -55,25 +55,25 @@ pub(super) enum News {
 /// Channels to the hub task for what comes from other members.
 pub(super) struct FromPeers {
     pub(super) lines: mpsc::Receiver<Incoming>,
-    pub(super) proofs: mpsc::Receiver<Asked>,
-    pub(super) news: mpsc::Receiver<News>,
+    pub(super) proofs: mpsc::Receiver<ValidationRequest>,
+    pub(super) news: mpsc::Receiver<PeerNotice>,
 }
 
 /// Client of the leader and of the other members.
-pub(super) struct Link {
+pub(super) struct PeerClient {
     pub(super) replica: Replica<AdcState>,
     peers: Peers<AdcState>,
     incoming: mpsc::Sender<Incoming>,
-    proofs: mpsc::Sender<Asked>,
-    news: mpsc::Sender<News>,
+    proofs: mpsc::Sender<ValidationRequest>,
+    news: mpsc::Sender<PeerNotice>,
 }
 
-impl Link {
+impl PeerClient {
     /// Creates the client, and the channels for requests from other members.
     pub(super) fn new(replica: Replica<AdcState>) -> (Arc<Self>, FromPeers) {
         let (incoming, lines) = mpsc::channel(INCOMING_MAX);
         let (to_prove, proofs) = mpsc::channel(PROOFS_MAX);
-        let (to_tell, news) = mpsc::channel(NEWS_MAX);
+        let (to_tell, news) = mpsc::channel(NOTICES_MAX);
         let link = Arc::new(Self {
             peers: Peers::new(replica.clone(), REPLY_BYTES_MAX),
             replica,
@@ -81,22 +81,22 @@ impl Link {
             proofs: to_prove,
             news: to_tell,
         });
-        let answer = async |link: Arc<Self>, question: Bytes| link.answer(&question).await;
+        let answer = async |link: Arc<Self>, request: Bytes| link.answer(&request).await;
         link.peers.answer_for(&link, answer);
         let from_peers = FromPeers { lines, proofs, news };
         (link, from_peers)
     }
 
-    async fn answer(&self, question: &[u8]) -> Result<Bytes, AskError> {
-        let question = peer::decode(question).map_err(|error| AskError(format!("no question: {error}")))?;
+    async fn answer(&self, request: &[u8]) -> Result<Bytes, AskError> {
+        let request = peer::decode(request).map_err(|error| AskError(format!("no question: {error}")))?;
         let ended = || AskError("this member's hub is stopping".to_owned());
-        let reply = match question {
-            Question::Ping => Reply::Here,
-            Question::Order(command) => match self.order_here(command).await {
+        let reply = match request {
+            PeerRequest::Ping => Reply::Here,
+            PeerRequest::Order(command) => match self.order_here(command).await {
                 Some(front) => Reply::Ordered(front),
                 None => Reply::NotOrdered,
             },
-            Question::Relay {
+            PeerRequest::Relay {
                 epoch,
                 first,
                 seen,
@@ -117,18 +117,18 @@ impl Link {
                     next: answer.await.map_err(|_| ended())?,
                 }
             }
-            Question::Prove(proof) => {
+            PeerRequest::Prove(proof) => {
                 let (done, answer) = oneshot::channel();
                 self.proofs.send((proof, done)).await.map_err(|_| ended())?;
                 answer.await.map_err(|_| ended())?.into()
             }
-            Question::Release { sid, link } => self.hear(News::Released(sid, link)).await?,
-            Question::WrongPassword(guess) => self.hear(News::WrongPassword(guess)).await?,
+            PeerRequest::Release { sid, link } => self.hear(PeerNotice::Released(sid, link)).await?,
+            PeerRequest::WrongPassword(guess) => self.hear(PeerNotice::WrongPassword(guess)).await?,
         };
         Ok(peer::encode(&reply).into())
     }
 
-    async fn hear(&self, news: News) -> Result<Reply, AskError> {
+    async fn hear(&self, news: PeerNotice) -> Result<Reply, AskError> {
         let ended = |_| AskError("this member's hub is stopping".to_owned());
         self.news.send(news).await.map_err(ended)?;
         Ok(Reply::Here)
@@ -140,8 +140,8 @@ impl Link {
         match self.peers.leader() {
             Leader::Here => self.order_here(command).await,
             Leader::There(peer) => {
-                let question = Question::Order(command);
-                let asked = self.peers.ask_leader(peer, peer::encode(&question).into());
+                let request = PeerRequest::Order(command);
+                let asked = self.peers.ask_leader(peer, peer::encode(&request).into());
                 let reply = tokio::time::timeout(ORDER_WAIT, asked).await.ok()??;
                 match peer::decode(&reply) {
                     Ok(Reply::Ordered(front)) => Some(front),
@@ -166,7 +166,7 @@ impl Link {
 
     /// Whether another member's hub responds.
     pub(super) async fn ping(&self, peer: NodeId) -> bool {
-        let answer = async { self.ask_once(peer, &Question::Ping).await };
+        let answer = async { self.ask_once(peer, &PeerRequest::Ping).await };
         matches!(
             tokio::time::timeout(PING_WAIT, answer).await,
             Ok(Some(Reply::Here))
@@ -174,15 +174,15 @@ impl Link {
     }
 
     /// Sends a best-effort notification.
-    pub(super) async fn tell(&self, peer: NodeId, question: &Question) {
-        tokio::time::timeout(PING_WAIT, self.ask_once(peer, question))
+    pub(super) async fn tell(&self, peer: NodeId, request: &PeerRequest) {
+        tokio::time::timeout(PING_WAIT, self.ask_once(peer, request))
             .await
             .ok();
     }
 
     /// Relays lines to another member. Returns the next sequence number that it expects.
-    pub(super) async fn relay(&self, peer: NodeId, question: &Question) -> Option<u64> {
-        match tokio::time::timeout(RELAY_WAIT, self.ask_once(peer, question)).await {
+    pub(super) async fn relay(&self, peer: NodeId, request: &PeerRequest) -> Option<u64> {
+        match tokio::time::timeout(RELAY_WAIT, self.ask_once(peer, request)).await {
             Ok(Some(Reply::Relayed { next })) => Some(next),
             _ => None,
         }
@@ -190,8 +190,8 @@ impl Link {
 
     /// Asks another member to validate the second IP address of one of its users.
     pub(super) async fn prove(&self, peer: NodeId, proof: Proof) -> Result<(), Unproved> {
-        let question = Question::Prove(proof);
-        let answer = self.ask_once(peer, &question);
+        let request = PeerRequest::Prove(proof);
+        let answer = self.ask_once(peer, &request);
         match tokio::time::timeout(PROOF_WAIT, answer).await {
             Ok(Some(Reply::Proved(true))) => Ok(()),
             Ok(Some(Reply::Banned { reason, left_s })) => Err(Unproved::Banned { reason, left_s }),
@@ -199,8 +199,8 @@ impl Link {
         }
     }
 
-    async fn ask_once(&self, peer: NodeId, question: &Question) -> Option<Reply> {
-        let reply = self.peers.ask(peer, peer::encode(question).into()).await?;
+    async fn ask_once(&self, peer: NodeId, request: &PeerRequest) -> Option<Reply> {
+        let reply = self.peers.ask(peer, peer::encode(request).into()).await?;
         peer::decode(&reply).ok()
     }
 

@@ -11,9 +11,9 @@ use crate::state::AdcState;
 use crate::vault::Vault;
 
 /// Adds this hub's password key to backups, and re-encrypts passwords on restore.
-pub struct Keeper(Option<PasswordKey>);
+pub struct BackupKey(Option<PasswordKey>);
 
-impl Keeper {
+impl BackupKey {
     /// Takes the key of the configuration.
     #[must_use]
     pub const fn new(key: Option<PasswordKey>) -> Self {
@@ -21,7 +21,7 @@ impl Keeper {
     }
 }
 
-impl replication::Keeper for Keeper {
+impl replication::Keeper for BackupKey {
     fn secret(&self) -> Option<String> {
         self.0.as_ref().map(|key| HEXLOWER.encode(&key.0))
     }
@@ -80,8 +80,8 @@ mod tests {
         bans_max: 10,
     };
 
-    fn keeper(key: Option<u8>) -> Keeper {
-        Keeper::new(key.map(|byte| PasswordKey([byte; 32])))
+    fn keeper(key: Option<u8>) -> BackupKey {
+        BackupKey::new(key.map(|byte| PasswordKey([byte; 32])))
     }
 
     /// The state in a backup of a hub with that key, where `op` is registered.

@@ -10,7 +10,7 @@ use chitchat::ChitchatId;
 
 use crate::datagram::Token;
 use crate::facts::is_name;
-use crate::message::{Mention, Who};
+use crate::message::{DigestEntry, MemberRef};
 use crate::phi::Arrivals;
 use crate::{GOSSIP_EVERY, MEMBERS_MAX};
 
@@ -39,16 +39,16 @@ impl Clock {
 }
 
 /// All other members known to this one, with one entry per incarnation.
-pub(crate) struct Sightings {
+pub(crate) struct PeerTable {
     own: ChitchatId,
     own_token: Token,
-    seen: BTreeMap<ChitchatId, Sighting>,
+    seen: BTreeMap<ChitchatId, PeerRecord>,
     /// Token of the member last seen at each address.
     tokens: BTreeMap<SocketAddr, Token>,
 }
 
 /// State of one incarnation of another member.
-pub(crate) struct Sighting {
+pub(crate) struct PeerRecord {
     token: Token,
     heartbeat: u64,
     /// When this member first learned of the peer.
@@ -64,7 +64,7 @@ pub(crate) struct Sighting {
 
 /// Liveness of a member, judged by its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Life {
+pub(crate) enum Liveness {
     /// The member appears in digests, but its heartbeat has not grown yet.
     Unproven,
     Alive,
@@ -72,7 +72,7 @@ pub(crate) enum Life {
     Down,
 }
 
-impl Sighting {
+impl PeerRecord {
     fn new(id: &ChitchatId, heartbeat: u64, now: Duration) -> Self {
         Self {
             token: Token::of(id),
@@ -105,13 +105,13 @@ impl Sighting {
         self.arrivals.as_ref().map_or(0.0, |arrivals| arrivals.phi(now))
     }
 
-    pub(crate) fn life(&self, now: Duration) -> Life {
+    pub(crate) fn life(&self, now: Duration) -> Liveness {
         let is_down = now.saturating_sub(self.last()) >= DOWN_AFTER;
         match &self.arrivals {
-            _ if is_down => Life::Down,
-            None => Life::Unproven,
-            Some(arrivals) if arrivals.phi(now) < PHI_SUSPECTED => Life::Alive,
-            Some(_) => Life::Suspected,
+            _ if is_down => Liveness::Down,
+            None => Liveness::Unproven,
+            Some(arrivals) if arrivals.phi(now) < PHI_SUSPECTED => Liveness::Alive,
+            Some(_) => Liveness::Suspected,
         }
     }
 
@@ -127,7 +127,7 @@ impl Sighting {
     }
 }
 
-impl Sightings {
+impl PeerTable {
     pub(crate) fn new(own: ChitchatId) -> Self {
         Self {
             own_token: Token::of(&own),
@@ -142,7 +142,7 @@ impl Sightings {
     }
 
     /// Iterates over all other members, ordered by name and generation.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ChitchatId, &Sighting)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ChitchatId, &PeerRecord)> {
         self.seen.iter()
     }
 
@@ -152,21 +152,26 @@ impl Sightings {
 
     /// Records a digest entry sent by `from`. Returns the id of the member that it names, or `None` if that member is
     /// unknown and cannot be added.
-    pub(crate) fn mention(&mut self, from: Token, mention: &Mention, now: Duration) -> Option<ChitchatId> {
+    pub(crate) fn mention(
+        &mut self,
+        from: Token,
+        mention: &DigestEntry,
+        now: Duration,
+    ) -> Option<ChitchatId> {
         let id = match &mention.who {
-            Who::Id(id) => id.clone(),
-            Who::Token(token) => self.id(*token)?.clone(),
+            MemberRef::Id(id) => id.clone(),
+            MemberRef::Token(token) => self.id(*token)?.clone(),
         };
         if id == self.own {
             if let Some(sender) = self.by_token(from) {
                 sender.knows = sender.knows.max(mention.version);
             }
-        } else if let Some(sighting) = self.seen.get_mut(&id) {
-            sighting.beat(mention.heartbeat, now);
+        } else if let Some(record) = self.seen.get_mut(&id) {
+            record.beat(mention.heartbeat, now);
         } else if is_name(&id.node_id) && self.has_room(now) {
-            let sighting = Sighting::new(&id, mention.heartbeat, now);
-            self.learn(id.gossip_advertise_addr, sighting.token);
-            self.seen.insert(id.clone(), sighting);
+            let record = PeerRecord::new(&id, mention.heartbeat, now);
+            self.learn(id.gossip_advertise_addr, record.token);
+            self.seen.insert(id.clone(), record);
         } else {
             return None;
         }
@@ -178,8 +183,8 @@ impl Sightings {
         let (token, first) = if *id == self.own {
             (self.own_token, Duration::ZERO)
         } else {
-            let sighting = self.seen.get(id)?;
-            (sighting.token, sighting.first)
+            let record = self.seen.get(id)?;
+            (record.token, record.first)
         };
         (now.saturating_sub(first) > SETTLED_AFTER).then_some(token)
     }
@@ -189,7 +194,7 @@ impl Sightings {
         if token == self.own_token {
             return Some(&self.own);
         }
-        let seen = self.seen.iter().find(|(_, sighting)| sighting.token == token);
+        let seen = self.seen.iter().find(|(_, record)| record.token == token);
         seen.map(|(id, _)| id)
     }
 
@@ -218,40 +223,40 @@ impl Sightings {
     /// Whether a live member is at this address.
     pub(crate) fn lives_at(&self, address: SocketAddr, now: Duration) -> bool {
         address == self.own.gossip_advertise_addr
-            || self.living(now).any(|(id, sighting)| {
-                id.gossip_advertise_addr == address || sighting.source() == Some(address)
-            })
+            || self
+                .living(now)
+                .any(|(id, record)| id.gossip_advertise_addr == address || record.source() == Some(address))
     }
 
     /// Returns the members to probe directly: those with the oldest heartbeats. Probing keeps packet loss alone from
     /// causing suspicion.
-    pub(crate) fn questionable(&self, now: Duration) -> Vec<SocketAddr> {
+    pub(crate) fn to_probe(&self, now: Duration) -> Vec<SocketAddr> {
         let mut silent: Vec<_> = self
             .iter()
-            .filter(|(_, sighting)| matches!(sighting.life(now), Life::Alive | Life::Suspected))
-            .map(|(id, sighting)| (sighting.last(), id.gossip_advertise_addr))
-            .filter(|(last, _)| now.saturating_sub(*last) > ASKED_AFTER)
+            .filter(|(_, record)| matches!(record.life(now), Liveness::Alive | Liveness::Suspected))
+            .map(|(id, record)| (record.last(), id.gossip_advertise_addr))
+            .filter(|(last, _)| now.saturating_sub(*last) > PROBE_AFTER)
             .collect();
         silent.sort_unstable();
-        silent.truncate(ASKED_MAX);
+        silent.truncate(PROBES_MAX);
         silent.into_iter().map(|(_, address)| address).collect()
     }
 
     /// Returns the live members that do not have `version` of this member's metadata yet.
     pub(crate) fn behind(&self, version: u64, now: Duration) -> Vec<SocketAddr> {
         self.living(now)
-            .filter(|(_, sighting)| sighting.knows < version)
+            .filter(|(_, record)| record.knows < version)
             .map(|(id, _)| id.gossip_advertise_addr)
             .collect()
     }
 
-    fn living(&self, now: Duration) -> impl Iterator<Item = (&ChitchatId, &Sighting)> {
+    fn living(&self, now: Duration) -> impl Iterator<Item = (&ChitchatId, &PeerRecord)> {
         self.iter()
-            .filter(move |(_, sighting)| sighting.life(now) == Life::Alive)
+            .filter(move |(_, record)| record.life(now) == Liveness::Alive)
     }
 
-    fn by_token(&mut self, token: Token) -> Option<&mut Sighting> {
-        self.seen.values_mut().find(|sighting| sighting.token == token)
+    fn by_token(&mut self, token: Token) -> Option<&mut PeerRecord> {
+        self.seen.values_mut().find(|record| record.token == token)
     }
 
     /// Makes room for one more member if possible. It evicts old incarnations of restarted members first, then the
@@ -267,10 +272,10 @@ impl Sightings {
             .collect();
         let gone = self
             .iter()
-            .filter(|(_, sighting)| sighting.life(now) == Life::Down)
-            .min_by_key(|(id, sighting)| {
+            .filter(|(_, record)| record.life(now) == Liveness::Down)
+            .min_by_key(|(id, record)| {
                 let is_newest = newest.get(&id.node_id) == Some(&id.generation_id);
-                (is_newest, sighting.last())
+                (is_newest, record.last())
             });
         let gone = gone.map(|(id, _)| id.clone());
         gone.is_some_and(|id| self.seen.remove(&id).is_some())
@@ -279,7 +284,7 @@ impl Sightings {
     /// Removes members that have sent no heartbeat for a day.
     pub(crate) fn forget(&mut self, now: Duration) {
         self.seen
-            .retain(|_, sighting| now.saturating_sub(sighting.last()) < FORGOTTEN_AFTER);
+            .retain(|_, record| now.saturating_sub(record.last()) < FORGOTTEN_AFTER);
     }
 }
 
@@ -289,7 +294,7 @@ impl Sightings {
 /// arrives only when the sender initiates. Chance exceeds the result in one of a million cases.
 pub(crate) fn unheard_after(members: usize) -> Duration {
     let others = u32::try_from(members.saturating_sub(1)).unwrap_or(u32::MAX);
-    let heard_in_round = (SPOKEN_TO / f64::from(others).max(SPOKEN_TO)) * (1.0 - LOSS);
+    let heard_in_round = (FANOUT / f64::from(others).max(FANOUT)) * (1.0 - LOSS);
     let rounds = CHANCE.ln() / (1.0 - heard_in_round).ln();
     GOSSIP_EVERY.mul_f64(rounds.ceil())
 }
@@ -299,10 +304,10 @@ pub(crate) fn unheard_after(members: usize) -> Duration {
 const PHI_SUSPECTED: f64 = 4.5;
 
 /// Heartbeat age after which a member is probed directly. In an idle group, most heartbeats arrive sooner.
-const ASKED_AFTER: Duration = Duration::from_millis(550);
+const PROBE_AFTER: Duration = Duration::from_millis(550);
 
 /// Maximum number of probes per failure detector run, which limits the extra traffic in large groups.
-const ASKED_MAX: usize = 2;
+const PROBES_MAX: usize = 2;
 
 /// Time after which all members are assumed to know a new member's token. Propagation takes 2 to 3 seconds.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
@@ -320,7 +325,7 @@ const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(300);
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
 /// Number of members that chitchat contacts in each gossip round.
-const SPOKEN_TO: f64 = 3.0;
+const FANOUT: f64 = 3.0;
 
 /// Assumed share of lost datagrams on a bad link.
 const LOSS: f64 = 0.1;

@@ -5,20 +5,20 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Hub;
-use crate::message::{Cid, Line, Message, Sid, fields, unescape};
+use crate::message::{Cid, LineBuilder, Message, Sid, fields, unescape};
 use crate::peer::Relayed;
 use crate::session::Reach;
 
 /// Maximum number of queued messages at this member, and per user. The sender of a further one is notified that it is
 /// lost. Each has at most `lineBytesMax` bytes, so by default they take at most 16 MiB.
-const LETTERS_MAX: usize = 1000;
-const LETTERS_OF_ONE_MAX: usize = 100;
+const MESSAGES_MAX: usize = 1000;
+const MESSAGES_PER_USER_MAX: usize = 100;
 /// Number of recently departed users whose nicks are kept. Their last lines arrive within a round trip.
 const DEPARTED_MAX: usize = 256;
 
 /// A private message that waits for its recipient.
 #[derive(Debug)]
-struct Letter {
+struct QueuedMessage {
     from: Sid,
     /// The sender's nick: the sender may be gone when the message is delivered.
     nick: String,
@@ -27,8 +27,8 @@ struct Letter {
 
 /// Queued messages, by the recipient's CID, because a user may return with another SID.
 #[derive(Debug, Default)]
-pub(super) struct Letters {
-    by_reader: BTreeMap<Cid, Vec<Letter>>,
+pub(super) struct OfflineMessages {
+    by_reader: BTreeMap<Cid, Vec<QueuedMessage>>,
     /// SIDs and nicks of the users who left last, the latest at the end.
     departed: VecDeque<(Sid, String)>,
 }
@@ -41,11 +41,11 @@ enum Kept {
     Not,
 }
 
-impl Letters {
-    fn keep(&mut self, reader: Cid, letter: Letter) -> Kept {
+impl OfflineMessages {
+    fn keep(&mut self, reader: Cid, letter: QueuedMessage) -> Kept {
         let count: usize = self.by_reader.values().map(Vec::len).sum();
         let letters = self.by_reader.entry(reader).or_default();
-        if count >= LETTERS_MAX || letters.len() >= LETTERS_OF_ONE_MAX {
+        if count >= MESSAGES_MAX || letters.len() >= MESSAGES_PER_USER_MAX {
             return Kept::Not;
         }
         let is_first = letters.iter().all(|other| other.from != letter.from);
@@ -88,13 +88,13 @@ impl Hub {
         let nick = departed.map_or("A user", |(_, nick)| nick);
         let text = format!("{nick} wrote to you before leaving: {}", text_of(line));
         Some(Relayed {
-            line: Line::new("IMSG").arg(&text).end(),
+            line: LineBuilder::new("IMSG").arg(&text).end(),
             ..relayed
         })
     }
 
     /// Keeps a line for a user that is away, if it is a private message.
-    pub(super) fn keep_letter(&mut self, to: Sid, line: String) {
+    pub(super) fn queue_offline_message(&mut self, to: Sid, line: String) {
         let Some(from) = sender(&line) else { return };
         let reader = self.replica.local(|state| {
             let user = state.user(to)?;
@@ -104,7 +104,7 @@ impl Hub {
             return;
         };
         let (nick, text) = (self.nick_of(from), text_of(&line));
-        let letter = Letter { from, nick, line };
+        let letter = QueuedMessage { from, nick, line };
         match self.letters.keep(cid, letter) {
             Kept::First if is_away => {
                 let text = format!("{reader} is away for a moment, and gets your message on coming back.");
@@ -119,7 +119,7 @@ impl Hub {
     }
 
     /// Delivers messages to recipients who have returned, and notifies the senders if a recipient did not return.
-    pub(super) fn deliver_letters(&mut self) {
+    pub(super) fn deliver_offline_messages(&mut self) {
         let readers: Vec<Cid> = self.letters.by_reader.keys().copied().collect();
         for cid in readers {
             match self.reader(&cid) {
@@ -166,14 +166,14 @@ impl Hub {
 
     /// Rewrites the line with the recipient's current SID. If the sender has left, the hub sends it and names the
     /// author.
-    fn delivered(&self, letter: Letter, to: Sid) -> String {
+    fn delivered(&self, letter: QueuedMessage, to: Sid) -> String {
         if self.roster.get(letter.from).is_none() {
             let text = format!(
                 "{} wrote to you while you were away: {}",
                 letter.nick,
                 text_of(&letter.line)
             );
-            return Line::new("IMSG").arg(&text).end();
+            return LineBuilder::new("IMSG").arg(&text).end();
         }
         let mut line = letter.line;
         line.replace_range(READER, &to.to_string());
