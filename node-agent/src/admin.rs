@@ -1,9 +1,8 @@
-//! The admin port: health, readiness, metrics, status, and the membership and file requests of people and
-//! operators.
+//! The admin port: health, readiness, metrics, status, and the membership and file APIs for administrators and the
+//! operator.
 //!
-//! Reading is open to anyone who reaches the port, except for files that access rules keep from that address.
-//! Whatever changes something needs the group's token.
-//! A request that only the leader can serve is answered with 421 and the leader's admin address.
+//! Reads need no authentication, except for files that access rules deny to the caller's address. Every change needs
+//! the group's token. A request that only the leader can serve gets status 421 with the leader's admin address.
 
 mod archived;
 mod backup;
@@ -48,36 +47,36 @@ use files::FileStore;
 use hub::HubDesk;
 use page::Page;
 
-/// What the admin port asks of the member's Raft node; a trait so that tests need no Raft.
+/// The operations of the member's Raft node that the admin port uses. It is a trait so that tests need no Raft.
 pub(crate) trait Control: Send + Sync + 'static {
-    /// What the member knows of itself and its group.
+    /// The member's view of itself and its group.
     fn status(&self) -> NodeStatus;
     /// What the service reports about its own health.
     fn health(&self) -> Health;
-    /// The caches that asked this member in the last hour, each with the time since then.
+    /// The edge caches that contacted this member in the last hour, each with the time since its last request.
     fn guests(&self) -> Vec<(Guest, Duration)>;
-    /// Makes this member the only voter of a new group.
+    /// Bootstraps a new group with this member as its only voter.
     fn initialize(&self, group_id: Uuid) -> Step<'_, Identity>;
-    /// Admits a new member that does not vote yet.
+    /// Adds a member as a learner, which does not vote.
     fn add_learner(&self, name: String, peer_address: String, admin_address: String) -> Step<'_, Identity>;
-    /// Takes the identity that the leader gave to this member.
+    /// Adopts the identity that the leader assigned to this member.
     fn join(&self, identity: Identity) -> Step<'_, ()>;
     /// Makes a learner a voter.
     fn promote(&self, id: NodeId) -> Step<'_, ()>;
     fn remove(&self, id: NodeId) -> Step<'_, ()>;
-    /// Hands leadership over. Without `to` the node chooses the next leader.
+    /// Transfers leadership. Without `to`, the node chooses the next leader.
     fn transfer(&self, to: Option<NodeId>) -> Step<'_, ()>;
-    /// Takes a backup of the state that includes the log up to the index `at_least`, or further.
+    /// Takes a backup that includes the log at least up to the index `at_least`.
     fn backup(&self, service: ServiceKind, at_least: u64) -> Step<'_, TakenBackup>;
     /// The last entry of the member's log.
     fn log_end(&self) -> LogEnd;
-    /// Ends this member of `group_id`, so that it restarts as a new group with its data.
+    /// Stops this member of `group_id`, so that it restarts as a new group with its data.
     fn recover(&self, group_id: Uuid) -> Result<(), MembershipError>;
-    /// The youngest log entries in words, the newest first.
+    /// Descriptions of the latest log entries, newest first.
     fn recent(&self, entries_max: u64) -> BoxFuture<'_, std::io::Result<Vec<RecentEntry>>>;
 }
 
-/// One membership step under way.
+/// A membership change in progress.
 pub(crate) type Step<'a, T> = BoxFuture<'a, Result<T, MembershipError>>;
 
 impl Control for Node {
@@ -122,20 +121,20 @@ impl Control for Node {
     }
 }
 
-/// What the member's process is doing.
+/// Lifecycle phase of the member's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
     Running,
-    /// It was asked to stop, and hands its work over.
+    /// The member is shutting down gracefully.
     Stopping,
-    /// It cannot go on, for this reason.
+    /// The member has failed, for this reason.
     Failed(String),
 }
 
-/// What a service adds to the status: an object or a list of objects, empty when nothing runs.
+/// Returns the service's part of the status: an object or a list of objects, empty when nothing runs.
 pub(crate) type Detail = Arc<dyn Fn() -> serde_json::Value + Send + Sync>;
 
-/// Says what is missing before the member counts as ready; returns `None` when nothing is.
+/// Returns why the service is not ready yet, or `None` if it is.
 pub(crate) type Lacks = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Everything that the admin port shows or changes.
@@ -151,24 +150,23 @@ pub(crate) struct Admin {
     pub lacks: Lacks,
     /// `None` when the service has no files.
     pub files: Option<Arc<dyn FileStore>>,
-    /// `None` when the service is no hub.
+    /// `None` when the service is not a hub.
     pub hub: Option<Arc<dyn HubDesk>>,
-    /// The backup of an archive with which this member founds its group, if any.
+    /// The archived backup from which this member restores its group at bootstrap, if any.
     pub archived: Option<Arc<Archived>>,
-    /// The file for a backup that is sent to this member before it founds its group. `None` when it accepts
-    /// none.
+    /// The file that receives an uploaded backup before the group is bootstrapped. `None` if the member accepts no
+    /// upload.
     pub sent_backup: Option<PathBuf>,
-    /// Reads that file as the bootstrap will.
+    /// Validates an uploaded backup by reading it as the bootstrap will.
     pub read_backup: replication::ReadBackup,
     pub neighbourhood: Neighbourhood,
     pub metrics: Arc<Metrics>,
-    /// The token that changing requests carry; without one they are refused.
+    /// The admin token. Without one, all changes are refused.
     pub token: Option<String>,
     pub phase: watch::Receiver<Phase>,
 }
 
-/// The routes of the admin port. From now on the status page takes notes of what the member does, so this needs
-/// a runtime.
+/// Builds the routes of the admin port. It starts the status page's sampling task, so it needs a Tokio runtime.
 pub(crate) fn router(admin: Admin) -> Router {
     let admin = Arc::new(admin);
     let page = Arc::new(Page::new(&admin));
@@ -223,7 +221,7 @@ fn wants_json(headers: &HeaderMap) -> bool {
     place("application/json") < place("text/html")
 }
 
-/// Depends neither on the role nor on other members: a restart would not help against either.
+/// The liveness probe. It depends on neither the role nor other members, because a restart would fix neither.
 async fn healthz(State(admin): Shared) -> Response {
     match &*admin.phase.borrow() {
         Phase::Running | Phase::Stopping => "ok\n".into_response(),
@@ -231,15 +229,15 @@ async fn healthz(State(admin): Shared) -> Response {
     }
 }
 
-/// Whether clients should be sent to this member. The store also answers without a quorum, so its members stay ready
-/// when they are cut off: Kubernetes takes those that are not out of the Service at which any member answers.
+/// The readiness probe. A key-value member stays ready without a quorum, because it can still serve local requests, and
+/// Kubernetes would remove it from the Service that selects all members.
 async fn readyz(State(admin): Shared) -> Response {
     let seen = admin.look();
     let answers_alone = admin.service.answers_alone() && seen.status.cut_off;
     match seen.not_ready {
         None => "ok\n".into_response(),
         Some(_) if answers_alone && admin.hindrance().is_none() => {
-            "cut off: answers what needs no quorum\n".into_response()
+            "cut off: serves only requests that need no quorum\n".into_response()
         }
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
@@ -261,11 +259,11 @@ async fn status(State(admin): Shared, reader: Reader) -> axum::Json<MemberStatus
     axum::Json(admin.status_for(reader))
 }
 
-/// The status of the node, together with what the service reports about its health.
+/// The node's status, combined with the health that the service reports.
 struct Seen {
-    /// `serving` is false while the service cannot serve, and `alarm` has the service's reasons, too.
+    /// The node's status. `serving` is false while the service cannot serve, and `alarm` includes the service's alarms.
     status: NodeStatus,
-    /// Whether the node leads and is heard by a quorum, whatever the service can do.
+    /// Whether the node leads with a quorum, regardless of the service's health.
     leading: bool,
     /// Why the member is not ready; `None` when it is.
     not_ready: Option<String>,
@@ -288,7 +286,7 @@ impl Admin {
         }
     }
 
-    /// Why this process cannot serve clients, whatever its group does.
+    /// Why this process cannot serve clients, regardless of its group's state.
     fn hindrance(&self) -> Option<String> {
         match &*self.phase.borrow() {
             Phase::Running => {}
@@ -379,7 +377,7 @@ impl Admin {
         }
     }
 
-    /// The answer to a request that this member cannot serve because it does not lead.
+    /// The response to a request that only the leader can serve.
     fn misdirected(&self, leader: Option<NodeId>) -> Refusal {
         let leader = leader.or_else(|| self.neighbourhood.leader());
         let members = self.control.status().members;
@@ -420,7 +418,7 @@ fn members(members: Vec<replication::MemberInfo>) -> Vec<GroupMember> {
     members
 }
 
-/// `None` for less than a second: a member that restarts is back by then.
+/// Reports a member as unreachable only after a second, which is enough for a restart.
 fn away(away: replication::Away) -> Option<Away> {
     let seconds = away.lasts.as_secs();
     (seconds > 0).then_some(Away {
@@ -439,7 +437,7 @@ fn role(role: replication::Role) -> Role {
     }
 }
 
-/// An answer that is no success: a status and a [`Problem`].
+/// An error response: an HTTP status and a [`Problem`].
 #[derive(Debug)]
 struct Refusal {
     status: StatusCode,
@@ -477,7 +475,7 @@ impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let mut response = (self.status, axum::Json(self.problem)).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
-            // RFC 9110 §11.6.1: a 401 names the scheme that would do.
+            // RFC 9110 §11.6.1: a 401 response names the accepted authentication scheme.
             response.headers_mut().insert(
                 header::WWW_AUTHENTICATE,
                 HeaderValue::from_static(AUTHORIZATION_SCHEME),
@@ -498,12 +496,12 @@ impl FromRequestParts<Arc<Admin>> for Authorized {
     }
 }
 
-/// The sender of a request that needs no token.
+/// The caller of a request for which the token is optional.
 #[derive(Debug, Clone, Copy)]
 enum Reader {
-    /// It sent the group's token all the same.
+    /// The caller sent the group's token.
     Authorized,
-    /// It is known by its address only.
+    /// The caller is identified only by its IP address.
     Anonymous(IpAddr),
 }
 
@@ -540,7 +538,7 @@ fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, Ref
             "changes need the group's token: send `Authorization: Bearer <token>`",
         ));
     };
-    // The time this takes must not tell how much of a guess was right.
+    // Compare in constant time, so that timing does not reveal a correct prefix.
     if bool::from(carried.ct_eq(token.as_bytes())) {
         Ok(Authorized)
     } else {

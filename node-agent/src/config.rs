@@ -1,7 +1,6 @@
-//! Reads and checks the configuration of one member, and takes its data directory.
+//! Reads and validates the configuration of one member, and locks its data directory.
 //!
-//! Every error names the file, the field and what is expected there: the reader is a person or an operator's
-//! event.
+//! Every error names the file, the field and what is expected there, because it is shown to an administrator.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,7 +34,7 @@ pub(crate) fn checked(fields: Value) -> anyhow::Result<AgentConfig> {
     Ok(config)
 }
 
-/// Reads fields as what they should be. An error names the field.
+/// Deserializes the fields into a type. An error names the field.
 pub(crate) fn typed<T: DeserializeOwned>(fields: Value) -> anyhow::Result<T> {
     serde_path_to_error::deserialize(fields).map_err(located)
 }
@@ -99,7 +98,7 @@ fn expand(text: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::R
         })?;
         ensure!(
             !value.contains("$("),
-            "the environment variable {name} is `{}`: that is no value of a pod",
+            "the environment variable {name} is `{}`: a pod's downward API never gives such a value",
             value.escape_debug()
         );
         let string = serde_json::to_string(&value).context("writing a string as JSON")?;
@@ -108,7 +107,7 @@ fn expand(text: &str, environment: impl Fn(&str) -> Option<String>) -> anyhow::R
     Ok(expanded)
 }
 
-/// Checks what the types cannot say.
+/// Checks the constraints that the types cannot express.
 fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     validate_name(&config.name)?;
     ensure!(
@@ -137,7 +136,7 @@ fn validate(config: &AgentConfig) -> anyhow::Result<()> {
         .context("field cache")?;
         ensure!(
             config.kubernetes.is_none(),
-            "field kubernetes: members publish their leader there, and this is a cache; leave it out"
+            "field kubernetes: only members publish a leader in Kubernetes, and this is an edge cache; remove it"
         );
     }
     config.log_level.parse::<Targets>().with_context(|| {
@@ -153,11 +152,11 @@ fn validate(config: &AgentConfig) -> anyhow::Result<()> {
     );
     ensure!(
         config.restore_from.is_some() || !config.accepts_backup,
-        "field acceptsBackup: a backup that is sent needs a place: name a file in restoreFrom"
+        "field acceptsBackup: an uploaded backup needs a file: set restoreFrom"
     );
     ensure!(
         config.restore_from.is_some() || config.restore_archived.is_none(),
-        "field restoreArchived: a backup that is fetched needs a place: name a file in restoreFrom"
+        "field restoreArchived: a fetched backup needs a file: set restoreFrom"
     );
     config
         .service
@@ -165,8 +164,7 @@ fn validate(config: &AgentConfig) -> anyhow::Result<()> {
         .map_err(|reason| anyhow!("field service: {reason}"))
 }
 
-/// Checks whether a process with this service, these addresses that follow a leader, and `own` as its address for peers
-/// can be such a cache.
+/// Validates an edge cache's settings against its service, its virtual IPs and `own`, its peer address.
 pub(crate) fn check_cache(
     cache: &CacheConfig,
     service: ServiceKind,
@@ -175,19 +173,19 @@ pub(crate) fn check_cache(
 ) -> anyhow::Result<()> {
     ensure!(
         service != ServiceKind::Adc,
-        "only the services tftp and kv have caches, and this is {service}"
+        "only the services tftp and kv have edge caches, and this is {service}"
     );
     ensure!(
         service == ServiceKind::Tftp || cache.near.is_empty(),
-        "`near` is for caches of files: keys come from the members alone; leave it out"
+        "`near` is only for edge caches of files, since keys always come from the members: remove it"
     );
     ensure!(
         addresses.is_empty(),
-        "an address that follows the leader is none for a cache, which never leads; its clients use the machine's own"
+        "an edge cache cannot have a virtual IP, because it never leads: remove `addresses`"
     );
     ensure!(
         cache.members.iter().all(|member| member != own),
-        "{own} is this machine, and those that a cache follows are members"
+        "{own} is this machine, but an edge cache's seeds must be members of the group"
     );
     Ok(())
 }
@@ -271,7 +269,7 @@ const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// The length limit of a DNS label (RFC 1035 §2.3.4): names of pods and members become such labels.
 const NAME_BYTES_MAX: usize = 63;
 
-/// An hour: nobody waits longer for a pod to stop.
+/// Maximum of `drainSeconds`: an hour is longer than any sensible pod shutdown.
 const DRAIN_SECONDS_MAX: u32 = 3600;
 
 /// Locked while the member runs. The kernel frees the lock when the process dies, however it dies.
@@ -394,7 +392,9 @@ mod tests {
         );
         check(
             &cache("").replace("tftp-1.example:1", "127.0.0.1:1"),
-            expect!["field cache: 127.0.0.1:1 is this machine, and those that a cache follows are members"],
+            expect![
+                "field cache: 127.0.0.1:1 is this machine, but an edge cache's seeds must be members of the group"
+            ],
         );
         let of_keys = |more: &str| {
             cache(more).replace(
@@ -406,7 +406,7 @@ mod tests {
         check(
             &of_keys(r#","near":["127.0.0.1:4"]"#),
             expect![
-                "field cache: `near` is for caches of files: keys come from the members alone; leave it out"
+                "field cache: `near` is only for edge caches of files, since keys always come from the members: remove it"
             ],
         );
     }

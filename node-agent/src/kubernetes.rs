@@ -1,8 +1,8 @@
 //! In a pod: keeps the leader's Service pointed at the leader.
 //!
-//! The Service has no selector. The operator makes its EndpointSlices, and the leader writes itself into
-//! them. Raft alone decides who leads, and the slices only mirror it. So no answer of the API server ever
-//! changes what a member does for clients, and an API server that does not answer only delays the mirror.
+//! The Service has no selector. The operator creates its EndpointSlices, and the leader writes itself into them. Raft
+//! alone decides who leads, and the slices only mirror it. The API server therefore never affects what a member does
+//! for clients, and its outage only delays the update.
 
 mod api;
 mod https;
@@ -27,17 +27,17 @@ use metrics::RouteMetrics;
 use publisher::Publisher;
 use slice::{Place, Pod};
 
-/// Whether the slices send clients to this pod. Clones share the state.
+/// Tracks whether the EndpointSlices route clients to this pod. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Route {
     /// For each slice: whether clients are sent to this pod, and since when.
     places: Vec<watch::Sender<(Place, Instant)>>,
-    /// How long a leader that handed its work over stays in the slices.
+    /// How long a former leader stays in the slices after a leadership transfer.
     listed: Duration,
 }
 
 impl Route {
-    /// A route that does not know the slices yet. `None` outside a pod.
+    /// Creates a route that has not read the slices yet. `None` outside a pod.
     pub(crate) fn new(config: &AgentConfig) -> Option<Self> {
         let slices = &config.kubernetes.as_ref()?.leader_slices;
         let drain = Duration::from_secs(config.drain_seconds.into());
@@ -48,12 +48,12 @@ impl Route {
         })
     }
 
-    /// Whether this pod handed its work over and stays in a slice for a while.
+    /// Whether this pod has transferred leadership and is still in a slice, draining.
     pub(crate) fn is_leaving(&self) -> bool {
         self.places.iter().any(|place| place.borrow().0 == Place::Leaving)
     }
 
-    /// Whether packets from this pod get back to the clients that send to it.
+    /// Whether this pod's responses reach the clients that send to it.
     pub(crate) fn leads_back(&self) -> bool {
         self.places.iter().all(|place| {
             let (place, since) = *place.borrow();
@@ -71,12 +71,12 @@ impl Route {
     }
 }
 
-/// Whether packets from a pod get back to its clients, when it has been in `place` for the time `lasts`. A
-/// leader that handed its work over stays in the slices for the time `listed`.
+/// Whether a pod's responses reach its clients, when it has been in the state `place` for `lasts`. A former leader
+/// stays in the slices for `listed`.
 ///
-/// They do not get back while the nodes forget the flows to the pod. That begins [`ANSWERS_LEAVE`] before the
-/// pod leaves the slices, when the answers to the last packets have left, and ends [`NODES_FOLLOW`] after.
-/// Packets that arrive later were sent to the pod's own address, and can be answered.
+/// Responses are lost while the nodes delete their conntrack entries for the pod. That period starts [`ANSWERS_LEAVE`]
+/// before the pod leaves the slices, and ends [`NODES_FOLLOW`] after. Packets that arrive later were sent to the pod's
+/// own address, so responses reach their senders.
 fn gets_back(place: Place, lasts: Duration, listed: Duration) -> bool {
     match place {
         Place::Here => true,
@@ -92,8 +92,7 @@ pub(crate) struct Routing {
 }
 
 impl Routing {
-    /// Starts to follow the leadership of `node`, and to tell `route` what the slices say. `None` outside a
-    /// pod.
+    /// Starts publishing `node` whenever it leads, and updating `route` from the slices. `None` outside a pod.
     pub(crate) fn start(
         config: &AgentConfig,
         route: Option<Route>,
@@ -128,10 +127,10 @@ impl Routing {
     }
 }
 
-/// How long the nodes may take to apply a changed slice; most need less than a second. A leader that handed
-/// its work over leaves the slices this long before its `drainSeconds` are over.
+/// How long the nodes may take to apply a changed slice; most need less than a second. A former leader leaves the
+/// slices this long before its `drainSeconds` are over.
 const NODES_FOLLOW: Duration = Duration::from_secs(2);
-/// How long a leader that leaves the slices may need to answer the last packets that came to it.
+/// How long a leader that leaves the slices may need to respond to the last packets that it received.
 const ANSWERS_LEAVE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

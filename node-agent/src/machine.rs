@@ -1,8 +1,8 @@
-//! A member on a machine of its own, among others that it finds by seed addresses:
+//! A member on a plain machine, which finds its group through seed addresses:
 //! `quorate-agent run tftp --seeds 10.0.0.1,10.0.0.2,10.0.0.3 --secret-file FILE`.
 //!
-//! The same line is typed on each machine, so it says nothing of a single one. What the member's configuration needs
-//! beside it follows from the machine's addresses and from the secret.
+//! The command line is the same on each machine. The rest of the member's configuration is derived from the machine's
+//! addresses and the secret.
 
 mod cache;
 mod describe;
@@ -35,75 +35,74 @@ pub(crate) use cache::{Cache, news};
 use place::Place;
 use secret::Secret;
 
-/// What `quorate-agent run` takes for a member that finds the others by itself. In a file for `--config` these are
-/// fields with the same names, in camel case.
+/// Options of `quorate-agent run` for a member that finds its group through seeds. A `--config` file has the same
+/// fields, in camel case.
 #[derive(Debug, Default, clap::Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub(crate) struct Options {
-    /// The machines that found the group, the same ones on each: addresses or names, separated by commas.
+    /// The machines that bootstrap the group: addresses or host names, separated by commas, the same on each machine.
     ///
-    /// The group begins when all of them run. Further machines get into it with the same line.
+    /// The group is bootstrapped when all of them run. Further machines join with the same command line.
     #[arg(long, value_name = "HOST[:PORT],...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     seeds: Vec<String>,
-    /// What this machine is to the group. By default a member.
+    /// The role of this machine in the group. Default: member.
     #[arg(long, value_name = "ROLE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     role: Option<Role>,
-    /// For a cache of files: all caches at the same place, the same ones on each, so that each file comes over their line
-    /// once.
+    /// Edge caches of files at the same site, the same list on each. They share downloads, so each file crosses the WAN
+    /// link once.
     #[arg(long, value_name = "HOST[:PORT],...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     near: Vec<String>,
-    /// For a cache: how the names of the files or keys begin that it holds, the most important first. By default all.
+    /// Prefixes of the files or keys that an edge cache holds, the most important first. Default: all.
     #[arg(long, value_name = "PREFIX,...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     prefixes: Vec<String>,
-    /// For a cache: how much its files or keys may take together, such as 20Gi. By default as much as they need.
+    /// Maximum total size of an edge cache's files or keys, such as 20Gi. Default: no limit.
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     budget: Option<Bytes>,
-    /// For a cache: how much it fetches in a second at most, such as 256Ki. By default as much as the line carries.
+    /// Maximum download rate of an edge cache in bytes per second, such as 256Ki. Default: no limit.
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     rate: Option<Bytes>,
     /// A file with the group's secret, the same on each machine: at least 32 characters.
     ///
-    /// Whoever has it can read and change everything. `openssl rand -hex 32` makes one.
+    /// The secret gives full read and write access. Generate one with `openssl rand -hex 32`.
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     secret_file: Option<PathBuf>,
-    /// Addresses that follow the leader, each with its network: 10.0.0.100/24. Clients use them.
+    /// Virtual IPs for clients, each with its prefix length, such as 10.0.0.100/24.
     ///
-    /// The leader's machine has them, and gives them up when another one leads. Needs the capabilities CAP_NET_ADMIN
-    /// and CAP_NET_RAW.
+    /// The leader's machine holds them, and they move on a failover. Needs the capabilities CAP_NET_ADMIN and
+    /// CAP_NET_RAW.
     #[arg(long = "address", value_name = "ADDRESS/PREFIX,...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
-    /// The interface for them. By default the one that has another address in their network.
+    /// The interface for the virtual IPs. Default: the one that has another address in their subnet.
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     interface: Option<String>,
-    /// Gives each IPv4 address of --address a hardware address of its own, which moves with it.
+    /// Gives each IPv4 virtual IP a virtual MAC address, which moves with it.
     ///
-    /// GRUB needs that to go on when another machine leads. Many wireless networks, and hosts of virtual machines, do not let
-    /// such addresses pass.
+    /// GRUB needs this to survive a failover. Many wireless networks and hypervisors block such MAC addresses.
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     virtual_mac: bool,
-    /// After how many seconds a machine that does not answer leaves the group by itself, at least 10. By default never.
+    /// Removes a member automatically after it has been unreachable for this many seconds, at least 10. Default: never.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(REMOVE_AFTER_SECONDS_MIN..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     remove_after_seconds: Option<u32>,
-    /// This machine's own address as the others reach it. By default the seed that leads to this machine.
+    /// The address at which the other members reach this machine. Default: the seed that resolves to this machine.
     #[arg(long, value_name = "HOST[:PORT]")]
     #[serde(skip_serializing_if = "Option::is_none")]
     advertise: Option<String>,
-    /// The member's name, unique in the group. By default its address.
+    /// The member's name, unique in the group. Default: its address.
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
-    /// Where the member keeps its data. By default /var/lib/quorate/SERVICE.
+    /// The member's data directory. Default: /var/lib/quorate/SERVICE.
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
@@ -116,15 +115,15 @@ pub(crate) struct Machine {
     remove_after: Option<Duration>,
 }
 
-/// Reads the configuration of a member: from a file, from options, or from both, and then the options count. `None`
-/// beside it is a member whose file names no seeds: others tell it what to do.
+/// Reads a member's configuration from a file, from options, or from both; options take precedence. The second value is
+/// `None` without seeds: such a member waits for membership requests.
 pub(crate) fn read(
     service: Option<ServiceKind>,
     file: Option<&Path>,
     options: &Options,
 ) -> anyhow::Result<(AgentConfig, Option<Machine>)> {
     let Value::Object(chosen) = serde_json::to_value(options)? else {
-        bail!("the options are no object");
+        bail!("the options are not a JSON object");
     };
     let mut fields = match file {
         Some(file) => {
@@ -158,8 +157,8 @@ pub(crate) fn read(
     Ok((config, Some(machine)))
 }
 
-/// Adds what follows from the seeds, the secret and this machine's addresses to the fields of a configuration. What is
-/// there stays.
+/// Fills in the configuration fields that are derived from the seeds, the secret and this machine's addresses. Fields
+/// that are already set stay.
 fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value>, Machine)> {
     let own = OWN_FIELDS.into_iter();
     let own = own.filter_map(|name| Some((name.to_owned(), fields.remove(name)?)));
@@ -241,24 +240,24 @@ fn group_secret(options: &Options) -> anyhow::Result<Secret> {
     Secret::read(secret_file)
 }
 
-/// When a machine that is gone leaves the group by itself, if ever.
+/// The time after which an unreachable member is removed automatically, if that is enabled.
 fn remove_after(options: &Options) -> anyhow::Result<Option<Duration>> {
     let seconds = options.remove_after_seconds;
     ensure!(
         seconds.is_none_or(|seconds| i64::from(seconds) >= REMOVE_AFTER_SECONDS_MIN),
-        "field removeAfterSeconds: at least {REMOVE_AFTER_SECONDS_MIN}, since a machine may take as long to start again"
+        "field removeAfterSeconds: at least {REMOVE_AFTER_SECONDS_MIN}, since a machine may take that long to reboot"
     );
     Ok(seconds.map(|seconds| Duration::from_secs(seconds.into())))
 }
 
 impl Machine {
-    /// Writes the keys that follow from the secret. The data directory must be this process's own by now.
+    /// Writes the keys derived from the secret. The data directory must already be locked.
     pub(crate) fn write_keys(&self, data_dir: &Path) -> anyhow::Result<()> {
         self.secret.write(&secret::Files::in_dir(data_dir))
     }
 
-    /// Starts what the member does by itself while these tasks live: it finds its group, votes once it holds everything, and
-    /// tells this machine's commands where the members are.
+    /// Starts the member's background tasks: it joins its group, becomes a voter once it has caught up, and writes the
+    /// members' addresses for this machine's commands.
     pub(crate) async fn start(
         self,
         config: &AgentConfig,
@@ -285,7 +284,7 @@ impl Machine {
     }
 }
 
-/// Gets into the group, and asks for a vote once this member holds all that it should.
+/// Joins the group, and requests promotion to voter once this member has caught up.
 async fn find(node: Node, seeds: Seeds, lacks: Lacks) {
     node.find_group(seeds).await;
     tokio::join!(vote(&node, lacks), node.end_when_removed());
@@ -332,13 +331,13 @@ const OWN_FIELDS: [&str; 12] = [
     "removeAfterSeconds",
 ];
 
-/// How far the ports of several members on one machine may be apart.
+/// Maximum distance between the admin ports of several members on one machine.
 const ADMIN_PORTS: u16 = 9;
 
-/// A shorter time would remove machines that only start again.
+/// Minimum of `--remove-after-seconds`. A shorter time would remove machines that are only rebooting.
 const REMOVE_AFTER_SECONDS_MIN: i64 = 10;
 
-/// The pause before a member asks again for its vote.
+/// Delay before a member retries its promotion to voter.
 const VOTE_PAUSE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
@@ -422,7 +421,7 @@ mod tests {
             (
                 ServiceKind::Kv,
                 json!({"role": "cache", "near": ["10.7.0.2"]}),
-                "`near` is for caches of files",
+                "`near` is only for edge caches of files",
             ),
             (
                 ServiceKind::Tftp,

@@ -1,4 +1,4 @@
-//! Keeps a member small: memory that it has freed goes back to the machine.
+//! Periodically returns a member's freed memory to the operating system.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use replication::Node;
 
 use crate::telemetry::resident_bytes;
 
-/// How often a member that is in use gives memory back.
+/// Interval at which an active member returns freed memory.
 const PACE: Duration = Duration::from_secs(15);
-/// A member with more memory than this keeps what it has freed: looking through it would hold up its threads for too
-/// long, and there it matters less.
+/// Above this resident size, freed memory is kept: trimming the heap would block the member's threads for too long, and
+/// gains relatively less.
 const RESIDENT_BYTES_MAX: u64 = 512 << 20;
 
-/// Gives memory back from time to time, while the member's log grows. Never returns.
+/// Returns freed memory periodically, while the member's log grows. Never returns.
 pub(crate) async fn give_back(node: Node) {
     let mut seen = 0;
     loop {
         tokio::time::sleep(PACE).await;
         let applied = node.status().applied_index;
         if applied != std::mem::replace(&mut seen, applied) && resident_bytes() <= RESIDENT_BYTES_MAX {
-            // An error is a panic, of which there is none, or the end of the process.
+            // This fails only on a panic or at process exit.
             blocking(heap::give_back).await.ok();
         }
     }

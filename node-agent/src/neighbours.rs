@@ -1,6 +1,6 @@
-//! What the members tell each other (crate `gossip`), and what it is good for: people see who is silent and who does not
-//! hear whom, connections follow a member to its new address, and a member that no quorum hears still knows who leads. It
-//! never decides who leads or what is committed.
+//! Connects gossip to the member. Gossip shows administrators unreachable members and broken links, redirects
+//! connections to a member's new address, and tells a member without a quorum who leads. It never decides who leads or
+//! what is committed.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -20,14 +20,14 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-/// What this member hears of the others. It is empty until they gossip. Clones share it.
+/// This member's gossip view of the others, empty until gossip starts. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Neighbourhood {
     gossip: Arc<OnceLock<Gossip>>,
-    /// Whether people gave every member the secret. Then one with another secret is a mistake, and no neighbour of another
-    /// group who got an address that was a member's.
+    /// Whether an administrator configured the secret on every member. If so, a host with another secret is a
+    /// misconfiguration, and not a pod of another group that inherited a member's address.
     is_secret_typed: bool,
-    /// The names of the group's silent members, separated by commas.
+    /// Names of the group's unreachable members, separated by commas.
     silent: watch::Sender<String>,
 }
 
@@ -40,7 +40,7 @@ impl Neighbourhood {
         }
     }
 
-    /// Begins to gossip with those at `seeds` (`host:port`), at the UDP port that has the number of the port for peers.
+    /// Starts gossiping with `seeds` (`host:port`), on the UDP port with the number of the peer port.
     pub(crate) async fn begin(
         &self,
         config: &AgentConfig,
@@ -58,15 +58,15 @@ impl Neighbourhood {
         };
         let gossip = Gossip::start(options, Facts::default())
             .await
-            .context("telling the other members of this one")?;
+            .context("starting gossip")?;
         let suspicion = Suspicion::new(gossip.clone())?;
         registry.register(Box::new(suspicion))?;
         self.gossip.set(gossip).ok();
         Ok(())
     }
 
-    /// Gossips with the members that the group's membership names, as soon as this member is one of them. For groups that
-    /// somebody else looks after: they share the token of the admin ports. Ends with `node`.
+    /// Gossips with the members in the Raft membership, once this member has joined. This is for groups that the
+    /// operator or `local` manages, whose shared secret is the admin token. Ends with `node`.
     pub(crate) async fn follow_members(
         self,
         config: AgentConfig,
@@ -94,10 +94,7 @@ impl Neighbourhood {
         {
             let error = format!("{error:#}");
             if error != told {
-                tracing::warn!(
-                    error,
-                    "this member does not tell the others how it is; the service does not need that"
-                );
+                tracing::warn!(error, "gossip is not running; the service works without it");
                 told = error;
             }
             sleep(BEGIN_AGAIN).await;
@@ -105,7 +102,7 @@ impl Neighbourhood {
         self.follow(node, config).await;
     }
 
-    /// Tells the others how this member is, and uses what they say. Ends with `node`.
+    /// Publishes this member's status, and applies what the others publish. Ends with `node`.
     pub(crate) async fn follow(self, node: Node, config: AgentConfig) {
         let Some(gossip) = self.gossip.get() else {
             return;
@@ -122,7 +119,7 @@ impl Neighbourhood {
                 *known = silent;
                 is_new
             });
-            // Under load the status changes with every entry, and others want to know it a few times a second.
+            // Rate-limit updates: under load, the status changes with every log entry.
             sleep(SAY_PAUSE).await;
             let changed = async {
                 tokio::select! {
@@ -136,7 +133,7 @@ impl Neighbourhood {
         }
     }
 
-    /// What this member sees, as the admin port shows it.
+    /// This member's gossip view, as the admin API shows it.
     pub(crate) fn shown(&self) -> Neighbours {
         let Some(gossip) = self.gossip.get() else {
             return Neighbours::default();
@@ -153,17 +150,17 @@ impl Neighbourhood {
         Some(self.gossip.get()?.view())
     }
 
-    /// Who leads by what the others say. Raft does not tell a member that no quorum hears.
+    /// The leader according to gossip. Raft does not tell a member that cannot reach a quorum.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         leader(self.view()?.as_ref())
     }
 
-    /// Follows the names of the group's silent members, separated by commas.
+    /// Watches the names of the group's unreachable members, separated by commas.
     pub(crate) fn silent(&self) -> watch::Receiver<String> {
         self.silent.subscribe()
     }
 
-    /// Tells the others that this member goes.
+    /// Announces a graceful leave to the other members.
     pub(crate) async fn leave(&self) {
         if let Some(gossip) = self.gossip.get() {
             timeout(LEAVE_MAX, gossip.leave()).await.ok();
@@ -171,9 +168,9 @@ impl Neighbourhood {
     }
 }
 
-/// Tells the node where the members of its group are, and which other groups there are.
+/// Passes the members' addresses, and any other groups seen in gossip, to the Raft node.
 async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &AgentConfig) {
-    // Others may still pass on what this machine said before it lost its disk.
+    // Ignore this machine's own address: others may still relay what it published before it lost its disk.
     let is_other = |member: &&Member| member.facts.peer_address != config.peer.advertise;
     for member in living(view).filter(is_other) {
         let (address, facts) = (member.address.ip(), &member.facts);
@@ -190,7 +187,7 @@ async fn tell_node(node: &Node, status: &NodeStatus, view: &View, config: &Agent
             if member.state == State::Up {
                 node.sees_twin(&facts.peer_address).await;
             }
-        // A virtual IP leads to another member soon.
+        // Skip virtual IPs, which will soon belong to another member.
         } else if twin(view, member).is_none()
             && !config.leader_addresses().any(|virtual_ip| virtual_ip == address)
         {
@@ -216,7 +213,7 @@ fn twin<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
 /// The address at which the others reach this member's port for peers.
 async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
     let host = &config.peer.advertise;
-    // The name of a new pod leads nowhere yet, or to its predecessor.
+    // A new pod's DNS name does not resolve yet, or resolves to its predecessor.
     let pod = config.kubernetes.as_ref().and_then(|pod| pod.addresses().ok());
     if let Some(address) = pod.and_then(|addresses| addresses.first().copied()) {
         return Ok(SocketAddr::new(address, config.peer.listen.port()));
@@ -226,7 +223,7 @@ async fn own_address(config: &AgentConfig) -> anyhow::Result<SocketAddr> {
         .with_context(|| format!("looking up this machine's own address {host}"))?;
     addresses
         .next()
-        .with_context(|| format!("{host} leads to no address"))
+        .with_context(|| format!("{host} does not resolve"))
 }
 
 fn leader(view: &View) -> Option<NodeId> {
@@ -234,7 +231,7 @@ fn leader(view: &View) -> Option<NodeId> {
     leaders.max_by_key(|member| member.facts.term)?.facts.node_id
 }
 
-/// The names of the silent ones, of those that the group has as members.
+/// The names of the group's members that gossip considers unreachable.
 fn silent(view: &View, status: &NodeStatus) -> String {
     let silent = view.members.iter().filter(|member| {
         matches!(member.state, State::Suspected | State::Down)
@@ -318,7 +315,7 @@ fn shown(view: &View) -> Neighbours {
     }
 }
 
-/// `quorate_member_phi`, read when somebody asks.
+/// Collects `quorate_member_phi` at each scrape.
 struct Suspicion {
     gossip: Gossip,
     gauge: GaugeVec,
@@ -328,8 +325,8 @@ impl Suspicion {
     fn new(gossip: Gossip) -> Result<Self, prometheus::Error> {
         let about = Opts::new(
             "quorate_member_phi",
-            "How suspicious a member's silence is: the negative decimal logarithm of the probability that a living member \
-             is silent for so long.",
+            "Phi accrual suspicion of a member: the negative decimal logarithm of the probability that a live \
+             member sends no heartbeat for this long.",
         );
         Ok(Self {
             gossip,
@@ -353,19 +350,19 @@ impl Collector for Suspicion {
     }
 }
 
-/// How a leader calls itself in its [`Facts`].
+/// The role that a leader publishes in its [`Facts`].
 const LEADER: &str = "leader";
 
-/// The pause after gossip did not begin: the port is taken, or this machine's name leads nowhere.
+/// Retry delay after gossip failed to start, because the port is taken or this machine's name does not resolve.
 const BEGIN_AGAIN: Duration = Duration::from_secs(30);
 
-/// The least time between two looks at what is new.
+/// Minimum interval between two status updates.
 const SAY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How often the addresses of the others are confirmed: connections forget them after 30 seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// How long telling the others may take; mostly less than 100 ms.
+/// Timeout for announcing a leave, which usually takes less than 100 ms.
 const LEAVE_MAX: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

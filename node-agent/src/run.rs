@@ -1,7 +1,7 @@
-//! `quorate-agent run`: runs one member, from reading its configuration to its orderly end.
+//! `quorate-agent run`: runs one member, from reading its configuration to its graceful shutdown.
 //!
-//! A member stops in this order, so that clients notice nothing: it reports that it is not ready, hands
-//! leadership over, drains the service, stops the node, and closes the admin port.
+//! A member stops in this order, so that clients notice nothing: it reports not ready, transfers leadership, drains the
+//! service, stops the Raft node, and closes the admin port.
 
 mod addresses;
 mod restart;
@@ -35,13 +35,13 @@ use crate::telemetry::{self, Metrics};
 use restart::restart;
 use surroundings::{Start, Surroundings};
 
-/// What `quorate-agent run` takes.
+/// Arguments of `quorate-agent run`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// What the group serves: `tftp`, `kv` or `adc`.
+    /// The service to run: `tftp`, `kv` or `adc`.
     #[arg(value_name = "SERVICE", value_parser = members::service, required_unless_present = "config")]
     service: Option<ServiceKind>,
-    /// The member's configuration, JSON. Options beside it count more than the file.
+    /// The member's configuration file, in JSON. Command-line options override it.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub(crate) struct Args {
     at_bootstrap: backup::AtBootstrap,
 }
 
-/// Runs the member until it is asked to stop, or cannot go on.
+/// Runs the member until it is asked to stop, or fails.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (mut config, machine) = machine::read(args.service, args.config.as_deref(), &args.machine)?;
     args.at_bootstrap.apply(&mut config);
@@ -60,8 +60,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Ok(member) => Ok(member.live(&config).await),
         Err(error) if error.is::<Replaced>() => Ok(restart(&config, &error.root_cause().to_string())),
         Err(error) => {
-            // People look for a pod's errors in its log. Returned to `main`, the error would be printed a
-            // second time.
+            // Log the error, since administrators look for it in the pod's log. Returning it to `main` would print it
+            // twice.
             tracing::error!(
                 member = config.name,
                 error = format!("{error:#}"),
@@ -92,7 +92,7 @@ struct Member {
 enum End {
     /// It was asked to stop, by the named signal or by the end of standard input.
     Asked(&'static str),
-    /// It cannot go on, for this reason.
+    /// The member failed, for this reason.
     Failed(String),
 }
 
@@ -113,7 +113,7 @@ impl Member {
             data_dir: data_dir.path(),
             sockets: ListenFd::from_env(),
             registry: metrics.registry(),
-            // Nodes have to learn nothing of a leader that has the address of the one before.
+            // With a virtual IP, the slices do not change on a failover, so the service need not track them.
             route: route.clone().filter(|_| addresses.is_none()),
             until: stop_service.clone(),
             cache: Cache::of(config)?.as_ref(),
@@ -185,14 +185,15 @@ impl Member {
                 restart(config, &reason)
             }
             End::Failed(reason) => {
-                tracing::error!(member = config.name, reason, "the member cannot go on, and ends");
+                tracing::error!(member = config.name, reason, "the member has failed and exits");
                 self.phase.send_replace(Phase::Failed(reason));
                 ExitCode::from(EXIT_FAILED)
             }
         }
     }
 
-    /// Stops serving at once, without a handover: this member's group has no future. Admin requests get their responses.
+    /// Stops serving at once, without a leadership transfer, because this member's group is being replaced. Running
+    /// admin requests still get their responses.
     async fn withdraw(&mut self) {
         self.phase.send_replace(Phase::Stopping);
         self.stop_service.request();
@@ -203,7 +204,7 @@ impl Member {
             .ok();
     }
 
-    /// Hands the work over and ends. A second request to stop ends the process at once.
+    /// Shuts down gracefully. A second stop request ends the process at once.
     async fn end(mut self, config: &AgentConfig) -> ExitCode {
         self.phase.send_replace(Phase::Stopping);
         let drain = Duration::from_secs(config.drain_seconds.into());
@@ -211,7 +212,7 @@ impl Member {
             // The service must still run: it brings the new leader up to date, and then follows it.
             let handed_over = self.node.status().serving && hand_over(&self.node, &config.name).await;
             let drain_end = Instant::now() + drain;
-            // The operator has leadership handed over before it deletes a pod, so the slices may still name a follower.
+            // The operator transfers leadership before it deletes a pod, so the slices may still name this follower.
             let status = self.node.status();
             let follows = status.leader.is_some() && status.leader != status.node_id;
             self.surroundings.leave(handed_over || follows, drain_end).await;
@@ -228,7 +229,7 @@ impl Member {
                 Err(_) => tracing::warn!(
                     member = config.name,
                     ?drain,
-                    "work was cut at the end of drainSeconds"
+                    "aborted the remaining work at the end of drainSeconds"
                 ),
             }
             self.service.shutdown().await;
@@ -263,7 +264,7 @@ fn archived(config: &AgentConfig, node: &Node, has_seeds: bool) -> Option<Arc<Ar
     Some(archived)
 }
 
-/// The token of requests that change something, if there is one. On a machine of its own it follows from the secret.
+/// The admin token, if there is one. On a plain machine, it is derived from the secret.
 fn token(config: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Option<String>> {
     machine.map_or(Ok(()), |machine| machine.write_keys(&config.data_dir))?;
     let file = config.token_file.as_deref();
@@ -285,9 +286,8 @@ async fn await_space(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::R
     Ok(())
 }
 
-/// Locks the data directory. In a pod this waits for up to [`PREDECESSOR_ENDS`]: when a pod is deleted by
-/// force, Kubernetes forgets it before its processes have ended, so that the member's predecessor may still
-/// hand its work over. Exiting instead would cost a restart, with the kubelet's pause before it.
+/// Locks the data directory. In a pod, this waits for up to [`PREDECESSOR_ENDS`], because Kubernetes replaces a
+/// force-deleted pod before its process has exited. Exiting instead would cost a restart with the kubelet's backoff.
 async fn take_data_dir(config: &AgentConfig, stop: &mut StopRequests) -> anyhow::Result<DataDir> {
     if config.kubernetes.is_some() {
         let end = Instant::now() + PREDECESSOR_ENDS;
@@ -304,7 +304,7 @@ async fn take_data_dir(config: &AgentConfig, stop: &mut StopRequests) -> anyhow:
     DataDir::take(&config.data_dir)
 }
 
-/// Hands leadership over. Returns whether another member leads afterwards.
+/// Transfers leadership. Returns whether another member leads afterwards.
 async fn hand_over(node: &Node, member: &str) -> bool {
     match tokio::time::timeout(TRANSFER_TIMEOUT, node.transfer(None)).await {
         Ok(Ok(())) => {
@@ -388,24 +388,24 @@ fn stdin_end() -> oneshot::Receiver<()> {
     receiver
 }
 
-/// `EX_SOFTWARE` of sysexits.h: the member cannot go on, and says why in its log.
+/// `EX_SOFTWARE` of sysexits.h: the member failed, and its log says why.
 const EXIT_FAILED: u8 = 70;
 
 /// How long to wait for the predecessor's lock. The pod's start-up probe waits longer.
 const PREDECESSOR_ENDS: Duration = Duration::from_secs(45);
 
-/// How often to try the lock again: nothing tells when it becomes free.
+/// Retry interval for the lock, since there is no notification when it becomes free.
 const LOCK_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a member that waits for disk space checks it.
 const SPACE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A transfer takes as long as an election without its timeout. When it stalls, the node itself falls back to
-/// an election.
+/// Timeout of a leadership transfer, which normally takes as long as one vote. If it stalls, the node falls back to an
+/// election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a restart waits for the admin port's last responses.
 const RESPONSES_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Limit for the last sync to disk and for closing the connections to peers.
+/// Timeout for the last fsync and for closing the connections to peers.
 const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(5);

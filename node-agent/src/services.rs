@@ -207,7 +207,7 @@ pub(crate) struct Started {
     pub lacks: Lacks,
     /// `None` when the service has no files.
     pub files: Option<Arc<dyn FileStore>>,
-    /// `None` when the service is no hub.
+    /// `None` when the service is not a hub.
     pub hub: Option<Arc<dyn HubDesk>>,
 }
 

@@ -98,7 +98,7 @@ impl Metrics {
         let serving = IntGaugeVec::new(
             Opts::new(
                 "quorate_serving",
-                "1 when the member leads, a quorum hears it, and its clients' port is open. Caches do not have it.",
+                "1 when the member leads with a quorum and its client port is open. Absent on edge caches.",
             ),
             &[],
         )?;
@@ -152,7 +152,7 @@ impl Metrics {
         self.registry.gather()
     }
 
-    /// What this process takes of its machine.
+    /// This process's resource usage.
     pub(crate) fn process(&self) -> ProcessUse {
         ProcessUse {
             up_seconds: self.started.elapsed().as_secs(),
@@ -172,7 +172,7 @@ impl Gauges {
                 .set((status.role == role).into());
         }
         self.ready.set(ready.into());
-        // Caches never lead, and nobody is to be alarmed that none of them does.
+        // Edge caches never lead, so omit the series: it would trigger the no-leader alert.
         self.serving.reset();
         if status.role != Role::Cache {
             let serving = self.serving.with_label_values::<&str>(&[]);
@@ -263,7 +263,7 @@ const VALUES: &[(&str, &str, Read)] = &[
     ),
     (
         "quorate_alarm",
-        "1 when the member needs help; its status says why.",
+        "1 when the member has an alarm; its status says why.",
         |status| status.alarm.is_some().into(),
     ),
 ];

@@ -37,7 +37,7 @@ fn leader_whose_disk_fails_ends_and_the_others_go_on() {
     let log = fs::read_to_string(group.member_dir(MEMBER).join("log")).unwrap();
     let why = log
         .lines()
-        .find(|line| line.contains("the member cannot go on, and ends"));
+        .find(|line| line.contains("the member has failed and exits"));
     let why = why.expect("the log says that the member ends");
     eprintln!("{why}");
     assert!(why.contains("Input/output error"), "{why}");

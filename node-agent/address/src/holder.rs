@@ -191,7 +191,7 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         if let Err(obstacle) = remove(self.addresses.networks()) {
             warn!(
                 error = error_chain(&obstacle),
-                "addresses of the group are not removed; the kernel does it within two seconds"
+                "cannot remove the virtual IPs; they expire within two seconds"
             );
         }
         for ip in &mut self.virtual_ips {

@@ -1,5 +1,5 @@
-//! The archived backup that a group begins with. Only the member that bootstraps the group fetches it, when the admin port
-//! or the seeds tell it to.
+//! Fetches the archived backup from which a new group is restored. Only the member that bootstraps the group fetches
+//! it, when the admin API or the seeds trigger the bootstrap.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::backup::{Purpose, discard, withdraw};
 /// A backup that may have to be fetched first.
 pub(crate) struct Archived {
     from: ArchivedBackup,
-    /// Where it is kept until the group exists.
+    /// Where the downloaded backup is kept until the group exists.
     file: PathBuf,
-    /// Whether a directory that does not exist is an error, and not an empty archive. On a machine it may be a file system that
-    /// is not mounted yet. In a pod it is a folder of a mounted volume, which the first backup creates.
+    /// Whether a missing directory is an error rather than an empty archive. On a machine, it may be a file system that
+    /// is not mounted yet. In a pod, it is a folder of a mounted volume, which the first backup creates.
     must_exist: bool,
     download: Mutex<Download>,
 }
@@ -46,10 +46,10 @@ impl Archived {
         }
     }
 
-    /// Succeeds once the download has ended well. After an error the caller retries.
+    /// Succeeds once the download is complete. After an error, the caller retries.
     async fn fetched(&self) -> Result<Fetched, Refusal> {
         let failed = |why: &str| {
-            let words = format!("the backup with which the group begins could not be fetched: {why}");
+            let words = format!("cannot fetch the backup to restore the group from: {why}");
             Refusal::new(StatusCode::CONFLICT, words)
         };
         let mut download = self.download.lock().await;
@@ -80,7 +80,7 @@ impl Archived {
         let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
             return Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the backup with which the group begins is being fetched: ask again",
+                "the backup to restore the group from is being fetched: retry",
             ));
         };
         match ended.unwrap_or_else(|error| Err(error.into())) {
@@ -96,10 +96,7 @@ impl Archived {
             }
             Err(error) => {
                 let why = format!("{error:#}");
-                tracing::error!(
-                    error = why,
-                    "the backup with which the group begins could not be fetched"
-                );
+                tracing::error!(error = why, "cannot fetch the backup to restore the group from");
                 let refusal = failed(&why);
                 download.failure = Some((Instant::now(), why));
                 Err(refusal)
@@ -131,7 +128,7 @@ impl Admin {
 /// How long a caller waits for the backup. The operator waits for 10 s.
 const RESPOND_AFTER: Duration = Duration::from_secs(5);
 
-/// The pause after a failed download. Seeds ask five times a second, and a bucket bills each request.
+/// Delay after a failed download. Seeds retry five times a second, and S3 bills each request.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! `/v1/backup`: hands out the group's whole state, as this member holds it, in one file. Takes such a file
-//! in, too, when this member is to found a group with it.
+//! `/v1/backup`: streams a backup of this member's state as one file. Also accepts such a file, from which this member
+//! restores a new group.
 
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
@@ -38,11 +38,11 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Parameters {
-    /// The backup includes the log up to this index, or further. With the leader's commit index it has
-    /// everything that was acknowledged.
+    /// Minimum log index that the backup must include. With the leader's commit index, it holds every acknowledged
+    /// write.
     #[serde(default)]
     at_least: u64,
-    /// Whoever asks reads the content of a TFTP group's files by `/v1/content`.
+    /// Whether the caller fetches the content of a TFTP group's files separately, from `/v1/content`.
     #[serde(default)]
     content_apart: bool,
 }
@@ -75,8 +75,8 @@ async fn backup(
     Ok((headers, Body::from_stream(pieces(backup))).into_response())
 }
 
-/// Writes a backup on a thread of its own, piece by piece as the reader takes them. One that takes nothing for
-/// [`READER_SILENCE_MAX`] gets no more.
+/// Streams a backup from a dedicated thread, with backpressure. It aborts if the client reads nothing for
+/// [`READER_SILENCE_MAX`].
 fn pieces(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     let runtime = Handle::current();
@@ -90,7 +90,7 @@ fn pieces(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
     ReceiverStream::new(receiver).map(Ok)
 }
 
-/// The writing end of a body.
+/// A writer that sends its bytes into a response body.
 struct Sent {
     sender: mpsc::Sender<Bytes>,
     runtime: Handle,
@@ -109,13 +109,14 @@ impl io::Write for Sent {
     }
 }
 
-/// Takes the backup that this member is to found its group with. It is checked and on disk before the answer
-/// is sent. Of several backups the last one counts.
+/// Receives the backup from which this member will restore its group. It is validated and on disk before the response
+/// is sent. A later upload replaces an earlier one.
 async fn receive(State(admin): Shared, _: Authorized, body: Body) -> Result<StatusCode, Refusal> {
     let mut body = timed(body);
     let outcome = admin.keep_sent_backup(&mut body).await;
     if outcome.is_err() {
-        // A sender that is still sending would see a broken connection instead of the answer (RFC 9112 §9.6).
+        // Drain the body, or a client that is still sending would see a connection reset instead of the response (RFC
+        // 9112 §9.6).
         let drain = async { while let Some(Ok(_)) = body.next().await {} };
         tokio::time::timeout(DRAIN_TIMEOUT, drain).await.ok();
     }
@@ -126,7 +127,7 @@ impl Admin {
     async fn keep_sent_backup(&self, body: &mut ByteStream) -> Result<(), Refusal> {
         let refuse = |reason: &str| Err(Refusal::new(StatusCode::CONFLICT, reason));
         let Some(file) = &self.sent_backup else {
-            return refuse("this member takes no backup: its configuration has no acceptsBackup");
+            return refuse("this member accepts no backup: its configuration has no acceptsBackup");
         };
         if self.control.status().node_id.is_some() {
             return refuse("this member is in a group already: a backup is for a new one");
@@ -142,7 +143,7 @@ impl Admin {
             let invalid = |error: replication::BackupError| {
                 Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
             };
-            // It is read once more when the group is founded. Then the time counts.
+            // This read only validates. The bootstrap reads the file again, with the real time.
             read(staged.path(), 0)
                 .and_then(|backup| backup.header.check_service(service))
                 .map_err(invalid)?;
@@ -155,7 +156,7 @@ impl Admin {
             .unwrap_or_else(|error| Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())))
     }
 
-    /// Refuses to found a group that is to begin with a backup, while no backup was sent.
+    /// Refuses to bootstrap a group that must be restored from a backup, until one has been uploaded.
     pub(super) fn expect_sent_backup(&self) -> Result<(), Refusal> {
         let lacks = self.sent_backup.as_ref().is_some_and(|file| !file.exists());
         if lacks && self.control.status().node_id.is_none() {
@@ -167,7 +168,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Removes the sent backup, after the group was founded with it.
+    /// Removes the uploaded backup after the group was restored from it.
     pub(super) fn forget_sent_backup(&self) {
         if let Some(file) = &self.sent_backup {
             std::fs::remove_file(file).ok();
@@ -184,8 +185,12 @@ async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, Refusal
     let mut out = tokio::fs::File::from_std(out);
     let mut bytes = 0;
     while let Some(piece) = body.next().await {
-        let piece = piece
-            .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, format!("the body broke off: {error}")))?;
+        let piece = piece.map_err(|error| {
+            Refusal::new(
+                StatusCode::BAD_REQUEST,
+                format!("the request body was truncated: {error}"),
+            )
+        })?;
         bytes += piece.len() as u64;
         if bytes > STATE_BYTES_MAX {
             return Err(Refusal::new(
@@ -208,16 +213,16 @@ fn unwritten(file: &Path, error: &io::Error) -> Refusal {
     )
 }
 
-/// How long a sender whose backup is refused may go on sending, to see the answer.
+/// How long the body of a refused upload is drained, so that the client sees the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Bytes that a connection is given at once.
+/// Size of the chunks in which a backup is streamed.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Pieces that wait for the reader of a backup.
+/// Maximum number of chunks buffered for the client.
 const PIECES_MAX: usize = 4;
 
-/// How long the reader of a backup may take nothing.
+/// Idle timeout for a client that downloads a backup.
 const READER_SILENCE_MAX: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -248,8 +253,7 @@ mod tests {
         bytes.into()
     }
 
-    /// A member that is in no group yet (`is_new`) or in one. `file` is where it keeps a backup that is sent
-    /// to it.
+    /// Builds the routes of a member that has no group yet (`is_new`) or has one. `file` receives an uploaded backup.
     fn member(is_new: bool, file: Option<&Path>) -> Router {
         let mut setup = Setup::new(true, "127.0.0.1:9411", "127.0.0.1:9412");
         if is_new {

@@ -1,8 +1,7 @@
-//! Requests that change something are carried out to their end, also when their caller goes away.
+//! Runs each mutating request to completion, even if its client disconnects.
 //!
-//! When a connection closes, the server drops whatever it does for it. A membership step, an order or a file
-//! that is being stored would then stop anywhere in the middle, so none of them runs in the connection's own
-//! task.
+//! When a connection closes, the server drops its handler. That would cancel a membership change, a hub order or a file
+//! upload at an arbitrary point, so these run in their own tasks.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::Refusal;
 
-/// The changes under way.
+/// The mutating requests in progress.
 #[derive(Clone)]
 pub(super) struct Changes {
     slots: Arc<Semaphore>,
@@ -31,7 +30,7 @@ impl Default for Changes {
     }
 }
 
-/// Answers a request in a task of its own, unless it only reads.
+/// Handles a request in its own task, unless it is read-only.
 pub(super) async fn carry_out(State(changes): State<Changes>, request: Request, next: Next) -> Response {
     if request.method().is_safe() {
         return next.run(request).await;
@@ -43,10 +42,11 @@ pub(super) async fn carry_out(State(changes): State<Changes>, request: Request, 
         answer
     });
     answering.await.unwrap_or_else(|error| {
-        let reason = format!("this member broke off: {error}");
+        let reason = format!("this member aborted the request: {error}");
         Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
     })
 }
 
-/// As many as there are connections. Changes whose callers went away count until they have ended.
+/// Maximum number of concurrent changes: as many as connections. A change counts until it ends, even if its client has
+/// disconnected.
 const CHANGES_MAX: usize = 256;

@@ -13,12 +13,12 @@ use serde_json::json;
 use super::files::{ByteStream, FileError};
 use super::*;
 
-/// A node that leads or follows, and remembers what it was asked.
+/// A fake Raft node that leads or follows, and records the calls that it gets.
 pub(crate) struct Fake {
     leads: bool,
     status: NodeStatus,
     pub(crate) health: Health,
-    /// Transfers of leadership end only while this is true.
+    /// Leadership transfers complete only while this is true.
     pub(crate) may_end: watch::Sender<bool>,
     pub(crate) asked: Mutex<Vec<String>>,
 }
@@ -118,7 +118,7 @@ impl Control for Fake {
 pub(crate) struct OneFile {
     leads: bool,
     content: Mutex<Option<Bytes>>,
-    /// How many of the next answers break off in the middle.
+    /// How many of the next responses are truncated.
     breaks: Mutex<u32>,
 }
 
@@ -231,12 +231,12 @@ impl FileStore for OneFile {
 pub(crate) const GROUP: Uuid = Uuid::from_u128(7);
 pub(crate) const TOKEN: &str = "correct-horse";
 
-/// What a test can choose about a member before the member is made.
+/// Settings from which a test builds a member.
 pub(crate) struct Setup {
     pub(crate) status: NodeStatus,
     pub(crate) token: Option<String>,
     pub(crate) admin_address: String,
-    /// How many answers with a file break off.
+    /// How many file responses are truncated.
     pub(crate) breaks: u32,
 }
 

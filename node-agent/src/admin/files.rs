@@ -1,7 +1,7 @@
-//! `/v1/files`: the files of a service, streamed in and out. They are known here as a [`FileStore`] only;
-//! `services.rs` decides which service has one.
+//! `/v1/files`: streams a service's files in and out. This module knows them only as a [`FileStore`]; `services.rs`
+//! decides which service has one.
 //!
-//! Without the token, a caller sees only the files that the service's own clients get at the caller's address.
+//! Without the token, a caller sees only the files that the service would serve to the caller's IP address.
 
 use std::io;
 use std::net::IpAddr;
@@ -27,20 +27,19 @@ use serde_json::Value;
 
 use super::{Admin, Authorized, Reader, Refusal, Shared, authorize};
 
-/// The bytes of a file, in pieces. An error says that the rest will not come.
+/// The content of a file, in chunks. An error ends the stream.
 pub(crate) type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Files that a group holds.
 pub(crate) trait FileStore: Send + Sync + 'static {
-    /// The next page of files, sorted by path: the first ones, or those after a path. Empty at the end.
+    /// Returns a page of files sorted by path, starting after `after`. The page is empty at the end.
     fn list(&self, after: Option<String>) -> BoxFuture<'_, Result<Vec<FileInfo>, FileError>>;
-    /// Whether the service may keep any file from any client.
+    /// Whether any access rules are configured.
     fn has_access_rules(&self) -> bool;
-    /// Whether the service gives `client` this very file, or tells it that there is none.
+    /// Whether the service would serve `client` exactly this file, or report that it does not exist.
     fn is_public(&self, path: &str, client: IpAddr) -> bool;
-    /// Stores a file, and replaces the one at that path. For a source, only a file that came from the same
-    /// source is replaced. `length` is what the sender announced. A body that ends with an error changes
-    /// nothing.
+    /// Stores a file, replacing the one at that path. A source can replace only its own files. `length` is the
+    /// announced size. A body that ends with an error changes nothing.
     fn put(
         &self,
         path: String,
@@ -50,7 +49,7 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<FileInfo, FileError>>;
     /// A file and its bytes.
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>>;
-    /// The content of a file by its SHA-256, and its size. Whoever reads a file by name may get a newer one.
+    /// Returns content and its size by SHA-256. Unlike a read by name, this cannot return a newer version.
     fn content(&self, sha256: String) -> BoxFuture<'_, Result<(u64, ByteStream), FileError>>;
     /// Removes a file; for a source, only one that came from it.
     fn remove(&self, path: String, source: Option<&'static str>) -> BoxFuture<'_, Result<(), FileError>>;
@@ -60,16 +59,16 @@ pub(crate) trait FileStore: Send + Sync + 'static {
     fn explain(&self, name: &str, client: IpAddr) -> NameExplained;
 }
 
-/// The query of a put or a removal: `?source=` names the source that it is made for.
+/// The query of a put or a delete: `?source=` names the file source that makes the change.
 type Terms = Result<Query<Parameters>, QueryRejection>;
 
 #[derive(Debug, Default, Deserialize)]
 struct Parameters {
-    /// `None` for requests that people make by hand.
+    /// `None` for an administrator's manual requests.
     source: Option<Source>,
 }
 
-/// Sources that change files through this API. The leader itself follows the sources of the configuration.
+/// File sources that use this API. Sources in the configuration are synchronized by the leader itself.
 #[derive(Debug, Clone, Copy, Deserialize)]
 enum Source {
     #[serde(rename = "local --tftp-root")]
@@ -85,7 +84,7 @@ fn source(terms: Terms) -> Result<Option<&'static str>, Refusal> {
 /// Why a file request was not served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FileError {
-    /// Another member leads, or nobody.
+    /// This member is not the leader.
     #[error("not the leader")]
     NotLeader {
         /// The leader, if known.
@@ -96,28 +95,28 @@ pub(crate) enum FileError {
     /// The path cannot name a file, for this reason.
     #[error("{0}")]
     InvalidPath(String),
-    /// Somebody else put the file, so the source that asks may not change it.
-    #[error("`{0}` did not come from this source: somebody else put it")]
+    /// The file came from another source or a manual upload, so this source may not change it.
+    #[error("`{0}` did not come from this source: it was uploaded manually or by another source")]
     OfAnother(String),
-    #[error("this is a cache, and files are changed at a member of its group")]
+    #[error("this is an edge cache: change files at a member of its group")]
     OfGroup,
-    /// The body broke off, or had another length than announced. The text says which.
+    /// The body was truncated, or its length differs from the announced one. The text says which.
     #[error("{0}")]
     BodyBroken(String),
     /// A limit of the group is reached, or the disk is full. The text says which.
     #[error("{0}")]
     Full(String),
-    /// It is unknown whether the change was stored. The request may be repeated.
-    #[error("whether the change was stored is not known: repeat the request")]
+    /// It is unknown whether the change was stored. The request is safe to retry.
+    #[error("whether the change was stored is not known: retry the request")]
     OutcomeUnknown,
-    #[error("this member is stopping; ask another one")]
+    #[error("this member is stopping; retry at another one")]
     Stopping,
     /// The member's own disk or its peers failed. The text says how.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// The routes; without files they answer 404.
+/// The routes; without files they return 404.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/files", get(list))
@@ -144,7 +143,7 @@ async fn list(State(admin): Shared, reader: Reader) -> Result<Response, Refusal>
                 json.extend_from_slice(std::mem::replace(&mut comma, ",").as_bytes());
                 serde_json::to_writer(&mut json, file)?;
             }
-            // Pages that are filtered to nothing never wait for the socket.
+            // Yield explicitly: pages that are filtered to nothing never wait for the socket.
             tokio::task::yield_now().await;
             let next = files
                 .list(Some(last.path.clone()))
@@ -182,10 +181,10 @@ async fn explain(
     if let Some(client) = admin.restricted(reader) {
         if from.to_canonical() != client {
             return Err(needs_token(&format!(
-                "a question about another address than yours ({client})"
+                "a query for an address other than yours ({client})"
             )));
         }
-        // They quote the rules, and name files that the client does not get.
+        // Hide the steps: they quote the rules, and name files that the client may not read.
         explained.steps = vec!["the steps need the group's token".to_owned()];
     }
     Ok(axum::Json(explained))
@@ -198,16 +197,16 @@ fn needs_token(what: &str) -> Refusal {
 
 async fn read(State(admin): Shared, reader: Reader, Path(path): Path<String>) -> Result<Response, Refusal> {
     let found = admin.files()?.get(path.clone()).await;
-    // Afterwards, when the member knows the file: the rules for a name depend on which files exist.
+    // Check access after the read, because the rules for a name depend on which files the member has.
     if !admin.shows(&path, reader) {
-        return Err(needs_token("the access rules keep this name from you, so it"));
+        return Err(needs_token("the access rules deny you this name, so it"));
     }
     found
         .map(|(info, bytes)| content(&info.sha256, info.size, bytes))
         .map_err(|error| admin.file_refusal(error))
 }
 
-/// Content has no name that would say who may read it.
+/// Needs the token, because content has no name to which access rules could apply.
 async fn read_content(
     State(admin): Shared,
     _: Authorized,
@@ -254,7 +253,8 @@ async fn put(
     };
     let outcome = stored.await;
     if outcome.is_err() {
-        // A sender that is still sending would see a broken connection instead of the answer (RFC 9112 §9.6).
+        // Drain the body, or a client that is still sending would see a connection reset instead of the response (RFC
+        // 9112 §9.6).
         let rest = stream::poll_fn(move |context| lock(&body).poll_next_unpin(context));
         let drain = rest
             .take_while(|piece| std::future::ready(piece.is_ok()))
@@ -268,14 +268,14 @@ fn lock(body: &Mutex<ByteStream>) -> MutexGuard<'_, ByteStream> {
     body.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The body of a request. It ends with an error when the sender is silent for [`BODY_SILENCE_MAX`].
+/// Streams a request body. It ends with an error if the client sends nothing for [`BODY_SILENCE_MAX`].
 pub(super) fn timed(body: Body) -> ByteStream {
     let pieces = body.into_data_stream().map_err(io::Error::other);
     let pieces = tokio_stream::StreamExt::timeout(pieces, BODY_SILENCE_MAX);
     let pieces = pieces.map(|piece| match piece {
         Ok(piece) => piece,
         Err(_) => {
-            let silence = format!("the sender was silent for {} s", BODY_SILENCE_MAX.as_secs());
+            let silence = format!("the client sent nothing for {} s", BODY_SILENCE_MAX.as_secs());
             Err(io::Error::new(io::ErrorKind::TimedOut, silence))
         }
     });
@@ -292,7 +292,7 @@ impl Admin {
         })
     }
 
-    /// The reader's address, if access rules may keep files from it.
+    /// The caller's IP address, if access rules apply to it.
     pub(super) fn restricted(&self, reader: Reader) -> Option<IpAddr> {
         match reader {
             Reader::Anonymous(client) if self.files.as_ref()?.has_access_rules() => Some(client),
@@ -307,7 +307,7 @@ impl Admin {
         }
     }
 
-    /// Replaces each field `file` of the service's status that names a file which the reader may not have.
+    /// Redacts each `file` field of the service's status that names a file which the caller may not read.
     pub(super) fn hide_files(&self, detail: &mut Value, reader: Reader) {
         if let Some(Value::String(path)) = detail.get_mut("file")
             && !self.shows(path, reader)
@@ -343,7 +343,7 @@ fn content(sha256: &str, size: u64, bytes: ByteStream) -> Response {
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_LENGTH, size.to_string()),
         (header::ETAG, format!("\"{sha256}\"")),
-        // A browser must not run what a file holds as if it were a page of this port.
+        // Keep browsers from executing a file's content as a page of this port.
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
         (
             header::CONTENT_SECURITY_POLICY,
@@ -353,7 +353,7 @@ fn content(sha256: &str, size: u64, bytes: ByteStream) -> Response {
     (headers, Body::from_stream(bytes)).into_response()
 }
 
-/// The longest pause of a sender before its file is given up.
+/// Idle timeout of an upload.
 const BODY_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// How long the rest of a refused body is read and thrown away.

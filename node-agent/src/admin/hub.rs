@@ -1,5 +1,5 @@
-//! `/v1/adc`: shows who is on a hub, and takes the orders of operators. Everything here needs the token,
-//! because it names people.
+//! `/v1/adc`: lists a hub's users, and accepts moderation orders. Every route needs the token, because the data is
+//! personal.
 
 use std::sync::Arc;
 
@@ -21,20 +21,20 @@ pub(crate) const BY_ADMIN: &str = "the admin port";
 pub(crate) trait HubDesk: Send + Sync + 'static {
     /// The users on the hub, as far as this member knows.
     fn users(&self) -> Vec<HubUser>;
-    /// Who is banned.
+    /// The current bans.
     fn bans(&self) -> Vec<HubBan>;
-    /// Who is registered.
+    /// The registered accounts.
     fn accounts(&self) -> Vec<HubAccount>;
-    /// What operators did.
+    /// The audit log of operators' actions.
     fn audit(&self) -> Vec<HubAudit>;
-    /// Carries an order out. Returns a sentence about the result.
+    /// Executes an order. Returns a description of the result.
     fn order(&self, order: HubOrder) -> BoxFuture<'_, Result<String, HubError>>;
 }
 
 /// Why an order was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HubError {
-    /// Another member leads, or nobody.
+    /// This member is not the leader.
     #[error("not the leader")]
     NotLeader {
         /// The leader, if known.
@@ -48,7 +48,7 @@ pub(crate) enum HubError {
     Unavailable(String),
 }
 
-/// The routes; without a hub they answer 404.
+/// The routes; without a hub they return 404.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/v1/adc/users", get(users))
@@ -92,7 +92,7 @@ impl Admin {
         self.hub.as_deref().ok_or_else(|| {
             Refusal::new(
                 StatusCode::NOT_FOUND,
-                format!("the {} service is no hub", self.service),
+                format!("the {} service is not a hub", self.service),
             )
         })
     }

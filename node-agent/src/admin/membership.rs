@@ -1,5 +1,4 @@
-//! `POST /v1/membership/...`: each request is one membership step, and safe to repeat. The caller decides
-//! which step comes next.
+//! `POST /v1/membership/...`: each request is one idempotent membership change. The caller decides which comes next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +72,7 @@ async fn take<T>(step: Step<'_, T>) -> Result<T, Refusal> {
         Err(_) => Err(Refusal::new(
             StatusCode::GATEWAY_TIMEOUT,
             format!(
-                "the step was not done within {} s; it may still happen: repeat it",
+                "the step was not done within {} s; it may still complete: retry it",
                 STEP_TIMEOUT.as_secs()
             ),
         )),
@@ -88,7 +87,7 @@ impl From<MembershipError> for Refusal {
             MembershipError::Timeout(reason) => Self::new(StatusCode::GATEWAY_TIMEOUT, reason),
             MembershipError::Stopping => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "this member is stopping; ask another one",
+                "this member is stopping; retry at another one",
             ),
         }
     }
@@ -98,18 +97,14 @@ pub(super) fn group_id(text: &str) -> Result<Uuid, Refusal> {
     Uuid::parse_str(text).map_err(|error| {
         Refusal::new(
             StatusCode::BAD_REQUEST,
-            format!("groupId `{}` is no UUID: {error}", text.escape_debug()),
+            format!("groupId `{}` is not a UUID: {error}", text.escape_debug()),
         )
     })
 }
 
 fn node_id(body: &MemberRef) -> Result<u64, Refusal> {
-    body.node_id.ok_or_else(|| {
-        Refusal::new(
-            StatusCode::BAD_REQUEST,
-            "nodeId is missing: which member is meant?",
-        )
-    })
+    body.node_id
+        .ok_or_else(|| Refusal::new(StatusCode::BAD_REQUEST, "nodeId is missing: it names the member"))
 }
 
 fn identity_json(identity: &replication::Identity) -> Response {
@@ -140,7 +135,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
             Ok(Err(_)) => {
                 return Err(Refusal::new(
                     StatusCode::PAYLOAD_TOO_LARGE,
-                    format!("the body broke off or is larger than {JSON_BYTES_MAX} bytes"),
+                    format!("the request body is truncated or larger than {JSON_BYTES_MAX} bytes"),
                 ));
             }
             Err(_) => {
@@ -160,11 +155,12 @@ impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
     }
 }
 
-/// The largest body of these requests is a few hundred bytes.
+/// Maximum size of a request body. Real ones have a few hundred bytes.
 const JSON_BYTES_MAX: usize = 64 << 10;
 
 /// How long the body of a request may take to arrive. It fits into one packet.
 const JSON_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A promotion waits until the member has caught up, which may need a snapshot; the caller repeats it.
+/// Timeout of a membership change. A promotion waits until the member has caught up, which may need a snapshot; the
+/// caller retries.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);

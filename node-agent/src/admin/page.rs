@@ -1,8 +1,7 @@
-//! The status page: one HTML document with nothing from elsewhere.
+//! The status page: one self-contained HTML document.
 //!
-//! It shows the group, whichever member is asked, and the last ten minutes of this member. A script of a few
-//! lines keeps it up to date; without scripts it reloads itself. Everything that comes from outside (names,
-//! addresses, what clients asked for) passes through [`Text`].
+//! It shows the whole group, and the last ten minutes of this member. A short script keeps it up to date; without
+//! JavaScript, it reloads itself. All untrusted text (names, addresses, requested files) is escaped by [`Text`].
 
 mod detail;
 mod events;
@@ -35,16 +34,16 @@ use others::{Answer, Outlook};
 use services::Service;
 use text::Text;
 
-/// What the page shows beside the member's status, and the task that takes notes for it.
+/// The status page's history, and the task that samples it.
 pub(crate) struct Page {
     history: Arc<History>,
     outlook: Outlook,
-    /// Ends with this page.
+    /// The sampling task, which is aborted on drop.
     _notes: JoinSet<()>,
 }
 
 impl Page {
-    /// Begins to take notes of what the member does. Needs a runtime.
+    /// Starts sampling the member's status and metrics. Needs a Tokio runtime.
     pub(crate) fn new(admin: &Arc<Admin>) -> Self {
         let history = Arc::new(History::new(service(admin.service)));
         let mut notes = JoinSet::new();
@@ -56,8 +55,7 @@ impl Page {
         }
     }
 
-    /// The page as an answer, with headers that let it load nothing from elsewhere and run nothing but its own
-    /// script.
+    /// Renders the page, with a Content Security Policy that allows only its own script and style.
     pub(super) async fn response(&self, admin: &Admin, reader: Reader) -> Response {
         let status = admin.status_for(reader);
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
@@ -93,12 +91,12 @@ struct Shown<'a> {
     log: Result<&'a [RecentEntry], &'a str>,
     history: &'a Kept,
     now: Now,
-    /// Whether the log may name files that the reader may not have.
+    /// Whether to hide names in the log, because they may be files that the caller may not read.
     hides_names: bool,
 }
 
 impl Shown<'_> {
-    /// The page as text.
+    /// Renders the page as HTML.
     fn html(&self, nonce: &str) -> String {
         let mut page = String::with_capacity(PAGE_BYTES_USUAL);
         // Writing to a String cannot fail.
@@ -157,12 +155,12 @@ impl Shown<'_> {
     }
 }
 
-/// The moment for which a page is written.
+/// The time at which a page is rendered.
 #[derive(Debug, Clone, Copy)]
 struct Now {
-    /// What events and samples are dated with: it never jumps.
+    /// Monotonic time, used for events and samples.
     uptime: Duration,
-    /// Milliseconds since the Unix epoch, which log entries are dated with.
+    /// Milliseconds since the Unix epoch, used for log entries.
     unix_ms: u64,
 }
 
@@ -181,7 +179,7 @@ fn uptime() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
-/// Whether something is as it should be. The text says it, too: colours alone do not reach everybody.
+/// Severity of a status line. The text conveys it too, since colour alone is not accessible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Tone {
     Good,
@@ -210,7 +208,7 @@ const fn service(kind: ServiceKind) -> &'static Service {
 const STYLE: &str = include_str!("page/style.css");
 const SCRIPT: &str = include_str!("page/live.js");
 
-/// How often the page reloads where scripts are off: seldom enough to read it.
+/// Reload interval without JavaScript: long enough to read the page.
 const RELOAD_SECONDS: u32 = 10;
 
 /// The size of the page for a group of three without transfers.

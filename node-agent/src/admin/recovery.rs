@@ -1,4 +1,4 @@
-//! `/v1/recovery`: what this member holds, and the request to make a new group from it.
+//! `/v1/recovery`: reports what this member holds, and starts disaster recovery from it.
 
 use std::sync::Arc;
 

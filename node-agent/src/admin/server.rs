@@ -1,7 +1,6 @@
-//! The admin port's socket: a bounded number of connections, each with limits on how slow its client may be.
+//! The admin port's HTTP server, with a connection limit and timeouts for slow clients.
 //!
-//! `axum::serve` has neither, and a port that also answers the kubelet's probes must not be filled up by a
-//! bad client.
+//! `axum::serve` has neither, and a bad client must not block the kubelet's probes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ pub(crate) async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     opened.map_err(|error| anyhow!("admin.listen {address}: {}", port_refused("TCP", address, &error)))
 }
 
-/// Serves until shutdown is requested, then lets running answers end within [`DRAIN_TIMEOUT`].
+/// Serves until shutdown is requested, then gives running requests [`DRAIN_TIMEOUT`] to finish.
 pub(crate) async fn serve(listener: TcpListener, routes: Router, until: Shutdown) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
@@ -52,7 +51,7 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, until: Shutdown
                 });
             }
             Err(error) => {
-                // Out of file descriptors, or a client that was gone at once: neither is a reason to end.
+                // The process is out of file descriptors, or the client has already disconnected. Neither is fatal.
                 tracing::warn!(%error, "accepting an admin connection");
                 tokio::time::sleep(ACCEPT_RETRY_AFTER).await;
             }
@@ -61,14 +60,14 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, until: Shutdown
     drop(listener);
     let ended = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIMEOUT, ended).await.is_err() {
-        tracing::debug!("admin connections were cut at the end");
+        tracing::debug!("closed the remaining admin connections at shutdown");
     }
 }
 
 async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: Shutdown) {
     stream.set_nodelay(true).ok();
-    // Ends a connection whose client does not take its answer: the kernel counts unacknowledged bytes and
-    // closed windows alike (tcp(7), TCP_USER_TIMEOUT).
+    // Close a connection whose client does not read its response. `TCP_USER_TIMEOUT` covers both unacknowledged bytes
+    // and a zero window (tcp(7)).
     socket2::SockRef::from(&stream)
         .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
         .ok();
@@ -96,26 +95,26 @@ async fn connection(stream: TcpStream, peer: SocketAddr, routes: Router, until: 
     }
 }
 
-/// Probes, scrapes, an operator, and some people: many more is a mistake or an attack.
+/// Maximum number of connections: ample for probes, scrapes, the operator and administrators.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Limit for receiving the head of a request, and for the pause between two requests on one connection. When
-/// silent clients hold all connections, a probe waits for this long at most.
+/// Timeout for a request's headers, and for an idle keep-alive connection. If idle clients hold all connections, a
+/// probe waits at most this long.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A client that takes no byte of its answer for so long is gone.
+/// Timeout for a client that reads nothing of its response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Our clients send at most ten headers.
+/// Maximum number of request headers. Our clients send at most ten.
 const HEADERS_MAX: usize = 64;
 
-/// The buffer of each connection, for heads and for pieces of bodies.
+/// Size of each connection's buffer for headers and body chunks.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The pause after a failed accept.
 const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// How long answers that are under way may still take when the process ends.
+/// How long running requests may still take at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

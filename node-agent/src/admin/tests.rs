@@ -105,7 +105,7 @@ async fn root_is_html_for_browsers_and_json_when_asked() {
         ("application/json", "application/json"),
         ("application/json, text/html;q=0.5", "application/json"),
     ] {
-        // The page asks the other members, and here there are none.
+        // The page queries the other members, so give it none.
         let member = member_with(true, None, |status| status.members.clear());
         let (status, headers, _) = member.send(get(accept)).await;
         assert_eq!(
@@ -167,7 +167,7 @@ async fn readiness_says_what_is_missing() {
     );
 }
 
-/// Kubernetes takes members that are not ready out of the Service at which any of them answers.
+/// Kubernetes removes unready members from the Service that selects all members.
 #[tokio::test]
 async fn store_that_is_cut_off_takes_clients_and_others_do_not() {
     for (service, expected) in [
@@ -414,7 +414,7 @@ async fn bad_bodies_are_refused_in_a_sentence() {
             "initialize",
             "{\"groupId\":\"x\"}".to_owned(),
             StatusCode::BAD_REQUEST,
-            "no UUID",
+            "not a UUID",
         ),
         (
             "initialize",

@@ -35,13 +35,13 @@ pub(crate) enum ApiError {
     #[error("the slice does not exist")]
     NotFound,
     /// The slice has changed since it was read.
-    #[error("the slice was changed by somebody else")]
+    #[error("the slice was changed by another writer")]
     Conflict,
     /// The API server or an admission policy refused.
     #[error("the API server refused: {0}")]
     Refused(String),
-    /// No answer that can be used: a timeout, a broken connection, a server error, or too many requests.
-    #[error("no answer from the API server: {0}")]
+    /// No usable response: a timeout, a broken connection, a server error, or throttling.
+    #[error("no response from the API server: {0}")]
     Unreachable(String),
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum Change {
 }
 
 impl ApiServer {
-    /// The API server that a configuration names, or the one of the cluster.
+    /// Creates a client of the configured API server, or of the cluster that the pod runs in.
     pub(crate) fn new(config: &KubernetesConfig) -> anyhow::Result<Self> {
         let url = match &config.api_server {
             Some(url) => url.trim_end_matches('/').to_owned(),
@@ -77,8 +77,8 @@ impl ApiServer {
         self.body(Method::GET, &format!("/{name}"), Bytes::new()).await
     }
 
-    /// Reads a slice, if it exists, and the resource version from which it can be watched. That is the
-    /// version of the list: the slice's own may be older than what the API server remembers.
+    /// Reads a slice, if it exists, and the resource version from which to watch it. That is the list's version,
+    /// because the slice's own may already be compacted.
     pub(crate) async fn list(&self, name: &str) -> Result<(Option<Value>, String), ApiError> {
         let path = format!("?fieldSelector=metadata.name%3D{name}");
         let mut list = self.body(Method::GET, &path, Bytes::new()).await?;
@@ -115,7 +115,8 @@ impl ApiServer {
         let response = self
             .within(self.request(Method::GET, &path, Bytes::new()))
             .await?;
-        // Over HTTP/2 pings tell within seconds that a connection died; over HTTP/1 nothing does.
+        // Over HTTP/2, pings detect a dead connection within seconds. HTTP/1 has no such check, so the watch must be
+        // short.
         let lasts = match response.version() {
             Version::HTTP_2 => duration + REQUEST_TIMEOUT,
             _ => duration.min(UNPROBED_MAX),
@@ -127,13 +128,13 @@ impl ApiServer {
         Ok(changes(lines, Instant::now() + lasts))
     }
 
-    /// Connects anew, with the certificates that are there now.
+    /// Reconnects, reloading the CA certificates.
     pub(crate) fn reconnect(&self) {
         match connect(&self.service_account) {
             Ok(client) => *self.client.write().unwrap_or_else(PoisonError::into_inner) = client,
             Err(error) => tracing::warn!(
                 error = format!("{error:#}"),
-                "the authorities for the API server cannot be read; the former ones stay"
+                "cannot reload the API server's CA certificates; keeping the previous ones"
             ),
         }
     }
@@ -146,8 +147,7 @@ impl ApiServer {
         .await
     }
 
-    /// Gives a request up after [`REQUEST_TIMEOUT`]. When no usable answer came, the next request gets a new
-    /// connection.
+    /// Applies [`REQUEST_TIMEOUT`] to a request. Without a usable response, the next request gets a new connection.
     async fn within<T>(&self, request: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
         let answer = answer.unwrap_or_else(|_| {
@@ -211,8 +211,9 @@ fn connect(service_account: &std::path::Path) -> anyhow::Result<HttpsClient> {
     reason = "Kubernetes tells every pod where its API server is in the environment"
 )]
 fn in_cluster() -> anyhow::Result<String> {
-    let variable =
-        |name: &str| std::env::var(name).with_context(|| format!("{name} is not set: this is no pod"));
+    let variable = |name: &str| {
+        std::env::var(name).with_context(|| format!("{name} is not set: this process does not run in a pod"))
+    };
     let (host, port) = (
         variable("KUBERNETES_SERVICE_HOST")?,
         variable("KUBERNETES_SERVICE_PORT")?,
@@ -227,7 +228,7 @@ fn in_cluster() -> anyhow::Result<String> {
 
 async fn read_json(body: Incoming) -> Result<Value, ApiError> {
     let broken =
-        |error: &dyn std::fmt::Display| ApiError::Unreachable(format!("its answer broke off: {error}"));
+        |error: &dyn std::fmt::Display| ApiError::Unreachable(format!("its response was truncated: {error}"));
     let bytes = Limited::new(body, OBJECT_BYTES_MAX)
         .collect()
         .await
@@ -236,7 +237,7 @@ async fn read_json(body: Incoming) -> Result<Value, ApiError> {
     serde_json::from_slice(&bytes).map_err(|error| broken(&error))
 }
 
-/// The changes that a watch tells, until it ends or its time is over.
+/// Streams the changes from a watch response, until it ends or `until` has passed.
 fn changes(lines: Lines, until: Instant) -> BoxStream<'static, Result<Change, ApiError>> {
     let changes = unfold(Some(lines), move |lines| async move {
         let mut lines = lines?;
@@ -249,7 +250,7 @@ fn changes(lines: Lines, until: Instant) -> BoxStream<'static, Result<Change, Ap
     changes.boxed()
 }
 
-/// The answer to a watch: one JSON object a line.
+/// The response to a watch: one JSON object per line.
 struct Lines {
     body: Incoming,
     read: BytesMut,
@@ -299,13 +300,13 @@ fn change(line: &[u8]) -> Result<Option<Change>, ApiError> {
 const TOKEN_FILE: &str = "token";
 const CA_FILE: &str = "ca.crt";
 
-/// An answer that takes longer is not waited for: the connection may be dead, and a new one is quick.
+/// Timeout of a request. It is short because the connection may be dead, and reconnecting is quick.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a watch lasts on a connection whose death nobody would notice.
+/// Duration of a watch on a connection without keep-alive pings.
 const UNPROBED_MAX: Duration = Duration::from_secs(25);
 
-/// The largest answer, and the longest line of a watch. etcd takes no object beyond 1.5 MiB.
+/// Maximum size of a response, and of a line of a watch. etcd stores no object beyond 1.5 MiB.
 const OBJECT_BYTES_MAX: usize = 4 << 20;
 
 #[cfg(test)]

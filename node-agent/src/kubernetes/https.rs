@@ -47,6 +47,6 @@ pub(crate) fn client(roots: RootCertStore) -> anyhow::Result<HttpsClient> {
 /// How long opening a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often an HTTP/2 connection is probed, and how long the answer may take.
+/// Interval and timeout of HTTP/2 keep-alive pings.
 const PING_EVERY: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);

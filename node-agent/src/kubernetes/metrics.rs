@@ -49,7 +49,7 @@ impl RouteMetrics {
             )?,
             write_seconds: histogram(
                 "quorate_route_write_seconds",
-                "Time from a write of the slice to the API server's answer.",
+                "Time from a write of the slice to the API server's response.",
             )?,
             publish_seconds: histogram(
                 "quorate_route_publish_seconds",
@@ -135,7 +135,7 @@ impl Collector for Lag {
 
 const RESULTS: [&str; 5] = ["written", "conflict", "missing", "refused", "unreachable"];
 
-/// Buckets for a write on an open connection up to one that waits for an API server to restart.
+/// Histogram buckets, from a write on an open connection to one that waits for an API server restart.
 const SECONDS: [f64; 12] = [
     0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 30.0,
 ];

@@ -23,12 +23,12 @@ pub(super) struct Publisher {
     pub(super) pod: Arc<Pod>,
     pub(super) slice: String,
     pub(super) node: Node,
-    /// The names of the group's silent members. The slice tells them to the operator, which watches it.
+    /// Names of the group's unreachable members. They are written into the slice, where the operator sees them.
     pub(super) silent: watch::Receiver<String>,
     pub(super) metrics: RouteMetrics,
     /// Receives whether the slice sends clients to this pod, and since when.
     pub(super) place: watch::Sender<(Place, Instant)>,
-    /// How long a leader that handed its work over stays in the slice.
+    /// How long a former leader stays in the slice after a leadership transfer.
     pub(super) listed: Duration,
 }
 
@@ -56,11 +56,11 @@ struct State {
     /// The slice as last seen; none when it is unknown or gone.
     observed: Option<Value>,
     led: Option<Led>,
-    /// Requests that failed one after the other.
+    /// Number of consecutive failed requests.
     failures: u32,
     /// No request is sent before this time.
     not_before: Instant,
-    /// What was last complained about in the log; each thing is said once.
+    /// The last logged error, so that each is logged once.
     complaint: String,
 }
 
@@ -70,7 +70,7 @@ struct Led {
     epoch: LeaderEpoch,
     since: Instant,
     is_published: bool,
-    /// The earlier leader that handed its work over to this member, as long as it stays in the slice.
+    /// The former leader that transferred leadership to this member, for as long as it stays in the slice.
     drains: Option<NodeId>,
     /// When that earlier leader has to leave the slice. `None` until the slice names this member as the
     /// leader.
@@ -81,7 +81,7 @@ struct Led {
 enum Next {
     /// A change of the slice or of the leadership.
     Change,
-    /// A change of the slice or of the leadership, at the latest this time.
+    /// A change of the slice or of the leadership, or this deadline.
     Until(Instant),
 }
 
@@ -135,7 +135,7 @@ impl State {
                     .filter(|_| !publisher.listed.is_zero()),
                 drains_until: None,
             });
-            // A new leader does not wait for the pause that an earlier failure caused.
+            // A new leader skips the backoff from earlier failures.
             (self.failures, self.not_before) = (0, Instant::now());
             self.publisher
                 .metrics
@@ -146,7 +146,7 @@ impl State {
     fn observe(&mut self, change: Change) {
         let seen = match change {
             Change::Gone => None,
-            // What a write or a read answered may be newer than what the watch tells.
+            // The response to a write or a read may be newer than a watch event.
             Change::Is(seen) if self.observed.as_ref().is_some_and(|known| is_older(&seen, known)) => return,
             Change::Is(seen) => Some(seen),
         };
@@ -173,8 +173,7 @@ impl State {
             return Next::Change;
         };
         let Some(observed) = &self.observed else {
-            // The watch would bring the slice, too. But after an outage it pauses for longer than a leader
-            // should wait.
+            // Read the slice directly: after an outage, the watch backs off for longer than a leader should wait.
             if Instant::now() >= self.not_before {
                 self.read().await;
             }
@@ -217,7 +216,7 @@ impl State {
                 if led.is_published && !changes_itself {
                     tracing::warn!(
                         slice = self.publisher.slice,
-                        "somebody changed the EndpointSlice; repairing it"
+                        "another writer changed the EndpointSlice; repairing it"
                     );
                     self.led = Some(Led {
                         since: Instant::now(),
@@ -262,8 +261,7 @@ impl State {
         match outcome {
             Ok(written) => {
                 self.failures = 0;
-                // When somebody changes the slice back at once, the two must not overwrite each other without
-                // a pause.
+                // Pause, so that this leader and another writer do not overwrite each other in a tight loop.
                 self.not_before = Instant::now() + REPAIR_PAUSE;
                 self.see(Some(written));
             }
@@ -283,7 +281,7 @@ impl State {
         }
     }
 
-    /// Reads a slice of which nothing is known, or which was gone.
+    /// Reads a slice that is unknown or was deleted.
     async fn read(&mut self) {
         match self.publisher.api.get(&self.publisher.slice).await {
             Ok(seen) => {
@@ -300,9 +298,9 @@ impl State {
 
     fn pause(&self, error: &ApiError) -> Duration {
         let max = match error {
-            // Another writer was quicker, perhaps an earlier leader. The first conflict is no reason to wait.
+            // Another writer was quicker, perhaps a former leader. Retry the first conflict at once.
             ApiError::Conflict if self.failures == 1 => return Duration::ZERO,
-            // Only a person or the operator can remove the cause.
+            // Only an administrator or the operator can fix a refusal, so retry slowly.
             ApiError::Refused(_) => REFUSED_PAUSE_MAX,
             _ => PAUSE_MAX,
         };
@@ -325,7 +323,7 @@ impl State {
     }
 }
 
-/// Sends every change of the slice, until nobody receives them.
+/// Sends every change of the slice, until the receiver is dropped.
 async fn watch_slice(api: Arc<ApiServer>, slice: String, changes: mpsc::Sender<Change>) {
     let mut failures = 0u32;
     while !changes.is_closed() {
@@ -357,7 +355,7 @@ async fn watch_once(api: &ApiServer, slice: &str, changes: &mpsc::Sender<Change>
     if changes.send(first).await.is_err() {
         return Ok(());
     }
-    // A random time, so that not all members connect anew at once.
+    // Add jitter, so that the members do not all reconnect at once.
     let duration = WATCH_TIME.mul_f64(rand::random_range(0.8..1.2));
     let mut seen = api.watch(slice, &version, duration).await?;
     while let Some(change) = seen.next().await {
@@ -371,8 +369,8 @@ async fn watch_once(api: &ApiServer, slice: &str, changes: &mpsc::Sender<Change>
 /// How many changes of the slice may wait to be handled.
 const CHANGES_MAX: usize = 16;
 
-/// The pause after a failed request of a leader, its growth with each further failure, and its bounds. The
-/// last one holds when the API server refuses.
+/// Backoff after a leader's failed request: initial delay, growth and limits. The last limit applies when the API
+/// server refuses.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_GROWTH: f64 = 1.5;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -381,15 +379,15 @@ const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The pause between two successful writes of one leader.
 const REPAIR_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often a leader looks whether the one that handed its work over is still there.
+/// Interval at which a leader checks whether the former leader is still alive.
 const DRAIN_LOOK: Duration = Duration::from_millis(50);
 
-/// How often a leader whose lease ran out looks again before it writes.
+/// Interval at which a leader whose lease has expired checks it again before it writes.
 const LEASE_RECHECK: Duration = Duration::from_millis(50);
 
-/// How long a watch lasts; then the slice is read anew.
+/// Duration of a watch, after which the slice is read again.
 const WATCH_TIME: Duration = Duration::from_secs(300);
 
-/// The pause before a watch is opened again, and its bound while the API server does not answer.
+/// Backoff before a watch is reopened, and its limit while the API server is unreachable.
 const WATCH_PAUSE_MIN: Duration = Duration::from_millis(100);
 const WATCH_PAUSE_MAX: Duration = Duration::from_secs(10);

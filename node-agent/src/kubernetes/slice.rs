@@ -1,16 +1,15 @@
-//! Decides what the leader writes into an EndpointSlice, given what is in it. Pure.
+//! Decides what the leader writes into an EndpointSlice, given its current content. Pure.
 //!
-//! The slice has one ready endpoint at any time: the newest leader that could write. So kube-proxy moves
-//! every new flow after a single change, and never sees an empty slice.
+//! The slice has one ready endpoint at any time: the newest leader that could write. kube-proxy therefore moves all new
+//! flows after a single change, and never sees an empty slice.
 //!
-//! An earlier leader that handed its work over stays in the slice for a while, as a second endpoint that is
-//! `serving` and `terminating`. It passes on the packets that still reach it. Without that endpoint
-//! kube-proxy would forget the flows to it at once, and an answer under way would reach its client from an
-//! address that the client does not know.
+//! After a leadership transfer, the former leader stays in the slice for a while as a second endpoint that is `serving`
+//! and `terminating`. It forwards the packets that still reach it. Without that endpoint, kube-proxy would delete its
+//! conntrack entries at once, and a response in flight would reach the client from an unknown address.
 //!
-//! A leader that was lost leaves the slice at once, and so does one whose clients have connections, which the
-//! nodes do not forget. A pod that is killed right after it handed its work over (`--grace-period=0`) passes
-//! nothing on: its running transfers wait for a time-out.
+//! A failed leader leaves the slice at once. So does the former leader of a TCP service, because the nodes keep
+//! established connections. A pod that is killed right after a transfer (`--grace-period=0`) forwards nothing, so its
+//! running TFTP transfers wait for a timeout.
 
 use std::net::IpAddr;
 
@@ -25,16 +24,16 @@ use serde_json::{Value, json};
 pub(crate) struct Pod {
     pub namespace: String,
     pub name: String,
-    /// A pod that was started anew under the same name has another UID.
+    /// The pod's UID, which changes when a pod is recreated under the same name.
     pub uid: String,
     /// Name of the node that the pod runs on.
     pub node: String,
-    /// Of each IP family, the first one goes into the slices.
+    /// The pod's IP addresses. The first of each IP family goes into the slices.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Pod {
-    /// The pod of a valid configuration. `leads_to` are addresses that go into the slices instead of its own.
+    /// Describes the pod of a valid configuration. `leads_to` are addresses that go into the slices instead of its own.
     pub(crate) fn new(config: &KubernetesConfig, leads_to: Vec<IpAddr>) -> Result<Self, String> {
         let own = config.addresses()?;
         Ok(Self {
@@ -61,10 +60,10 @@ pub(crate) enum Decision {
     Unable(String),
 }
 
-/// Decides what `pod`, which leads as `epoch`, does about the slice that was `observed`. `drains` is the
-/// earlier leader that handed its work over to `pod` and still has to stay in the slice.
+/// Decides what `pod`, which leads as `epoch`, does about the `observed` slice. `drains` is the former leader that
+/// transferred leadership to `pod` and must stay in the slice.
 pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Option<NodeId>) -> Decision {
-    // Text that is no epoch was written by hand, and names no leader.
+    // A malformed epoch annotation was edited by hand, and names no leader.
     let published = epoch_of(observed);
     if let Some(later) = published.filter(|published| *published > epoch) {
         return Decision::Deposed(later);
@@ -80,7 +79,7 @@ pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Op
     let leaving = match (published, drains) {
         (Some(published), Some(by)) if is_connectionless(observed) => {
             leaving(observed, pod, published == epoch, published.node_id == by)
-                // Its address is this pod's by now.
+                // Drop the former leader's endpoint if this pod has inherited its IP address.
                 .filter(|leaving| leaving["addresses"] != endpoint["addresses"])
         }
         _ => None,
@@ -103,7 +102,7 @@ pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Op
     Decision::Write(wanted)
 }
 
-/// The slice with the names of the silent members, separated by commas; `None` if it has them.
+/// Returns the slice annotated with the comma-separated names of unreachable members; `None` if it is up to date.
 pub(crate) fn with_silent(observed: &Value, silent: &str) -> Option<Value> {
     let told = observed["metadata"]["annotations"][SILENT_MEMBERS_ANNOTATION].as_str();
     if told.unwrap_or_default() == silent {
@@ -119,7 +118,7 @@ pub(crate) fn with_silent(observed: &Value, silent: &str) -> Option<Value> {
     Some(wanted)
 }
 
-/// Whether the slice is for UDP. The nodes forget UDP flows to an endpoint that leaves the slice, but no
+/// Whether the slice is for UDP. When an endpoint leaves the slice, the nodes drop its UDP flows but keep its TCP
 /// connections.
 fn is_connectionless(slice: &Value) -> bool {
     let ports = slice["ports"].as_array().map_or(&[][..], Vec::as_slice);
@@ -149,12 +148,12 @@ pub(crate) fn epoch_of(slice: &Value) -> Option<LeaderEpoch> {
         .ok()
 }
 
-/// Which clients are sent to a pod.
+/// Which clients a slice routes to a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// All clients.
     Here,
-    /// Only clients that were sent there before: the pod's member handed its work over.
+    /// Only existing flows: the pod's member has transferred leadership.
     Leaving,
     /// No clients.
     Elsewhere,
@@ -395,12 +394,11 @@ mod tests {
         let mut edited = after.clone();
         edited["endpoints"][1]["conditions"]["ready"] = json!(true);
         assert_eq!(written(now(&edited, by(5))), after, "two that are ready");
-        // Somebody removed the earlier leader. It is not put back, since the nodes have forgotten the flows
-        // to it.
+        // Another writer removed the former leader. It is not put back, since the nodes have dropped its flows.
         let alone = published_over(&after);
         assert_eq!(now(&alone, by(5)), Decision::Keep);
 
-        // A leader that took over from nobody keeps no earlier leader in the slice.
+        // A leader that was elected without a transfer keeps no former leader in the slice.
         let next = written(decide(&after, &pod(3), epoch("11.7"), None));
         assert_eq!(endpoints(&next).len(), 1);
         let next = written(decide(&after, &pod(3), epoch("11.7"), by(6)));
@@ -416,11 +414,11 @@ mod tests {
         let mut nobody = before.clone();
         nobody["endpoints"] = json!([]);
         let rows = [
-            ("nobody handed over", &before, 2, None),
+            ("no leadership transfer", &before, 2, None),
             ("another did", &before, 2, Some(4)),
             ("connections stay by themselves", &connections, 2, Some(5)),
             ("emptied", &nobody, 2, Some(5)),
-            ("the pod itself, made a member anew", &before, 1, Some(5)),
+            ("the pod itself, rejoined as a new member", &before, 1, Some(5)),
         ];
         for (what, observed, ordinal, drains) in rows {
             let found = written(decide(observed, &pod(ordinal), epoch("10.6"), drains));
@@ -472,7 +470,7 @@ mod tests {
             |uid: &str, version: &str| json!({ "metadata": { "uid": uid, "resourceVersion": version } });
         assert!(is_older(&version("a", "9"), &version("a", "10")));
         assert!(!is_older(&version("a", "10"), &version("a", "9")));
-        assert!(!is_older(&version("a", "9"), &version("b", "10")), "made anew");
+        assert!(!is_older(&version("a", "9"), &version("b", "10")), "recreated");
         assert!(!is_older(&version("a", "x"), &version("a", "10")));
     }
 

@@ -1,5 +1,5 @@
-//! A cache: a machine at the far end of a slow or broken line, which holds the files or keys of a group near its clients. It never
-//! votes, founds nothing, and takes no part in the members' gossip: that alone would fill a slow line.
+//! An edge cache: a machine behind a slow or unreliable WAN link, which holds a group's files or keys close to its
+//! clients. It never votes or bootstraps a group, and takes no part in gossip, which alone would fill a slow link.
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ValueEnum;
@@ -14,32 +14,32 @@ use super::{Options, describe};
 use crate::config::check_cache;
 use crate::group::MemberAddress;
 
-/// What a machine is to its group.
+/// The role of a machine in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
-    /// Holds everything, and may vote and lead.
+    /// Holds all data, and may vote and lead.
     Member,
-    /// Holds files or keys near its clients, at the far end of a slow or broken line.
+    /// An edge cache: holds files or keys close to its clients, behind a slow or unreliable WAN link.
     Cache,
 }
 
-/// What a cache follows, and what it may cost.
+/// Settings of an edge cache: its upstream group and its limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cache {
     pub(crate) seeds: Seeds,
-    /// The caches at the same place, `host:port` of their ports for peers; this one may be among them.
+    /// Peer addresses (`host:port`) of the edge caches at the same site. The list may include this one.
     pub(crate) near: Vec<String>,
-    /// What the others call this one.
+    /// This edge cache's own peer address.
     pub(crate) own: String,
     pub(crate) prefixes: Vec<String>,
-    /// Bytes of the files or keys together.
+    /// Maximum total size of the files or keys, in bytes.
     pub(crate) budget: u64,
-    /// Bytes that are fetched in a second; none: as many as come.
+    /// Maximum download rate in bytes per second; `None`: no limit.
     pub(crate) rate: Option<u64>,
 }
 
-/// What the options say of a cache that others reach at `own`, as its configuration has it; `None` for a member.
+/// Builds the configuration of an edge cache with the peer address `own` from the options; `None` for a member.
 pub(super) fn chosen(
     options: &Options,
     service: ServiceKind,
@@ -52,7 +52,7 @@ pub(super) fn chosen(
                 && options.prefixes.is_empty()
                 && options.budget.is_none()
                 && options.rate.is_none(),
-            "--near, --prefixes, --budget and --rate are for a cache: add `--role cache`, or leave them out"
+            "--near, --prefixes, --budget and --rate are for an edge cache: add `--role cache`, or leave them out"
         );
         return Ok(None);
     }
@@ -73,7 +73,7 @@ pub(super) fn chosen(
 }
 
 impl Cache {
-    /// What a configuration says of a cache, whoever wrote it; `None` for a member.
+    /// Reads an edge cache's settings from a configuration; `None` for a member.
     pub(crate) fn of(config: &AgentConfig) -> anyhow::Result<Option<Self>> {
         let Some(CacheConfig {
             members,
@@ -83,7 +83,7 @@ impl Cache {
         else {
             return Ok(None);
         };
-        // Names of files begin without a slash, and people write both. Keys may begin with one.
+        // Accept file prefixes with a leading slash, although file names have none. Keys may start with one.
         let has_files = config.service.kind() == ServiceKind::Tftp;
         let of_names = |prefix: &String| match has_files {
             true => prefix.trim_start_matches('/').to_owned(),
@@ -99,19 +99,19 @@ impl Cache {
         }))
     }
 
-    /// How many bytes may be under way on each connection: with a rate, not more than a second of it.
+    /// The HTTP/2 flow-control window of each connection. With a rate limit, it is at most one second's worth.
     pub(crate) fn window(&self) -> u32 {
         let rate = self.rate.and_then(|rate| u32::try_from(rate).ok());
         rate.unwrap_or(WINDOW_MAX).clamp(WINDOW_MIN, WINDOW_MAX)
     }
 
-    /// The line to the group. On the first start, it makes this process a cache.
+    /// Connects to the upstream group. On the first start, this marks the data directory as an edge cache's.
     pub(crate) async fn line(&self, node: &Node, client_address: &str) -> anyhow::Result<Line> {
         let line = node.follow(&self.seeds, client_address.to_owned(), self.window());
         line.await.map_err(|error| anyhow!(error))
     }
 
-    /// Tells the commands on this machine where the group's members are, once these have introduced themselves.
+    /// Writes the members' addresses for this machine's commands, once the members have responded.
     pub(super) async fn describe(self, line: Line, config: AgentConfig) {
         let kind = config.service.kind();
         let mut members = vec![MemberAddress {
@@ -148,7 +148,7 @@ impl Cache {
     }
 }
 
-/// Whether a cache hears of its group, as its status page says it. `trouble` is for how long it does not, and why.
+/// Describes the WAN link's state for the status page. `trouble` says for how long and why it has been down.
 pub(crate) fn news(trouble: Option<&(Duration, String)>) -> String {
     match trouble {
         None => "as it comes".to_owned(),
@@ -156,18 +156,18 @@ pub(crate) fn news(trouble: Option<&(Duration, String)>) -> String {
     }
 }
 
-/// Logs why a seed is not known yet, unless that was the last thing told.
+/// Logs why a seed has not responded, unless that was the last reason logged.
 fn tell_once(told: String, why: String) -> String {
     if why != told {
-        tracing::info!(why, "a member has not introduced itself to this cache");
+        tracing::info!(why, "a seed has not responded to this edge cache yet");
     }
     why
 }
 
-/// What HTTP/2 begins with (RFC 9113 §6.9.2), and enough for 10 Mbit/s over 200 ms on each connection. What is under way when
-/// the line breaks comes twice.
+/// HTTP/2's initial window (RFC 9113 §6.9.2), and a window that suffices for 10 Mbit/s at 200 ms per connection. Data
+/// in flight when the link fails is downloaded again.
 const WINDOW_MIN: u32 = 65_535;
 const WINDOW_MAX: u32 = 256 << 10;
 
-/// The pause before members are asked again who did not answer.
+/// Delay before members that did not respond are contacted again.
 const INTRODUCE_AGAIN: Duration = Duration::from_secs(30);

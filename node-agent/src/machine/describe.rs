@@ -1,4 +1,4 @@
-//! Tells the commands on this machine where the group's members are, as `quorate-agent local` does for its groups.
+//! Writes the members' addresses to a file for this machine's commands, as `quorate-agent local` does for its groups.
 
 use operator_api::AgentConfig;
 use replication::Node;
@@ -32,12 +32,12 @@ pub(super) fn write(config: &AgentConfig, members: Vec<MemberAddress>) {
         let error = format!("{error:#}");
         tracing::warn!(
             error,
-            "commands on this machine do not find the group by themselves: name a member with --admin"
+            "cannot write group.json: commands on this machine need --admin to find the group"
         );
     }
 }
 
-/// All members, or this one alone while it is in no group: its status says what it waits for.
+/// Lists all members, or only this one while it has no group, so that `status` can show what it waits for.
 fn members(node: &Node, config: &AgentConfig) -> Vec<MemberAddress> {
     let member = |name, admin_address| MemberAddress {
         service: config.service.kind(),

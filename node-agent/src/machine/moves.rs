@@ -1,5 +1,4 @@
-//! Keeps the group's record of where its members are. A machine can get another address, and its member starts there with
-//! the data that it had.
+//! Updates members' addresses in the Raft membership when a machine restarts with a new address and its old data.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use uuid::Uuid;
 
 use crate::neighbours::Neighbourhood;
 
-/// Records, while this member leads, what others say of their names and addresses. Ends with the member.
+/// While this member leads, records the names and addresses that the others publish by gossip. Ends with the member.
 pub(super) async fn follow(node: Node, neighbourhood: Neighbourhood) {
     let mut looks = 0;
     loop {
@@ -37,7 +36,7 @@ pub(super) async fn follow(node: Node, neighbourhood: Neighbourhood) {
     }
 }
 
-/// A member that says something else of itself than the group has recorded, and its id.
+/// Finds a member whose published name or address differs from the recorded one, and its node id.
 fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(NodeId, &'a Member)> {
     let group = group.to_string();
     recorded.iter().find_map(|recorded| {
@@ -47,7 +46,7 @@ fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(No
                 && facts.node_id == Some(recorded.id)
                 && facts.group_id.as_ref() == Some(&group)
         });
-        // For a moment after a move, the member at the former address counts as alive, too.
+        // For a moment after a move, the incarnation at the old address also counts as alive.
         let (Some(member), None) = (named.next(), named.next()) else {
             return None;
         };
@@ -58,14 +57,14 @@ fn moved<'a>(view: &'a View, group: Uuid, recorded: &[MemberInfo]) -> Option<(No
     })
 }
 
-/// The pause between two looks.
+/// Polling interval.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// A follower's move is recorded after this many looks in a row. It may be a clone that has booted just before its original,
-/// and the one at the recorded address counts as the original.
+/// A follower's new address is recorded after this many consecutive polls. It may be a clone that booted just before
+/// its original, and the member at the recorded address counts as the original.
 const SETTLES_AFTER_LOOKS: u32 = 5;
 
-/// The pause after a change that was not committed.
+/// Delay before a failed address change is retried.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
-//! The addresses of a member on a machine of its own.
+//! Determines the listen and advertise addresses of a member on a plain machine.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use anyhow::{Context, bail};
 
-/// Where the other members reach this one.
+/// The address at which the other members reach this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
-    /// As the others write it; an IPv6 address without its brackets.
+    /// Host name or IP address; an IPv6 address has no brackets.
     host: String,
     port: u16,
 }
@@ -30,19 +30,20 @@ impl Place {
     pub(super) fn new(address: &str) -> anyhow::Result<Self> {
         let parts = address.rsplit_once(':');
         let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = parts.with_context(|| format!("`{}` is no host:port", address.escape_debug()))?;
+        let (host, port) =
+            parts.with_context(|| format!("`{}` is not of the form host:port", address.escape_debug()))?;
         Ok(Self {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,
         })
     }
 
-    /// Finds this machine among the seeds (`host:port`). A machine that is no seed has the address from which it reaches
+    /// Finds this machine among the seeds (`host:port`). A machine that is not a seed uses its source address towards
     /// them, and `port`.
     pub(super) fn find(seeds: &[String], port: u16) -> anyhow::Result<Self> {
         let (mut own, mut reached_from) = (Vec::new(), None);
         for seed in seeds {
-            // A name that cannot be looked up now is that of another machine: it may be off.
+            // A name that does not resolve now belongs to another machine, which may be off.
             for address in seed.to_socket_addrs().into_iter().flatten() {
                 match source_towards(address) {
                     Some(source) if source == address.ip() => own.push(seed),
@@ -61,7 +62,8 @@ impl Place {
                     .join(" and ")
             ),
             [] => {
-                let host = reached_from.context("there is no way to any of the seeds: is the network up?")?;
+                let host =
+                    reached_from.context("there is no route to any of the seeds: is the network up?")?;
                 Ok(Self {
                     host: host.to_string(),
                     port,
@@ -70,7 +72,7 @@ impl Place {
         }
     }
 
-    /// A name for the member, which follows from its address.
+    /// Derives the member's name from its address.
     pub(super) fn name(&self) -> String {
         self.host.replace([':', '%'], "-")
     }
@@ -87,15 +89,15 @@ impl Place {
         }
     }
 
-    /// Where the member listens: on all addresses of the machine, so that one which it gets later counts, too. On
-    /// loopback it stays there.
+    /// The listen address: all addresses of the machine, including those that it gets later. A member on loopback
+    /// listens only there.
     pub(super) fn listen(&self, port: u16) -> SocketAddr {
         if let Ok(ip) = self.host.parse::<IpAddr>()
             && ip.is_loopback()
         {
             return SocketAddr::new(ip, port);
         }
-        // A kernel without IPv6 knows no such address.
+        // Binding fails on a kernel without IPv6.
         let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
         let all = if has_ipv6 {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED)
@@ -106,8 +108,7 @@ impl Place {
     }
 }
 
-/// The address that packets to `address` would come from; it is `address` itself if that is one of this machine. Nothing
-/// is sent.
+/// The source address of packets to `address`, which equals `address` if that is local. Sends nothing.
 fn source_towards(address: SocketAddr) -> Option<IpAddr> {
     let any = match address {
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

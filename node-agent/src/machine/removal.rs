@@ -1,12 +1,12 @@
-//! Removes members that are gone for good, if the group is to do that by itself.
+//! Automatically removes members that stay unreachable, if that is enabled.
 
 use std::time::Duration;
 
 use replication::{MemberInfo, Node, NodeStatus};
 use tokio::time::sleep;
 
-/// Looks, while this member leads, for others that have not answered for `after`, and removes them from the group. The time
-/// begins anew with each leader.
+/// While this member leads, removes members that have been unreachable for `after`. The time restarts with each new
+/// leader.
 pub(super) async fn follow(node: Node, after: Duration) {
     let mut refused = String::new();
     loop {
@@ -20,12 +20,12 @@ pub(super) async fn follow(node: Node, after: Duration) {
             Ok(()) => tracing::warn!(
                 member,
                 seconds,
-                "removed a member that did not answer for so long"
+                "removed a member that was unreachable for removeAfterSeconds"
             ),
             Err(error) => {
                 let why = error.to_string();
                 if why != refused {
-                    tracing::warn!(member, why, "a member that is gone cannot be removed yet");
+                    tracing::warn!(member, why, "cannot remove an unreachable member yet");
                     refused = why;
                 }
             }
@@ -33,11 +33,11 @@ pub(super) async fn follow(node: Node, after: Duration) {
     }
 }
 
-/// A member that has been away for so long, as the leader sees it.
+/// Finds a member that the leader has been unable to reach for `after`.
 fn gone(status: &NodeStatus, after: Duration) -> Option<&MemberInfo> {
     let is_gone = |member: &&MemberInfo| member.away.as_ref().is_some_and(|away| away.lasts >= after);
     status.members.iter().find(is_gone).filter(|_| status.serving)
 }
 
-/// The longest pause between two looks.
+/// Longest polling interval.
 const LOOK_PAUSE: Duration = Duration::from_secs(60);

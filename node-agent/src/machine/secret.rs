@@ -1,9 +1,9 @@
-//! What follows from the one secret that the machines of a group share: the authority of the certificates that members
-//! show each other, the token of requests that change something, and the key of a hub's passwords.
+//! Derives keys from the secret that a group's machines share: the CA for mTLS between members, the admin token, and
+//! the key of a hub's passwords.
 //!
-//! Every member makes the same authority by itself, and a certificate of its own from it. So no member has to be asked for
-//! one, and the certificates need no end: a new one would need the same secret, and a machine whose clock is wrong would be
-//! shut out.
+//! Every member derives the same CA and issues its own certificate, so no member depends on another for one. The
+//! certificates never expire: a renewal would need the same secret, and an expiry date would lock out a machine whose
+//! clock is wrong.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,10 +19,10 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-/// The group's secret, ready to make keys from (HKDF, RFC 5869).
+/// The group's secret, from which keys are derived with HKDF (RFC 5869).
 pub(super) struct Secret(Prk);
 
-/// The files with the keys that follow from the secret.
+/// Paths of the keys derived from the secret.
 pub(super) struct Files {
     pub(super) token: PathBuf,
     pub(super) password_key: PathBuf,
@@ -84,15 +84,15 @@ impl Secret {
         let secret = text.trim_ascii();
         ensure!(
             secret.len() >= SECRET_BYTES_MIN,
-            "the secret in {} has {} characters, and needs {SECRET_BYTES_MIN}: whoever guesses it can read and change \
-             everything; `openssl rand -hex 32` makes a good one",
+            "the secret in {} has {} characters, and needs {SECRET_BYTES_MIN}: a guessed secret gives full \
+             access; generate one with `openssl rand -hex 32`",
             path.display(),
             secret.len()
         );
         Ok(Self(Salt::new(HKDF_SHA256, SALT).extract(secret)))
     }
 
-    /// The key for one purpose. Nobody can tell one key from another.
+    /// Derives the key for one purpose. Knowing one key reveals nothing about the others.
     fn key(&self, purpose: &str) -> [u8; KEY_BYTES] {
         let mut key = [0; KEY_BYTES];
         self.0
@@ -107,8 +107,8 @@ impl Secret {
         gossip::Secret::new(self.key("gossip"))
     }
 
-    /// Makes what members show each other: the authority that is the same on every machine, and a certificate of this
-    /// member's own with its key. PEM.
+    /// Creates the PEM files for mTLS: the CA, which is the same on every machine, and this member's certificate and
+    /// key.
     fn certificates(&self) -> Result<[String; 3], rcgen::Error> {
         let key = [ED25519_PKCS8, &self.key("authority")[..]].concat();
         let key =
@@ -160,15 +160,16 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 /// The name that every member's certificate carries.
 const MEMBER: &str = "member.quorate";
 
-/// Apart from other uses of the same secret. A change of it shuts out members that run an earlier version.
+/// HKDF salt, which separates these keys from other uses of the secret. Changing it locks out members of earlier
+/// versions.
 const SALT: &[u8] = b"quorate group secret 1";
 
-/// With 32 characters of a random secret in hexadecimal, 128 bits have to be guessed.
+/// Minimum length of the secret: 32 random hexadecimal digits carry 128 bits.
 const SECRET_BYTES_MIN: usize = 32;
 
 const KEY_BYTES: usize = 32;
 
-/// What stands before the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410 §7).
+/// The PKCS #8 prefix of a 32-byte Ed25519 key (RFC 8410 §7).
 const ED25519_PKCS8: &[u8] = &[
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
@@ -191,7 +192,7 @@ mod tests {
         let one = secret(GOOD).unwrap();
         let other = secret(&format!("\u{feff}{GOOD}\r\n")).unwrap();
         assert_eq!(one.key("token"), other.key("token"));
-        // Members of later versions must make the same ones.
+        // Later versions must derive the same keys.
         assert_eq!(
             hex::encode(one.key("token")),
             "65e991232055f2920847acf895285cdf82c40fccfdb7c188c5e52c569710a5e1"

@@ -1,4 +1,4 @@
-//! The group's addresses, which this machine has while its member leads (crate `address`).
+//! Holds the group's virtual IPs on this machine while its member leads (crate `address`).
 
 use std::time::Duration;
 
@@ -9,21 +9,20 @@ use operator_api::config::POD_USER;
 use replication::{Node, Shutdown};
 use tokio::task::JoinSet;
 
-/// Goes on as the user of all members, if this process is root in a pod: a pod that holds addresses begins as root.
+/// Drops root privileges in a pod. A pod with a virtual IP starts as root to get its capabilities.
 pub(super) fn leave_root(config: &AgentConfig) -> anyhow::Result<()> {
     if config.kubernetes.is_none() || config.addresses.is_empty() {
         return Ok(());
     }
-    address::drop_root(POD_USER)
-        .with_context(|| format!("going on as the user {POD_USER}, without being root"))
+    address::drop_root(POD_USER).with_context(|| format!("dropping root privileges for the user {POD_USER}"))
 }
 
-/// The addresses that the configuration names, if any. This machine must be able to hold them.
+/// The configured virtual IPs, if any, after checking that this machine can hold them.
 pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>> {
     if config.addresses.is_empty() {
         ensure!(
             !config.virtual_mac,
-            "a virtual hardware address is for an address that follows the leader: name one with --address"
+            "a virtual MAC address needs a virtual IP: set one with --address"
         );
         return Ok(None);
     }
@@ -34,7 +33,7 @@ pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>>
     Ok(Some(addresses))
 }
 
-/// Holds the addresses while this member leads. If it is dropped, they are given up a moment later.
+/// Holds the virtual IPs while this member leads. Dropping it releases them a moment later.
 pub(super) struct Holding {
     task: JoinSet<()>,
     stop: Shutdown,
@@ -62,7 +61,7 @@ impl Holding {
         Self { task, stop }
     }
 
-    /// Gives the addresses up. Linux does it by itself if this takes too long.
+    /// Releases the virtual IPs. If that takes too long, they expire by themselves.
     pub(super) async fn stop(mut self) {
         self.stop.request();
         tokio::time::timeout(STOP_TIMEOUT, self.task.join_next())
@@ -73,5 +72,5 @@ impl Holding {
 
 const HEALTH_PART: &str = "virtual IP";
 
-/// Mostly it takes some milliseconds.
+/// Timeout for releasing the virtual IPs, which usually takes milliseconds.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);

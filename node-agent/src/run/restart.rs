@@ -1,4 +1,4 @@
-//! Restarts a member that has ended for a step of disaster recovery, which its next start takes.
+//! Restarts a member that has stopped for disaster recovery, which its next start completes.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};

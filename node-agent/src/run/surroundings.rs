@@ -1,4 +1,4 @@
-//! What a member does beside its service: it finds the others, hears how they are, and leads clients to the leader.
+//! A member's background tasks besides its service: discovery, gossip, and routing clients to the leader.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ use crate::memory;
 use crate::neighbours::Neighbourhood;
 use crate::telemetry::{self, Certificates};
 
-/// What the start of [`Surroundings`] needs.
+/// Dependencies of [`Surroundings`].
 pub(super) struct Start<'a> {
     pub(super) config: &'a AgentConfig,
     pub(super) machine: Option<Machine>,
     /// The token of the admin port.
     pub(super) token: Option<String>,
-    /// The member's node, and what it lacks before it counts as ready.
+    /// The member's Raft node, and its service's readiness check.
     pub(super) node: (&'a Node, &'a Lacks),
     pub(super) route: Option<Route>,
     pub(super) addresses: Option<Addresses>,
@@ -33,9 +33,9 @@ pub(super) struct Start<'a> {
 
 pub(super) struct Surroundings {
     neighbourhood: Neighbourhood,
-    /// Tasks that end with this.
+    /// Tasks that are aborted on drop.
     tasks: JoinSet<()>,
-    /// Gives this machine the group's addresses while this member leads; `None` if the configuration names none.
+    /// Holds the virtual IPs while this member leads; `None` if none are configured.
     holding: Option<Holding>,
     /// Publishes the leader's address in Kubernetes; `None` outside a pod.
     routing: Option<Routing>,
@@ -47,7 +47,7 @@ impl Surroundings {
         let holding = start.addresses.map(|addresses| Holding::start(addresses, node));
         let neighbourhood = Neighbourhood::new(start.machine.is_some());
         let routing = Routing::start(config, start.route, (node, &neighbourhood), registry)
-            .context("following the leader in Kubernetes")?;
+            .context("publishing the leader in Kubernetes")?;
         let mut tasks = JoinSet::new();
         if let Some(machine) = start.machine {
             let node = (node, lacks.clone());
@@ -75,8 +75,8 @@ impl Surroundings {
         self.neighbourhood.clone()
     }
 
-    /// Leads no more clients here, and tells the others that this member goes. The service must still run, at the latest
-    /// until `drain_end`. `another_leads` says whether clients have a member to go to.
+    /// Stops routing clients to this member, and announces its leave. The service must keep running until this returns,
+    /// by `drain_end` at the latest. `another_leads` says whether clients have a leader to go to.
     pub(super) async fn leave(&mut self, another_leads: bool, drain_end: Instant) {
         if let Some(routing) = &self.routing {
             timeout_at(drain_end, unrouted(&routing.route, another_leads))
@@ -91,9 +91,8 @@ impl Surroundings {
     }
 }
 
-/// Waits until Kubernetes sends no client to this pod any more, not even through a Service that selects all
-/// members. Until then the service keeps its ports open: a client whose packet is on its way must not be told
-/// that there is no such port.
+/// Waits until Kubernetes routes no client to this pod, not even through a Service that selects all members. Until then
+/// the service keeps its ports open, so that packets in flight do not hit a closed port.
 async fn unrouted(route: &Route, another_leads: bool) {
     if another_leads || route.is_leaving() {
         route.moved_away().await;

@@ -128,8 +128,7 @@ fn read_files(adc: &AdcConfig) -> anyhow::Result<(Option<PasswordKey>, Option<Tl
             password_key.is_some(),
             "adc option usersFile: the passwords need a passwordKeyFile"
         );
-        // A broken file must stop the start: a hub whose owners are not registered can be taken over by
-        // anybody.
+        // An invalid file must prevent the start: any user could take an unregistered owner's nick.
         desk::read_users(file)?;
     }
     Ok((password_key, tls))
@@ -139,7 +138,7 @@ fn proxies(networks: &[String]) -> anyhow::Result<Vec<BanTarget>> {
     let network = |text: &String| match ban_target(text) {
         network @ BanTarget::Network { .. } => Ok(network),
         _ => Err(anyhow!(
-            "adc option proxyNetworks: `{text}` is no network such as 10.0.0.0/8"
+            "adc option proxyNetworks: `{text}` is not a network such as 10.0.0.0/8"
         )),
     };
     networks.iter().map(network).collect()

@@ -45,7 +45,7 @@ pub(super) async fn start(kv: &KvConfig, member: Member<'_>) -> anyhow::Result<S
         Some(terms) => Some(cache::follow(terms, &node, config).await?),
         None => None,
     };
-    // What a cache holds has a budget of its own.
+    // An edge cache is limited by its own budget, not by the group's quota.
     let quota = match &cache {
         Some(_) => u64::MAX,
         None => quota(kv.limits.storage_bytes_max),
@@ -78,8 +78,8 @@ pub(super) async fn start(kv: &KvConfig, member: Member<'_>) -> anyhow::Result<S
     })
 }
 
-/// The store's quota in bytes. Members of former versions took any number, so that a configuration may have a larger one than
-/// this member can work with.
+/// The store's quota in bytes, capped at the supported maximum. Earlier versions accepted any value, so a configuration
+/// may exceed it.
 fn quota(wanted: Bytes) -> u64 {
     if wanted > KV_STORAGE_BYTES_MAX {
         warn!(
@@ -90,7 +90,7 @@ fn quota(wanted: Bytes) -> u64 {
     wanted.min(KV_STORAGE_BYTES_MAX).0
 }
 
-// Old revisions take up to a quarter of the quota besides it.
+// The MVCC history takes up to a quarter of the quota in addition.
 const _: () = assert!(KV_STORAGE_BYTES_MAX.0 / 4 * 5 < replication::STATE_BYTES_MAX);
 
 /// The options that follow from the configuration alone.

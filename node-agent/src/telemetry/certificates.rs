@@ -1,5 +1,5 @@
-//! Until when the certificates are valid that this member shows. Their files are read again and again, because somebody
-//! renews them while the member runs.
+//! Monitors the expiry of this member's certificates. It re-reads their files periodically, because they are renewed
+//! while the member runs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use replication::Health;
 
 use super::register;
 
-/// How often the files are read. Members follow changed files within seconds; people need to know the end some days before.
+/// Interval at which the files are read. A minute is enough, since an expiry warning comes days ahead.
 const LOOK_EVERY: Duration = Duration::from_mins(1);
 
-/// The part of a certificate's life after which the member itself asks for help. Whoever renews certificates does so after
-/// two thirds.
+/// Fraction of a certificate's validity period after which the member raises an alarm. Issuers normally renew after two
+/// thirds.
 const HELP_AFTER: (i64, i64) = (19, 20);
 
 /// The certificates of one member.
@@ -31,7 +31,7 @@ pub(crate) struct Certificates {
 
 #[derive(Debug)]
 struct Shown {
-    /// Who sees it: `clients` or `members`.
+    /// Who the certificate is presented to: `clients` or `members`.
     to: &'static str,
     file: PathBuf,
 }
@@ -59,16 +59,16 @@ impl Certificates {
             shown,
             from: times(
                 "quorate_certificate_not_before_timestamp_seconds",
-                "From when on the certificate is valid, in Unix time.",
+                "Start of the certificate's validity, in Unix time.",
             )?,
             until: times(
                 "quorate_certificate_not_after_timestamp_seconds",
-                "Until when the certificate is valid, in Unix time.",
+                "Expiry of the certificate, in Unix time.",
             )?,
         }))
     }
 
-    /// Follows the files, and reports to `health` those that end soon. Never returns.
+    /// Watches the files, and reports certificates that expire soon to `health`. Never returns.
     pub(crate) async fn follow(self, health: Health) {
         loop {
             for shown in &self.shown {
@@ -80,7 +80,7 @@ impl Certificates {
         }
     }
 
-    /// What cannot be read is left as it was: whoever uses the file says what is wrong with it.
+    /// Keeps the last values for an unreadable file, whose error the TLS code reports.
     fn note(&self, shown: &Shown, life: Option<Life>, now: Timestamp, health: &Health) {
         let Some(life) = life else { return };
         self.from.with_label_values(&[shown.to]).set(life.from);
@@ -90,17 +90,21 @@ impl Certificates {
         if !life.is_past(HELP_AFTER, now) {
             return health.well(part);
         }
-        let ends = if life.until > now { "ends" } else { "has ended" };
+        let ends = if life.until > now {
+            "expires"
+        } else {
+            "has expired"
+        };
         let at = Timestamp::from_second(life.until).unwrap_or(Timestamp::MAX);
         let (to, file) = (shown.to, shown.file.display());
         health.trouble(
             part,
-            format!("the certificate that {to} see {ends}, at {at}: put a new one into {file}"),
+            format!("the TLS certificate for {to} {ends} at {at}: put a new one into {file}"),
         );
     }
 }
 
-/// The life of the first certificate in a file, which is that of the member itself.
+/// The validity period of the first certificate in a file, which is the member's own.
 fn life(file: &std::path::Path) -> Option<Life> {
     let chain = certificates(&read_text(file).ok()?, "certificate").ok()?;
     Life::of(&chain[0])
@@ -142,15 +146,12 @@ mod tests {
             certificates.note(shown, life(&shown.file), time.parse().unwrap(), &health);
             health.alarm()
         };
-        // Its life has a hundred days.
+        // The certificate is valid for 100 days.
         assert_eq!(alarm_at("2026-04-05T00:00:00Z"), None);
         let ends = alarm_at("2026-04-07T00:00:00Z").unwrap();
-        assert!(
-            ends.contains("clients see ends, at 2026-04-11T00:00:00Z"),
-            "{ends}"
-        );
+        assert!(ends.contains("clients expires at 2026-04-11T00:00:00Z"), "{ends}");
         let ended = alarm_at("2026-04-11T00:00:00Z").unwrap();
-        assert!(ended.contains("has ended"), "{ended}");
+        assert!(ended.contains("has expired"), "{ended}");
         assert_eq!(alarm_at("2026-04-05T00:00:00Z"), None, "a new certificate came");
         let text = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         let until = r#"quorate_certificate_not_after_timestamp_seconds{shown_to="clients"} 1775865600"#;

@@ -26,7 +26,7 @@ pub(crate) fn watch_disk(data_dir: PathBuf, registry: &Registry) -> Result<(), p
         )?,
         free: IntGauge::new(
             "quorate_disk_free_bytes",
-            "What the member may still write on that disk.",
+            "Bytes available to the member on its data disk.",
         )?,
     };
     registry.register(Box::new(disk))
@@ -41,7 +41,7 @@ impl Collector for Disk {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        // A scrape must not fail because of the disk: without an answer there are no series.
+        // A scrape must not fail because of the disk, so omit the series on an error.
         let Ok(disk) = rustix::fs::statvfs(&self.data_dir) else {
             return Vec::new();
         };

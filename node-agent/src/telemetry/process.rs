@@ -9,7 +9,7 @@ use rustix::time::ClockId;
 
 use super::{register, signed};
 
-/// Memory, file descriptors, threads and processor time of this process.
+/// Memory, file descriptors, threads and CPU time of this process.
 #[derive(Debug)]
 pub(super) struct ProcessMetrics {
     cpu: Counter,
@@ -48,10 +48,7 @@ impl ProcessMetrics {
         Ok(Self {
             cpu: register(
                 registry,
-                Counter::new(
-                    "process_cpu_seconds_total",
-                    "Processor time used, user and system.",
-                )?,
+                Counter::new("process_cpu_seconds_total", "CPU time used, user and system.")?,
             )?,
             resident: gauge("process_resident_memory_bytes", "Resident memory.")?,
             threads: gauge("process_threads", "Threads.")?,

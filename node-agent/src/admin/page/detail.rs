@@ -1,8 +1,8 @@
-//! What a service adds to the status page, drawn without knowing the service: a list of objects is a table,
-//! an object is a list of values and of further tables.
+//! Renders a service's part of the status generically: a list of objects becomes a table, and an object becomes a list
+//! of values and further tables.
 //!
-//! The name of a field says how its value is written: `bytes`, `size` and names that end with `Bytes` are
-//! sizes, `unixMs` is a time, and names that end with `Alarm` need a person's help.
+//! A field's name selects its format: `bytes`, `size` and names ending in `Bytes` are sizes, `unixMs` is a time, and
+//! names ending in `Alarm` are highlighted.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
@@ -15,10 +15,10 @@ use super::text::{Text, ago, count, size};
 /// Rows of a table that the page shows. The JSON status has all of them.
 const ROWS_MAX: usize = 200;
 
-/// Wider tables are not readable.
+/// Maximum number of columns. Wider tables are unreadable.
 const COLUMNS_MAX: usize = 16;
 
-/// Two fields that say one thing together, how much of how much, and its label.
+/// Pairs of fields that are shown as one progress bar (part, total), and its label.
 const PARTS: [(&str, &str, &str); 2] = [("bytes", "size", "done"), ("bytes", "quotaBytes", "used")];
 
 /// A value as HTML.
@@ -125,7 +125,7 @@ fn row_cells(row: &Value, now: Now) -> Vec<Cell> {
     }
 }
 
-/// The values of an object and of the objects in it, without lists of objects and without what is absent.
+/// Flattens an object and its nested objects into cells, skipping lists of objects and absent values.
 fn cells(fields: &Map<String, Value>, now: Now) -> Vec<Cell> {
     let part = PARTS.iter().find_map(|(part, whole, label)| {
         let number = |name: &str| fields.get(name).and_then(Value::as_u64);

@@ -1,4 +1,4 @@
-//! What happened lately, as far as this member can tell from its own status and counters.
+//! Recent events, derived from changes in this member's status and counters.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
@@ -9,7 +9,7 @@ use replication::{MemberInfo, NodeId, NodeStatus, Role};
 use super::text::{Text, Unit, ago, count, time_of_day};
 use super::{Now, Tone};
 
-/// Events that are kept; older ones make room.
+/// Maximum number of events kept. The oldest are dropped.
 const EVENTS_MAX: usize = 50;
 /// Equal events that follow each other within this time become one, with a count.
 const MERGED_WITHIN: Duration = Duration::from_secs(60);
@@ -17,12 +17,12 @@ const MERGED_WITHIN: Duration = Duration::from_secs(60);
 /// One thing that happened.
 #[derive(Debug, Clone, PartialEq)]
 struct Event {
-    /// When it was noticed, by the machine's uptime. Of merged events that is the last time.
+    /// When the event was noticed, as machine uptime. For merged events, this is the latest occurrence.
     at: Duration,
-    /// When the first of merged events was noticed.
+    /// When the first of the merged events was noticed.
     since: Duration,
     tone: Tone,
-    /// Events with the same kind are merged; none for those that stay separate.
+    /// Events of the same kind are merged; `None` keeps an event separate.
     kind: Option<&'static str>,
     says: String,
     times: f64,
@@ -33,12 +33,12 @@ struct Event {
 pub(super) struct Events {
     kept: VecDeque<Event>,
     before: Option<NodeStatus>,
-    /// The leader that was told last, with its term.
+    /// The last leader that was reported, with its term.
     leader: Option<(NodeId, u64)>,
 }
 
 impl Events {
-    /// Compares the member's status with that of the last look.
+    /// Compares the member's status with the previous one, and records the differences as events.
     pub(super) fn look(&mut self, at: Duration, status: &NodeStatus) {
         let Some(before) = self.before.replace(status.clone()) else {
             self.tell(at, Tone::Plain, "this member started".to_owned());
@@ -67,7 +67,7 @@ impl Events {
             (None, Some((id, _))) => {
                 self.leader = None;
                 let name = name(id).map_or_else(String::new, |name| format!("; {name} did"));
-                self.tell(at, Tone::Bad, format!("nobody leads any more{name}"));
+                self.tell(at, Tone::Bad, format!("the group has no leader any more{name}"));
             }
             _ => {}
         }
@@ -80,7 +80,7 @@ impl Events {
             (old, Some(alarm)) if old.as_ref() != Some(alarm) => {
                 self.repeat(at, Tone::Bad, "alarm", format!("needs help: {alarm}"), 1.0);
             }
-            (Some(_), None) => self.tell(at, Tone::Good, "needs no help any more".to_owned()),
+            (Some(_), None) => self.tell(at, Tone::Good, "has no alarm any more".to_owned()),
             _ => {}
         }
     }
@@ -102,11 +102,11 @@ impl Events {
             }
             match (&old.away, &member.away) {
                 (None, Some(away)) => {
-                    self.tell(at, Tone::Bad, format!("{name} does not answer: {}", away.why));
+                    self.tell(at, Tone::Bad, format!("{name} is unreachable: {}", away.why));
                 }
-                // Only a leader knows who is away. One that leads no more knows nothing, not that all is well.
+                // Only a leader knows who is unreachable. A former leader must not report members as recovered.
                 (Some(_), None) if now.role == Role::Leader => {
-                    self.tell(at, Tone::Good, format!("{name} answers again"));
+                    self.tell(at, Tone::Good, format!("{name} is reachable again"));
                 }
                 _ => {}
             }
@@ -122,7 +122,7 @@ impl Events {
         }
     }
 
-    /// Notes something that does not come in numbers.
+    /// Records an event that is never merged.
     fn tell(&mut self, at: Duration, tone: Tone, says: String) {
         self.add(Event {
             at,
@@ -134,7 +134,7 @@ impl Events {
         });
     }
 
-    /// Notes something that may happen often.
+    /// Records an event that may occur often, merging it with recent ones of its kind.
     pub(super) fn repeat(&mut self, at: Duration, tone: Tone, kind: &'static str, says: String, times: f64) {
         let newest = self.kept.iter_mut().rev();
         let mut recent = newest.take_while(|event| at.saturating_sub(event.since) < MERGED_WITHIN);
@@ -240,18 +240,15 @@ mod tests {
         );
         assert_eq!(
             look(&mut events, &status(Role::Candidate, None, 5, None)),
-            ["nobody leads any more; kv-2 did"]
+            ["the group has no leader any more; kv-2 did"]
         );
         assert_eq!(
             look(&mut events, &status(Role::Leader, Some(1), 6, Some(2))),
-            [
-                "kv-1 leads, in term 6",
-                "kv-2 does not answer: connection refused"
-            ]
+            ["kv-1 leads, in term 6", "kv-2 is unreachable: connection refused"]
         );
         assert_eq!(
             look(&mut events, &status(Role::Leader, Some(1), 6, None)),
-            ["kv-2 answers again"]
+            ["kv-2 is reachable again"]
         );
         look(&mut events, &status(Role::Leader, Some(1), 6, Some(3)));
         assert_eq!(

@@ -16,9 +16,9 @@ use crate::admin::{Admin, Seen};
 
 /// How far back the plots go.
 pub(super) const SPAN: Duration = Duration::from_secs(600);
-/// How often the status is compared with the last one. A shorter absence of a member may go unnoticed.
+/// Interval at which the status is polled for events. A shorter outage of a member may go unnoticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Every so many looks, the plotted values are read.
+/// Number of status polls between two samples of the plotted values.
 const LOOKS_PER_SAMPLE: u32 = 5;
 /// Samples that are kept: those of [`SPAN`], and one before it.
 const SAMPLES_MAX: usize = 121;
@@ -26,12 +26,12 @@ const SAMPLES_MAX: usize = 121;
 /// suspended.
 const GAP: Duration = Duration::from_secs(12);
 
-/// Values and events, shared by the task that notes them and the pages that show them.
+/// Samples and events, shared by the sampling task and the page.
 pub(super) struct History(Mutex<Kept>);
 
 pub(super) struct Kept {
     service: &'static Service,
-    /// What the metrics said at the last sample: the measures, then the counters whose growth is an event.
+    /// The metrics at the last sample: first the plotted ones, then the counters whose increase is an event.
     last: Option<(Duration, Vec<Option<Reading>>)>,
     samples: VecDeque<Sample>,
     pub(super) events: Events,
@@ -59,7 +59,7 @@ impl History {
     }
 }
 
-/// Notes what the member does, for ever.
+/// Samples the member's status and metrics. Never returns.
 pub(super) async fn follow(admin: Arc<Admin>, history: Arc<History>) {
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -98,7 +98,7 @@ impl Kept {
             .zip(&readings)
             .enumerate()
             .map(|(index, (measure, now))| {
-                // A rate over a pause would spread what happened over a time in which nothing did.
+                // Skip rates across a gap: they would be averaged over time in which the process did not run.
                 let before = before(index).filter(|_| time <= GAP);
                 measure.source.value(before, (*now)?, time)
             });
@@ -194,7 +194,7 @@ fn plot(page: &mut String, measure: &Measure, points: &[(Duration, Option<f64>)]
     )
 }
 
-/// Ends the present piece of the area under the line.
+/// Closes the current segment of the area under the line.
 fn close(area: &mut String, last: &mut Option<Duration>) {
     if let Some(age) = last.take() {
         let x = SPAN.saturating_sub(age).as_secs_f64();
@@ -209,7 +209,7 @@ mod tests {
     use super::super::services::KV;
     use super::*;
 
-    /// The part of the plot with this title.
+    /// The HTML of the plot with this title.
     fn plot_of(kept: &Kept, title: &str, uptime: u64) -> String {
         let mut page = String::new();
         let uptime = Duration::from_secs(uptime);
@@ -243,7 +243,7 @@ mod tests {
         seconds.with_label_values(&["watch"]).observe(60.0);
         sample(1005, 40, 10);
         sample(1010, 0, 0);
-        // Nobody looked for a minute and a half: what happened then belongs to no moment.
+        // After a gap of 90 seconds, the increase cannot be attributed to any moment.
         sample(1100, 9000, 0);
         sample(1105, 50, 0);
         let plot = plot_of(&kept, "Requests", 1105);

@@ -1,4 +1,4 @@
-// Shows the present state every two seconds while somebody looks, without a new page: focus, selection and
+// Shows the present state every two seconds while the page is visible, without a new page: focus, selection and
 // scrolling stay. Text stays text, because only elements that the member wrote are taken over.
 "use strict";
 const stale = document.getElementById("stale");
@@ -38,7 +38,7 @@ const look = async () => {
     since = new Date();
     stale.hidden = true;
   } catch {
-    const text = `This member has not answered since ${since.toISOString().slice(11, 19)}. What you see is from then.`;
+    const text = `This member has not responded since ${since.toISOString().slice(11, 19)}. What you see is from then.`;
     if (stale.textContent !== text) stale.textContent = text;
     stale.hidden = false;
   }
@@ -47,7 +47,7 @@ const look = async () => {
 pause.hidden = false;
 pause.addEventListener("click", () => {
   paused = !paused;
-  pause.textContent = paused ? "go on" : "pause";
+  pause.textContent = paused ? "resume" : "pause";
 });
 (async () => {
   for (;;) {

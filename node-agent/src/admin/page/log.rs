@@ -1,4 +1,4 @@
-//! The member's log: how far it goes, and its youngest entries in words.
+//! The page's log section: the log's indexes, and descriptions of its latest entries.
 
 use std::fmt::{self, Display, Write};
 use std::time::Duration;

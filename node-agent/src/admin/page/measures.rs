@@ -13,23 +13,23 @@ pub(super) struct Measure {
     pub(super) source: Source,
 }
 
-/// How a value comes from the metric of this name. Several series add up.
+/// How a plotted value is computed from the named metric. Several series are summed.
 pub(super) enum Source {
     /// A gauge, as it is.
     Present(&'static str),
     /// How much a counter grows in a second.
     Rate(&'static str),
-    /// The same in percent: for a counter of seconds, the share of the time.
+    /// A rate as a percentage: for a counter of seconds, the share of wall-clock time.
     Share(&'static str),
-    /// The mean of what a histogram took in since the last look. Only series with this value of a label count.
+    /// The mean of a histogram's observations since the last sample. Only series with this label value count.
     Mean(&'static str, &'static str),
 }
 
-/// What the metrics of one measure say at one moment.
+/// One sample of a measure's metric.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Reading {
     sum: f64,
-    /// How many values a histogram took in.
+    /// Number of observations of a histogram.
     count: f64,
 }
 
@@ -38,13 +38,13 @@ impl Source {
     pub(super) fn read(&self, families: &[MetricFamily]) -> Option<Reading> {
         match self {
             Self::Present(name) | Self::Rate(name) | Self::Share(name) => total(families, name, None),
-            // Its series may begin with their first value, and that counts, too.
+            // A histogram's series may appear only with its first observation, so treat a missing one as zero.
             Self::Mean(name, label) => Some(total(families, name, Some(label)).unwrap_or_default()),
         }
     }
 
-    /// The value to plot at the end of `time`, from the readings at its start and its end. None if there is no
-    /// value: a mean of nothing, or the first look at a counter.
+    /// The value to plot at the end of `time`, from the readings at its start and its end. `None` for a mean without
+    /// observations, or a counter's first sample.
     pub(super) fn value(&self, before: Option<Reading>, now: Reading, time: Duration) -> Option<f64> {
         let rate = |before: Reading| (now.sum - before.sum).max(0.0) / time.as_secs_f64();
         match self {

@@ -12,12 +12,12 @@ use super::Tone;
 use super::others::Answer;
 use super::text::{Text, count, size, span};
 
-/// The group as the asked member and the others' answers show it.
+/// The group's state, from this member's status and the responses of the others.
 pub(super) struct Group<'a> {
     own: &'a MemberStatus,
     detail: &'a MemberDetail,
     answers: &'a BTreeMap<NodeId, Answer>,
-    /// The status of the member that leads, if it answers.
+    /// The leader's status, if it responded.
     leader: Option<&'a MemberStatus>,
 }
 
@@ -31,7 +31,7 @@ impl<'a> Group<'a> {
             Answer::Status(status) => Some(&**status),
             Answer::Silent(_) => None,
         });
-        // Two may say that they lead while one of them does not know better yet.
+        // Two members may claim to lead if a deposed one has not noticed yet.
         let leaders = others.chain([own]).filter(|status| status.leads());
         Self {
             own,
@@ -60,7 +60,7 @@ impl<'a> Group<'a> {
     pub(super) fn verdict(&self) -> (Tone, String) {
         let members = &self.detail.members;
         if self.own.role == Role::Cache {
-            let verdict = "This is a cache: it serves what it has, whether its group answers or not.";
+            let verdict = "This is an edge cache: it serves what it has, even if its group is unreachable.";
             return (Tone::Good, verdict.to_owned());
         }
         if members.is_empty() {
@@ -75,8 +75,8 @@ impl<'a> Group<'a> {
         let majority = all / 2 + 1;
         let answers = match (answering, all) {
             (1, 1) => "No other member votes.".to_owned(),
-            _ if answering == all => format!("All {all} voting members answer."),
-            _ => format!("{answering} of {all} voting members answer."),
+            _ if answering == all => format!("All {all} voting members respond."),
+            _ => format!("{answering} of {all} voting members respond."),
         };
         match (self.leader, answering.checked_sub(majority)) {
             (Some(leader), Some(spare)) => {
@@ -90,12 +90,15 @@ impl<'a> Group<'a> {
                 (tone, format!("{} leads. {answers} {spare}", leader.name))
             }
             (Some(leader), None) => (Tone::Bad, format!("{} leads. {answers}", leader.name)),
-            (None, Some(_)) => (Tone::Bad, format!("Nobody leads at this moment. {answers}")),
-            (None, None) => (Tone::Bad, format!("Nobody leads. {answers} {majority} have to.")),
+            (None, Some(_)) => (Tone::Bad, format!("There is no leader at this moment. {answers}")),
+            (None, None) => (
+                Tone::Bad,
+                format!("There is no leader. {answers} A quorum needs {majority}."),
+            ),
         }
     }
 
-    /// Writes what needs a person's help, on any member.
+    /// Writes the alarms of all members.
     pub(super) fn write_alarms(&self, page: &mut String) -> fmt::Result {
         for member in [self.own]
             .into_iter()
@@ -181,14 +184,14 @@ impl<'a> Group<'a> {
         )
     }
 
-    /// How the leader sees a member. Without the leader's answer, the asked member's own view has to do.
+    /// The leader's view of a member, or this member's own view if the leader did not respond.
     fn as_led(&self, member: &'a GroupMember) -> &'a GroupMember {
         let leader = self.leader.and_then(|leader| leader.detail.as_ref());
         let seen = leader.and_then(|leader| leader.members.iter().find(|one| one.node_id == member.node_id));
         seen.unwrap_or(member)
     }
 
-    /// How a member is, and how much its silence says, where members watch each other.
+    /// Describes a member's state, with its phi value if gossip runs.
     fn state(&self, member: &GroupMember) -> (Tone, String) {
         let (tone, state) = self.as_answered(member);
         let mut neighbours = self
@@ -207,13 +210,13 @@ impl<'a> Group<'a> {
     fn as_answered(&self, member: &GroupMember) -> (Tone, String) {
         let away = self.as_led(member).away.as_ref().map(|away| {
             let time = span(Duration::from_secs(away.seconds));
-            format!("no answer for {time}: {}", away.reason)
+            format!("no response for {time}: {}", away.reason)
         });
         match (self.status(member.node_id), self.answers.get(&member.node_id)) {
             (Some(status), _) => {
                 let detail = status.detail.as_ref();
                 match (away, detail) {
-                    (Some(away), _) => (Tone::Bad, format!("answers here, but its leader gets {away}")),
+                    (Some(away), _) => (Tone::Bad, format!("responds here, but its leader gets {away}")),
                     (None, Some(detail)) if detail.alarm.is_some() => (Tone::Bad, "needs help".to_owned()),
                     (None, Some(detail)) if !detail.ready => (Tone::Bad, "not ready".to_owned()),
                     (None, _) => (Tone::Good, "ready".to_owned()),
@@ -222,9 +225,9 @@ impl<'a> Group<'a> {
             (None, _) if away.is_some() => (Tone::Bad, away.unwrap_or_default()),
             (None, Some(Answer::Silent(since))) => (
                 Tone::Bad,
-                format!("no answer for at least {}", span(since.elapsed())),
+                format!("no response for at least {}", span(since.elapsed())),
             ),
-            (None, _) => (Tone::Bad, "no answer".to_owned()),
+            (None, _) => (Tone::Bad, "no response".to_owned()),
         }
     }
 

@@ -1,5 +1,5 @@
-//! What the page shows beside the member's own status: the answers of the other members, and the end of the
-//! log. Both are looked up when somebody opens the page, at most once a second however many do.
+//! Fetches the other members' statuses and the end of the log for the status page. It does so on demand, at most once a
+//! second regardless of the number of viewers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,35 +17,35 @@ use crate::admin::Admin;
 
 /// Log entries that are shown.
 pub(super) const ENTRIES_SHOWN: u64 = 20;
-/// Another look within this time gets the same answers.
+/// How long fetched statuses are cached.
 const ANSWERS_COUNT_FOR: Duration = Duration::from_secs(1);
-/// How long the page waits for a member. Members answer at once, and one that hangs must not hold up the page.
+/// Timeout for another member's status. It is short so that a hanging member does not delay the page.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What another member said of itself.
+/// The result of requesting another member's status.
 #[derive(Debug, Clone)]
 pub(super) enum Answer {
-    /// It answered.
+    /// The member responded.
     Status(Box<MemberStatus>),
-    /// It did not answer, for the first time in a row at this moment. Nobody asked it before somebody looked.
+    /// The member has not responded since this time. It may have been down before the page first polled it.
     Silent(Instant),
 }
 
-/// What was found when somebody last looked.
+/// The cached result of the last fetch.
 pub(super) struct Looked {
     at: Instant,
-    /// The other members' answers by node id.
+    /// The other members' statuses by node id.
     pub(super) answers: BTreeMap<NodeId, Answer>,
-    /// The youngest log entries, the newest first, or why they cannot be read.
+    /// The latest log entries, newest first, or why they cannot be read.
     pub(super) log: Result<Vec<RecentEntry>, String>,
 }
 
-/// Looks around on behalf of all who have the page open.
+/// A cache of the other members' statuses, shared by all viewers of the page.
 #[derive(Default)]
 pub(super) struct Outlook(Mutex<Option<(AdminClient, Arc<Looked>)>>);
 
 impl Outlook {
-    /// The answers of the other members among `members`, and the end of this member's log.
+    /// Returns the statuses of the other `members`, and the end of this member's log.
     pub(super) async fn look(
         &self,
         admin: &Admin,
@@ -66,7 +66,7 @@ impl Outlook {
             async move {
                 let status = timeout(ANSWER_TIMEOUT, client.status()).await;
                 let status = status.ok().and_then(Result::ok);
-                // Another program may have taken the port of a member that is down.
+                // Another process may have taken the port of a member that is down.
                 (
                     member.node_id,
                     status.filter(|status| {

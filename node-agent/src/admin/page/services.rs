@@ -20,7 +20,7 @@ pub(super) struct Counted {
     pub(super) metric: &'static str,
     /// Value of one of its labels. Without it all series count.
     pub(super) label: Option<&'static str>,
-    /// What happened, in the singular.
+    /// The event's text, in the singular.
     pub(super) says: &'static str,
 }
 
@@ -40,7 +40,7 @@ pub(super) const COMMON: &[Measure] = &[
         source: Source::Rate("quorate_commit_index"),
     },
     Measure {
-        title: "Processor, of one core",
+        title: "CPU, of one core",
         unit: Unit::Percent,
         source: Source::Share("process_cpu_seconds_total"),
     },
@@ -120,17 +120,17 @@ pub(super) const TFTP: Service = Service {
         counted(
             "quorate_tftp_transfers_total",
             "gave_up",
-            "download given up: the client did not answer",
+            "download aborted: the client did not respond",
         ),
         counted(
             "quorate_tftp_transfers_total",
             "idle",
-            "download given up: the client was silent",
+            "download aborted: the client was idle",
         ),
         counted(
             "quorate_tftp_uploads_total",
             "idle",
-            "upload given up: the client was silent",
+            "upload aborted: the client was idle",
         ),
         counted("quorate_tftp_uploads_total", "not_stored", "upload not stored"),
         counted(
@@ -171,7 +171,7 @@ pub(super) const KV: Service = Service {
         counted(
             "quorate_kv_requests_total",
             "timeout",
-            "request given up: no majority in time",
+            "request timed out: no quorum",
         ),
         counted(
             "quorate_kv_requests_total",
@@ -181,7 +181,7 @@ pub(super) const KV: Service = Service {
         counted(
             "quorate_kv_requests_total",
             "remembered",
-            "write remembered until there is a majority",
+            "offline write queued until there is a quorum",
         ),
     ],
 };
@@ -255,12 +255,12 @@ pub(super) const ADC: Service = Service {
     ],
 };
 
-/// Whether the page may show names of keys and what journals hold. A store whose clients need tokens shows
-/// them to its clients only, and the admin port is open to more people. Other services have nothing to hide:
-/// the names of TFTP files are public, and the hub's log names nobody.
+/// Whether the page may show key names and journal entries. It may not if the store requires tokens, because the admin
+/// port is open to more users. Other services have nothing to hide here: TFTP applies its access rules separately, and
+/// the hub's log contains no nicks.
 pub(super) fn shows_names(detail: &Value) -> bool {
     match detail.get("access") {
-        // Not known before the store runs.
+        // Whether tokens are required is unknown until the store runs.
         Some(Value::Null) => false,
         Some(access) => access.get("tokens").is_none_or(Value::is_null),
         None => true,

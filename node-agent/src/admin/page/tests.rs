@@ -63,7 +63,7 @@ fn transfers() -> serde_json::Value {
     ])
 }
 
-/// The page of a member that has just started and got no answers.
+/// The page of a member that has just started and has no responses from the others.
 fn html(status: &MemberStatus) -> String {
     html_with(status, &BTreeMap::new(), &[])
 }
@@ -146,12 +146,12 @@ fn page_shows_role_positions_members_and_transfers() {
     let page = html_with(&status(transfers()), &answers, &log);
     for part in [
         "<span class=\"role leader\">leader</span>",
-        "tftp-1 leads. 1 of 2 voting members answer.",
+        "tftp-1 leads. 1 of 2 voting members respond.",
         "<dt>committed</dt><dd>1,230</dd>",
         "<dt>snapshot at</dt><dd>1,000</dd>",
         "<a href=\"http://127.0.0.1:9402/\">tftp-2</a>",
-        ">voter</span></td><td class=\"wide bad\">no answer for at least 0 s</td><td class=\"number\">2</td>",
-        ">learner</span></td><td class=\"wide bad\">no answer</td><td class=\"number\">1,230</td>",
+        ">voter</span></td><td class=\"wide bad\">no response for at least 0 s</td><td class=\"number\">2</td>",
+        ">learner</span></td><td class=\"wide bad\">no response</td><td class=\"number\">1,230</td>",
         "<td class=\"number\">2 h</td><td class=\"number\">64 MiB</td>",
         "<td>3 min ago</td><td class=\"wide\">file stored <b>boot/a</b> <span class=\"soft\">(not committed yet)</span></td>",
         "file removed <b>boot/b</b></td>",
@@ -276,12 +276,12 @@ async fn other_members_are_asked_and_the_silent_are_named() {
     tasks.spawn(server::serve(listener, router(other.admin().0), until.clone()));
     let asked = Looked::new(Setup::new(true, "127.0.0.1:9401", &address));
     let page = asked.get().await.1;
-    assert!(page.contains("All 2 voting members answer."), "{page}");
+    assert!(page.contains("All 2 voting members respond."), "{page}");
     assert!(page.contains("needs help: its disk is full"), "{page}");
     until.request();
     tasks.join_next().await.unwrap().unwrap();
-    // Answers count for a second.
-    while !asked.get().await.1.contains("no answer for at least") {
+    // Statuses are cached for a second.
+    while !asked.get().await.1.contains("no response for at least") {
         tokio::task::yield_now().await;
     }
 }

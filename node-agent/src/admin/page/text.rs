@@ -1,10 +1,10 @@
-//! Numbers, sizes and times as people write them, and text from outside as HTML.
+//! Formats numbers, sizes and times for the page, and escapes untrusted text.
 
 use std::fmt::{self, Display, Write};
 use std::time::Duration;
 
-/// Text from outside, safe between tags and inside a quoted attribute (HTML Living Standard, 13.3 `escape a
-/// string`).
+/// Untrusted text, escaped for use between tags and in a quoted attribute (HTML Living Standard, 13.3
+/// `escape a string`).
 pub(super) struct Text<'a>(pub(super) &'a str);
 
 impl Display for Text<'_> {
@@ -109,7 +109,7 @@ impl Unit {
             _ => {
                 let power = 10_f64.powf(highest.log10().floor());
                 let steps = [1.0, 2.0, 5.0].map(|step| step * power);
-                // The tolerance is for powers that are not exact.
+                // The tolerance absorbs floating-point error in the powers.
                 let fits = steps.into_iter().find(|top| *top * 1.000_001 >= highest);
                 fits.unwrap_or(10.0 * power)
             }
@@ -120,7 +120,7 @@ impl Unit {
 fn scaled(mut value: f64, step: f64, units: &[&str]) -> String {
     let mut units = units.iter();
     let mut unit = units.next().copied().unwrap_or_default();
-    // What would be rounded up to a whole step is one of the next unit.
+    // A value that would round up to a whole step is shown in the next unit.
     while value >= step - 0.5
         && let Some(next) = units.next()
     {

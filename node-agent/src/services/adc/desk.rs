@@ -1,4 +1,4 @@
-//! Connects the hub to the admin API (`/v1/adc`), and keeps its registered users the same as those of a file.
+//! Connects the hub to the admin API (`/v1/adc`), and synchronizes its accounts with the users file.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const USERS_FILE_EVERY: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Names the file of registered users in the member's health.
 const USERS_FILE: &str = "users file";
-/// Shown in the error about a file that is no list of users.
+/// Example shown in the error about a malformed users file.
 const EXAMPLE: &str = r#"[{"nick": "ada", "password": "...", "class": "operator"}]"#;
 /// The error about an unknown class.
 const CLASSES: &str = "a class is registered, operator or owner";
@@ -172,8 +172,8 @@ struct Listed {
     class: String,
 }
 
-/// Keeps the hub's registered users the same as those of `file` while this member leads. Never returns. Sends
-/// `may_open` once the users are registered: a hub that opened earlier could give an owner's nick to a guest.
+/// Synchronizes the hub's accounts with `file` while this member leads. Never returns. Signals `may_open` once the
+/// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
     desk: HubAdmin,
     health: Health,
@@ -229,8 +229,7 @@ pub(super) async fn follow_users_file(
 /// Reads the file of registered users.
 ///
 /// # Errors
-/// When anything in the file is wrong. Users who are missing from it get removed, so it counts only as a
-/// whole.
+/// When anything in the file is invalid. Users missing from it are removed, so a partial read would lose accounts.
 pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
     let bytes = base::read_text(file).with_context(|| format!("usersFile {}: reading it", file.display()))?;
     // The error names a line, and never shows a password.

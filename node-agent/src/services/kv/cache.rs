@@ -1,4 +1,4 @@
-//! The key-value service of a cache.
+//! The key-value service of an edge cache.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::machine;
 use crate::services::Started;
 
-/// Makes this process a cache of the group that `terms` name.
+/// Makes this process an edge cache of the configured group.
 pub(super) async fn follow(
     terms: &machine::Cache,
     node: &Node,
@@ -27,7 +27,7 @@ pub(super) async fn follow(
     Ok(Cache::new(line, terms))
 }
 
-/// The service with what only a cache says of itself.
+/// Adds the edge cache's own state to the service's status.
 pub(super) fn shown(cache: Cache, replica: Replica<KvState>, started: Started) -> Started {
     let (told, held, of_store) = (cache.clone(), replica.clone(), started.detail);
     Started {
@@ -37,7 +37,7 @@ pub(super) fn shown(cache: Cache, replica: Replica<KvState>, started: Started) -
     }
 }
 
-/// The store's part of the status, and how far the cache is.
+/// The store's part of the status, with the edge cache's synchronization state.
 fn detail(cache: &Cache, replica: &Replica<KvState>, mut of_store: Value) -> Value {
     let Some(fields) = of_store.as_object_mut() else {
         return of_store;
@@ -46,7 +46,7 @@ fn detail(cache: &Cache, replica: &Replica<KvState>, mut of_store: Value) -> Val
         true => "for all keys",
         false => "not for all keys: the last ones are with the group only",
     };
-    // These are the group's.
+    // Omit the quota fields, which apply only to the group.
     fields.retain(|name, _| !name.starts_with("quota"));
     fields.insert(
         "newsOfTheGroup".to_owned(),

@@ -1,4 +1,4 @@
-//! The key-value service's own metrics, read from its state whenever they are asked for.
+//! The key-value service's own metrics, read from its state at each scrape.
 
 use kv::server::alarm_at;
 use kv::state::KvState;
@@ -21,7 +21,7 @@ const VALUES: [(&str, &str, Read); 6] = [
     ),
     (
         "quorate_kv_revision",
-        "Changes of the store so far.",
+        "Current revision of the store.",
         KvState::revision,
     ),
     ("quorate_kv_sessions", "Sessions that are open.", |state| {
@@ -42,7 +42,7 @@ const VALUES: [(&str, &str, Read); 6] = [
 fn dropped(count: u64) -> Result<IntCounter, prometheus::Error> {
     let counter = IntCounter::new(
         "quorate_kv_outbox_dropped_total",
-        "Remembered writes that lost a conflict.",
+        "Queued offline writes that lost a conflict.",
     )?;
     counter.inc_by(count);
     Ok(counter)
