@@ -4,23 +4,23 @@
 //! nowhere else.
 
 mod command;
+mod describe;
 mod effort;
 pub mod etcd;
 mod history;
 mod journal;
 mod key;
+mod large_reads;
 mod leases;
 mod logs;
 mod mirror;
 mod owner;
-mod parts;
 #[cfg(simulation)]
 pub mod planted;
 mod reading;
-mod reads;
 mod session;
+mod snapshot;
 mod transaction;
-mod words;
 
 use std::collections::btree_map::Entry as Place;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,14 +38,14 @@ pub use journal::Entry;
 use journal::Journals;
 pub use key::Key;
 pub use kv_api::{Comparison, Condition, Lifetime, Step, Transaction, Value};
+use large_reads::Reads;
+pub use large_reads::{Audience, RequestId};
 use leases::Leases;
 use logs::Logs;
 pub use logs::lines;
 pub use mirror::{Copied, Extent, Merged, Mirrored, Walk};
 pub use owner::{Caller, Owner};
 pub use reading::cost;
-use reads::Reads;
-pub use reads::{Audience, RequestId};
 use session::{Admission, Asked, Sessions};
 pub use transaction::Made;
 
@@ -556,13 +556,13 @@ impl State for KvState {
 
     fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let written = parts::Frozen::of(self).write(&mut bytes);
+        let written = snapshot::Frozen::of(self).write(&mut bytes);
         written.expect("a vector takes everything");
         bytes
     }
 
     fn freeze(&self) -> Frozen {
-        let frozen = parts::Frozen::of(self);
+        let frozen = snapshot::Frozen::of(self);
         Box::new(move |to| frozen.write(to))
     }
 
@@ -571,7 +571,7 @@ impl State for KvState {
     }
 
     fn read(from: &mut dyn io::Read) -> Result<Self, RestoreError> {
-        let state = parts::read(from)?;
+        let state = snapshot::read(from)?;
         #[cfg(simulation)]
         let state = planted::restored(state);
         Ok(state)
@@ -589,7 +589,7 @@ impl State for KvState {
     }
 
     fn describe(command: &Command) -> Words {
-        words::describe(command)
+        describe::describe(command)
     }
 }
 

@@ -3,7 +3,7 @@
 //! A stored format: the fields of `Store` never change, and tags are only added. New fields of a part come in
 //! a new part, under a new tag. Equal states give equal bytes.
 
-mod past;
+mod mvcc;
 mod stream;
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use replication::{NodeId, RestoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use past::StoredPast;
+use mvcc::StoredPast;
 use stream::take;
 
 use super::history::History;
