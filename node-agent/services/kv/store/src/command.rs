@@ -6,8 +6,8 @@ use std::sync::Arc;
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::etcd::{Declined, Txn, TxnDone};
-use super::{Caller, Lifetime, Made, Mirrored, Owner, Transaction, Value};
+use crate::etcd::{Txn, TxnDone};
+use crate::{Caller, Lifetime, Mirrored, OfflineWrite, Owner, StepResult, Transaction, Value};
 
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ pub enum Change {
         /// Node id that the member had when it accepted the writes.
         member: NodeId,
         /// The writes, merged in this order.
-        remembered: Vec<Remembered>,
+        remembered: Vec<OfflineWrite>,
     },
     /// Hands out the records of a server's log that nobody was handed before.
     Extract {
@@ -138,7 +138,7 @@ pub enum Change {
         /// Node id that the member had when it accepted the writes.
         member: NodeId,
         /// The writes with the owners of their requests, merged in this order.
-        remembered: Vec<(Owner, Remembered)>,
+        remembered: Vec<(Owner, OfflineWrite)>,
     },
     /// At a cache: takes in what a member of the followed group told.
     Mirror(Mirrored),
@@ -216,71 +216,12 @@ impl Change {
 
     /// The change that merges these writes, which `member` accepted without a quorum.
     #[must_use]
-    pub fn merge(member: NodeId, remembered: Vec<(Owner, Remembered)>) -> Self {
+    pub fn merge(member: NodeId, remembered: Vec<(Owner, OfflineWrite)>) -> Self {
         if remembered.iter().any(|(owner, _)| *owner != Owner::NOBODY) {
             return Self::MergeFor { member, remembered };
         }
         let remembered = remembered.into_iter().map(|(_, one)| one).collect();
         Self::Merge { member, remembered }
-    }
-}
-
-/// A write that a member accepted without a quorum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
-    /// Number of the write, counted by its member. Each number is merged once.
-    pub number: u64,
-    /// Session of the original request, if the leader may have ordered that already; else 0.
-    pub session: u64,
-    /// The number of the request in that session.
-    pub seq: u64,
-    /// The key to write.
-    pub key: Arc<str>,
-    /// The new value; none removes the key.
-    pub value: Option<Value>,
-    /// Revision of the key that the member knew; 0 if the key was absent, or removed by an earlier remembered
-    /// write.
-    pub base: u64,
-    /// Number of the member's previous write of this key, if that is not merged yet and did not remove the
-    /// key; else 0.
-    pub after: u64,
-    /// When the member accepted the write, by its clock, in milliseconds since the Unix epoch.
-    pub unix_ms: u64,
-    /// What happens when a quorum wrote the key meanwhile.
-    pub policy: Policy,
-}
-
-impl Remembered {
-    /// Turns the write into one that every version drops and counts when it is merged: no key has its base revision.
-    pub fn void(&mut self) {
-        (self.policy, self.base, self.after, self.value) = (Policy::Base, u64::MAX, 0, None);
-    }
-}
-
-/// What happens to a remembered write when a quorum wrote the key meanwhile.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Policy {
-    /// The remembered write is always stored.
-    #[default]
-    Arrival,
-    /// The remembered write is stored only if the key has not changed since the member accepted it.
-    Base,
-    /// The later of both writes stays, by the clocks of the members.
-    Latest,
-    /// The remembered write is stored only if the quorum holds no value for the key.
-    KeepQuorum,
-}
-
-impl Policy {
-    /// The name that configuration and answers use.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Arrival => "arrival",
-            Self::Base => "base",
-            Self::Latest => "latest",
-            Self::KeepQuorum => "keep-quorum",
-        }
     }
 }
 
@@ -334,7 +275,7 @@ pub enum Outcome {
         /// Whether all comparisons held.
         holds: bool,
         /// What its operations did, in their order.
-        made: Vec<Made>,
+        made: Vec<StepResult>,
         /// The store's revision after the transaction.
         revision: u64,
     },
@@ -370,4 +311,27 @@ pub enum Outcome {
         /// [`Outcome::Cancelled`] if nothing was changed.
         fallback: Box<Outcome>,
     },
+}
+
+/// Why nothing was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Declined {
+    /// There is no such lease.
+    #[error("there is no such lease")]
+    NoLease,
+    /// A key was to keep its value or lease, and is not there.
+    #[error("there is no such key")]
+    NoKey,
+    /// The revision is not kept any more.
+    #[error("this revision is compacted")]
+    Compacted,
+    /// There is no such revision yet.
+    #[error("there is no such revision yet")]
+    Future,
+    /// There is a lease of this id already.
+    #[error("there is such a lease already")]
+    LeaseExists,
+    /// The caller may not use a lease. Only a guarded change has this outcome.
+    #[error("the lease was granted to another token, or has keys that this token may not remove")]
+    ForeignLease,
 }

@@ -2,12 +2,12 @@
 
 use replication::Words;
 
-use super::journal::JOURNALS_MAX;
-use super::leases::LEASES_MAX;
-use super::logs::SERVERS_MAX;
-use super::{Change, Command};
+use crate::journal::JOURNALS_MAX;
+use crate::leases::LEASES_MAX;
+use crate::logs::SERVERS_MAX;
+use crate::{Change, Command};
 
-pub(super) fn describe(command: &Command) -> Words {
+pub(crate) fn command(command: &Command) -> Words {
     let Command::Batch(requests) = command;
     Words::of(requests.iter().map(|request| change(&request.change)))
 }
@@ -54,14 +54,14 @@ fn change(change: &Change) -> (&'static str, Option<&str>) {
         Change::Append { journal, .. } => ("append to a journal", Some(journal)),
         Change::RemoveJournal { journal } => ("remove a journal", Some(journal)),
         Change::Mirror(_) => ("copy from the group", None),
-        Change::By { change: asked, .. } | Change::Guarded { change: asked, .. } => self::change(asked),
+        Change::By { change: inner, .. } | Change::Guarded { change: inner, .. } => self::change(inner),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Caller, Request};
     use super::*;
+    use crate::{Caller, Request};
 
     #[test]
     fn reached_limit_is_named_with_its_number() {
@@ -95,7 +95,7 @@ mod tests {
                 new: "secret".into(),
             }),
         };
-        let words = describe(&Command::Batch(vec![request(put), request(swap)]));
+        let words = command(&Command::Batch(vec![request(put), request(swap)]));
         assert_eq!((&*words.what, &*words.names), ("put, swap", "greeting, door"));
     }
 }

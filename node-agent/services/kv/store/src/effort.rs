@@ -2,19 +2,19 @@
 
 use replication::LogTime;
 
-use super::etcd::{End, Step, Txn};
-use super::{Change, Command, KvState};
+use crate::etcd::{End, Step, Txn};
+use crate::{Change, Command, KvState};
 
 /// A store with fewer keys and events than this can drop all of them in some milliseconds.
 const SMALL_STORE: usize = 10_000;
 
 impl KvState {
     /// Whether applying the command may go through a good part of a large store.
-    pub(super) fn is_much_work(&self, at: LogTime, Command::Batch(requests): &Command) -> bool {
-        let is_large = self.items.len() + self.history.events().len() >= SMALL_STORE;
+    pub(crate) fn is_expensive(&self, at: LogTime, Command::Batch(requests): &Command) -> bool {
+        let is_large = self.keyspace.len() + self.history.events().len() >= SMALL_STORE;
         // Any command ends what is due, and a lease may have any number of keys.
-        let ends_keys = self.first_due().is_some_and(|due| due <= at.unix_ms);
-        is_large && (ends_keys || requests.iter().any(|request| is_wide(&request.change)))
+        let expires_keys = self.first_due().is_some_and(|due| due <= at.unix_ms);
+        is_large && (expires_keys || requests.iter().any(|request| is_wide(&request.change)))
     }
 }
 

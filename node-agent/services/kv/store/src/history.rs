@@ -3,13 +3,12 @@
 //!
 //! Once a client has used etcd's API, each event also tells what it replaced. So old revisions can be read.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::etcd::Record;
-use super::{Key, Value};
+use crate::{Declined, Key, KvState, Outcome, Pair, Range, Record, Span, Value};
 
 /// How many events are kept for watchers alone.
 const EVENTS_MAX: usize = 16_384;
@@ -54,30 +53,30 @@ pub struct Compacted {
 }
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
-pub(super) struct History {
+pub(crate) struct History {
     /// Events up to this revision are not kept any more.
     compacted: u64,
     events: VecDeque<Event>,
     #[serde(skip)]
     bytes: u64,
     #[serde(skip)]
-    past: Option<Past>,
+    mvcc: Option<MvccWindow>,
 }
 
 /// How far the past can be read. A stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Past {
+pub(crate) struct MvccWindow {
     /// Bytes that the events may count together.
-    pub(super) bytes_max: u64,
+    pub(crate) bytes_max: u64,
     /// Changes up to this revision have no trace.
-    pub(super) begun: u64,
+    pub(crate) since: u64,
     /// A client has declared that it does not need revisions before this one; 0 if none has.
-    pub(super) compacted: u64,
+    pub(crate) compacted: u64,
 }
 
 impl History {
     /// An empty history that goes on with the revision after this one.
-    pub(super) fn after(revision: u64) -> Self {
+    pub(crate) fn after(revision: u64) -> Self {
         Self {
             compacted: revision,
             ..Self::default()
@@ -85,97 +84,97 @@ impl History {
     }
 
     /// Forgets all events, as if the store had begun with this revision.
-    pub(super) fn begin_after(&mut self, revision: u64) {
-        let past = self.past.take().map(|past| Past {
-            begun: revision,
+    pub(crate) fn restart_after(&mut self, revision: u64) {
+        let mvcc = self.mvcc.take().map(|mvcc| MvccWindow {
+            since: revision,
             compacted: 0,
-            ..past
+            ..mvcc
         });
         *self = Self {
-            past,
+            mvcc,
             ..Self::after(revision)
         };
     }
 
     /// Recomputes the fields that snapshots do not hold.
-    pub(super) fn index(&mut self) {
+    pub(crate) fn index(&mut self) {
         self.bytes = self.events.iter().map(Event::cost).sum();
     }
 
     /// Whether a snapshot can leave the history out.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 
     /// Bytes that the events count together.
-    pub(super) const fn bytes(&self) -> u64 {
+    pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Whether events need a [`Trace`].
-    pub(super) const fn is_traced(&self) -> bool {
-        self.past.is_some()
+    pub(crate) const fn is_mvcc(&self) -> bool {
+        self.mvcc.is_some()
     }
 
     /// How far the past can be read; none before a client has used etcd's API.
-    pub(super) const fn past(&self) -> Option<&Past> {
-        self.past.as_ref()
+    pub(crate) const fn mvcc(&self) -> Option<&MvccWindow> {
+        self.mvcc.as_ref()
     }
 
-    /// Sets what [`History::past`] returns, from a snapshot.
-    pub(super) fn set_past(&mut self, past: Past) {
-        self.past = Some(past);
+    /// Sets what [`History::mvcc`] returns, from a snapshot.
+    pub(crate) fn set_mvcc(&mut self, mvcc: MvccWindow) {
+        self.mvcc = Some(mvcc);
     }
 
     /// The events, for the part of a snapshot that has their traces.
-    pub(super) const fn events(&self) -> &VecDeque<Event> {
+    pub(crate) const fn events(&self) -> &VecDeque<Event> {
         &self.events
     }
 
     /// The events, to add their traces from a snapshot.
-    pub(super) const fn events_mut(&mut self) -> &mut VecDeque<Event> {
+    pub(crate) const fn events_mut(&mut self) -> &mut VecDeque<Event> {
         &mut self.events
     }
 
     /// Keeps the past from now on, `revision` included, in so many bytes.
-    pub(super) fn keep(&mut self, revision: u64, bytes_max: u64) {
-        match &mut self.past {
-            Some(past) => past.bytes_max = bytes_max,
+    pub(crate) fn enable_mvcc(&mut self, revision: u64, bytes_max: u64) {
+        match &mut self.mvcc {
+            Some(mvcc) => mvcc.bytes_max = bytes_max,
             None => {
-                self.past = Some(Past {
+                self.mvcc = Some(MvccWindow {
                     bytes_max,
-                    begun: revision,
+                    since: revision,
                     compacted: 0,
                 });
             }
         }
-        self.make_room();
+        self.evict();
     }
 
     /// The oldest revision that can be read.
-    pub(super) fn readable_from(&self) -> u64 {
-        match &self.past {
-            Some(past) => past.begun.max(past.compacted).max(self.compacted),
+    pub(crate) fn readable_from(&self) -> u64 {
+        match &self.mvcc {
+            Some(mvcc) => mvcc.since.max(mvcc.compacted).max(self.compacted),
             None => u64::MAX,
         }
     }
 
     /// The oldest revision whose changes can be told with all that etcd's API tells.
-    pub(super) fn watchable_from(&self) -> u64 {
-        let begun = self.past.as_ref().map_or(u64::MAX, |past| past.begun);
-        begun.max(self.compacted).saturating_add(1)
+    pub(crate) fn watchable_from(&self) -> u64 {
+        let since = self.mvcc.as_ref().map_or(u64::MAX, |mvcc| mvcc.since);
+        since.max(self.compacted).saturating_add(1)
     }
 
     /// Forgets the events before a revision. Returns whether that revision could be read so far.
-    pub(super) fn compact(&mut self, revision: u64) -> bool {
+    pub(crate) fn compact(&mut self, revision: u64) -> bool {
         let from = self.readable_from();
-        let Some(past) = &mut self.past else {
+        let Some(mvcc) = &mut self.mvcc else {
             return false;
         };
-        if revision < from || revision <= past.compacted {
+        if revision < from || revision <= mvcc.compacted {
             return false;
         }
-        past.compacted = revision;
+        mvcc.compacted = revision;
         while self.events.front().is_some_and(|event| event.revision < revision) {
             self.drop_oldest();
         }
@@ -186,15 +185,15 @@ impl History {
     }
 
     /// Appends an event of the last revision, or of a later one. The oldest events make room for it.
-    pub(super) fn push(&mut self, event: Event) {
+    pub(crate) fn push(&mut self, event: Event) {
         self.bytes += event.cost();
         self.events.push_back(event);
-        self.make_room();
+        self.evict();
     }
 
-    fn make_room(&mut self) {
-        let (events_max, bytes_max) = match &self.past {
-            Some(past) => (usize::MAX, past.bytes_max),
+    fn evict(&mut self) {
+        let (events_max, bytes_max) = match &self.mvcc {
+            Some(mvcc) => (usize::MAX, mvcc.bytes_max),
             None => (EVENTS_MAX, BYTES_MAX),
         };
         // A single event that is larger than the limit stays until the next one comes.
@@ -211,7 +210,7 @@ impl History {
     }
 
     /// The events from `revision` on; none if it lies in the future.
-    pub(super) fn since(&self, revision: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {
+    pub(crate) fn since(&self, revision: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {
         if revision <= self.compacted {
             return Err(Compacted {
                 oldest: self.compacted + 1,
@@ -221,11 +220,20 @@ impl History {
         Ok(self.events.range(skipped..))
     }
 
-    /// The events after a revision that can be read, with their traces.
-    pub(super) fn after_revision(&self, revision: u64) -> impl Iterator<Item = (&Event, &Trace)> {
+    /// The keys of a span that changed after a readable revision, each with its record at that revision; `None` if the key
+    /// did not exist then.
+    pub(crate) fn replaced_after(&self, revision: u64, span: &Span) -> BTreeMap<&Key, Option<&Record>> {
         let skipped = self.events.partition_point(|event| event.revision <= revision);
-        let later = self.events.range(skipped..);
-        later.filter_map(|event| Some((event, event.trace.as_deref()?)))
+        let mut replaced = BTreeMap::new();
+        for event in self.events.range(skipped..) {
+            if let Some(trace) = &event.trace
+                && span.has(&event.key)
+            {
+                // A key's first event after the revision replaced its record at the revision.
+                replaced.entry(&event.key).or_insert(trace.before.as_ref());
+            }
+        }
+        replaced
     }
 }
 
@@ -252,6 +260,108 @@ impl Event {
         };
         let trace = self.trace.as_ref().map_or(0, |trace| TRACE_COST + before(trace));
         self.bytes() as u64 + trace
+    }
+}
+
+impl KvState {
+    /// The events from revision `from` on, oldest first. The iterator is empty if `from` is in the future.
+    ///
+    /// # Errors
+    /// If the history no longer reaches back to `from`.
+    pub fn changes(&self, from: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {
+        self.history.since(from)
+    }
+
+    /// The events of a span at the revision at which MVCC history starts. `None` if `revision` is a different one or is
+    /// compacted.
+    ///
+    /// They are reconstructed from the keys. The history has no [`Trace`] for that revision, and in a restored store no
+    /// event either.
+    #[must_use]
+    pub fn beginning(&self, revision: u64, span: &Span) -> Option<Vec<Event>> {
+        self.history.mvcc().filter(|mvcc| mvcc.since == revision)?;
+        let range = Range {
+            revision,
+            modified: (revision, revision),
+            ..Range::now(span.clone())
+        };
+        let event = |key: Key, value: Option<Value>, record: &Record| Event {
+            revision,
+            key,
+            value,
+            trace: Some(Arc::new(Trace {
+                created: record.created,
+                version: record.version,
+                lease: record.lease,
+                before: None,
+            })),
+        };
+        let stored = self.find(&range).ok()?.pairs.into_iter();
+        let stored = stored.map(|Pair { key, record }| event(key, Some(record.value.clone()), &record));
+        let changes = self.history.since(revision).into_iter().flatten();
+        let removed = changes
+            .take_while(|change| change.revision == revision)
+            .filter(|change| change.value.is_none() && span.has(&change.key))
+            .map(|change| event(change.key.clone(), None, &Record::default()));
+        Some(stored.chain(removed).collect())
+    }
+
+    /// The size limit of the MVCC history in bytes; `None` if MVCC history is not enabled.
+    #[must_use]
+    pub fn past_bytes_max(&self) -> Option<u64> {
+        self.history.mvcc().map(|mvcc| mvcc.bytes_max)
+    }
+
+    /// Size of the history in bytes. It does not count against the quota.
+    #[must_use]
+    pub fn past_bytes(&self) -> u64 {
+        self.history.bytes()
+    }
+
+    /// The oldest revision from which a watch of etcd's API can start.
+    #[must_use]
+    pub fn watchable_from(&self) -> u64 {
+        self.history.watchable_from()
+    }
+
+    /// The revision of the last [`Change::Compact`](crate::Change::Compact); 0 if there was none.
+    #[must_use]
+    pub fn compacted(&self) -> u64 {
+        self.history.mvcc().map_or(0, |mvcc| mvcc.compacted)
+    }
+
+    /// The oldest revision at which keys can be read.
+    #[must_use]
+    pub fn readable_from(&self) -> u64 {
+        self.history.readable_from()
+    }
+
+    /// Checks that keys can be read at a revision; 0 means the current one.
+    pub(crate) fn check_revision(&self, revision: u64) -> Result<(), Declined> {
+        if revision > self.revision {
+            return Err(Declined::Future);
+        }
+        if revision > 0 && revision < self.history.readable_from() {
+            return Err(Declined::Compacted);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn enable_mvcc(&mut self, bytes_max: u64) -> Outcome {
+        self.history.enable_mvcc(self.revision, bytes_max);
+        // In etcd's API, revision 0 means "current". An empty store therefore starts at 1, as etcd does.
+        self.revision = self.revision.max(1);
+        self.done()
+    }
+
+    pub(crate) fn compact(&mut self, revision: u64) -> Outcome {
+        if revision > self.revision {
+            Outcome::Declined(Declined::Future)
+        } else if self.history.compact(revision) {
+            self.done()
+        } else {
+            Outcome::Declined(Declined::Compacted)
+        }
     }
 }
 

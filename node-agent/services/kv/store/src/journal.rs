@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use replication::LogTime;
 use serde::{Deserialize, Serialize};
 
-use super::{Compacted, Outcome, Value};
+use crate::{Compacted, KvState, Outcome, Value};
 
 /// Journals that exist at a time; a further one is refused.
-pub(super) const JOURNALS_MAX: usize = 1024;
+pub(crate) const JOURNALS_MAX: usize = 1024;
 /// Entries that a journal keeps.
 const ENTRIES_MAX: usize = 10_000;
 /// Bytes of entries that a journal keeps.
 const BYTES_MAX: usize = 4 << 20;
+/// Revisions from here on mean that the group was restored from a backup. Its revisions continue from the time of the
+/// restore in microseconds since the Unix epoch, which passed this value in 2005.
+const RESTORED_REVISION_MIN: u64 = 1 << 50;
 
 /// An entry of a journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,10 +29,10 @@ pub struct Entry {
 
 /// Where restores made a journal skip numbers: the number of a kept entry, and that of the entry after it. There is at
 /// most one gap for each entry.
-pub(super) type Gaps = BTreeMap<u64, u64>;
+pub(crate) type Gaps = BTreeMap<u64, u64>;
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
-pub(super) struct Journals {
+pub(crate) struct Journals {
     journals: BTreeMap<Arc<str>, Journal>,
     #[serde(skip)]
     bytes: u64,
@@ -50,7 +54,7 @@ struct Journal {
 
 impl Journals {
     /// Recomputes the fields that snapshots do not hold.
-    pub(super) fn index(&mut self) {
+    pub(crate) fn index(&mut self) {
         for journal in self.journals.values_mut() {
             journal.bytes = journal.entries.iter().map(Entry::bytes).sum();
         }
@@ -59,26 +63,26 @@ impl Journals {
     }
 
     /// Whether a snapshot can leave the journals out.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.journals.is_empty()
     }
 
     /// Size of all entries together.
-    pub(super) const fn bytes(&self) -> u64 {
+    pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// How many entries there are in all journals.
-    pub(super) const fn entries(&self) -> u64 {
+    pub(crate) const fn entries(&self) -> u64 {
         self.entries
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.journals.len()
     }
 
     /// Makes the numbers of all later entries greater than `number`. Stored entries keep theirs.
-    pub(super) fn count_from(&mut self, number: u64) {
+    pub(crate) fn count_from(&mut self, number: u64) {
         for journal in self.journals.values_mut() {
             if journal.number_at(journal.entries.len()) <= number {
                 journal.gaps.insert(journal.last(), number + 1);
@@ -87,7 +91,7 @@ impl Journals {
     }
 
     /// The gaps of the journals that have any.
-    pub(super) fn gaps(&self) -> BTreeMap<Arc<str>, Gaps> {
+    pub(crate) fn gaps(&self) -> BTreeMap<Arc<str>, Gaps> {
         let restored = self
             .journals
             .iter()
@@ -98,19 +102,19 @@ impl Journals {
     }
 
     /// The inverse of [`Journals::gaps`].
-    pub(super) fn set_gaps(&mut self, mut gaps: BTreeMap<Arc<str>, Gaps>) {
+    pub(crate) fn set_gaps(&mut self, mut gaps: BTreeMap<Arc<str>, Gaps>) {
         for (name, journal) in &mut self.journals {
             journal.gaps = gaps.remove(name).unwrap_or_default();
         }
     }
 
-    /// Appends an entry; those of a new journal are numbered from `begin` + 1.
-    pub(super) fn append(&mut self, name: Arc<str>, entry: Entry, begin: u64) -> Outcome {
+    /// Appends an entry; those of a new journal are numbered from `start` + 1.
+    pub(crate) fn append(&mut self, name: Arc<str>, entry: Entry, start: u64) -> Outcome {
         if self.journals.len() >= JOURNALS_MAX && !self.journals.contains_key(&name) {
             return Outcome::Full;
         }
         let journal = self.journals.entry(name).or_insert_with(|| Journal {
-            dropped: begin,
+            dropped: start,
             ..Journal::default()
         });
         self.bytes -= journal.bytes as u64;
@@ -124,7 +128,7 @@ impl Journals {
     }
 
     /// Removes a journal. Returns whether there was one.
-    pub(super) fn remove(&mut self, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, name: &str) -> bool {
         let Some(journal) = self.journals.remove(name) else {
             return false;
         };
@@ -134,7 +138,7 @@ impl Journals {
     }
 
     /// The entries of a journal from a number on, with their numbers; none when there is no such journal.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         name: &str,
         from: Option<u64>,
@@ -143,16 +147,16 @@ impl Journals {
     }
 
     /// The number of a journal's last entry; 0 when there is none.
-    pub(super) fn last(&self, name: &str) -> u64 {
+    pub(crate) fn last(&self, name: &str) -> u64 {
         self.journals.get(name).map_or(0, Journal::last)
     }
 
     /// The last entries of all journals together, the oldest first.
-    pub(super) fn tail(&self, most: usize) -> Vec<(&str, u64, &Entry)> {
+    pub(crate) fn tail(&self, most: usize) -> Vec<(&str, u64, &Entry)> {
         let ends = self.journals.iter().flat_map(|(name, journal)| {
             let skipped = journal.entries.len().saturating_sub(most);
             let end = journal.entries.iter().enumerate().skip(skipped);
-            end.map(move |(place, entry)| (&**name, journal.number_at(place), entry))
+            end.map(move |(index, entry)| (&**name, journal.number_at(index), entry))
         });
         let mut tail: Vec<_> = ends.collect();
         tail.sort_by_key(|(_, _, entry)| entry.unix_ms);
@@ -169,16 +173,16 @@ impl Journal {
         self.entries
             .len()
             .checked_sub(1)
-            .map_or(self.dropped, |place| self.number_at(place))
+            .map_or(self.dropped, |index| self.number_at(index))
     }
 
     /// The number of the entry at this place of `entries`.
-    fn number_at(&self, place: usize) -> u64 {
+    fn number_at(&self, index: usize) -> u64 {
         let skip = |number, (&before, &after): (&u64, &u64)| match number > before {
             true => number + (after - before - 1),
             false => number,
         };
-        self.gaps.iter().fold(self.dropped + 1 + place as u64, skip)
+        self.gaps.iter().fold(self.dropped + 1 + index as u64, skip)
     }
 
     fn append(&mut self, entry: Entry) {
@@ -205,7 +209,7 @@ impl Journal {
         let skipped = usize::try_from(from - oldest - unused)
             .unwrap_or(usize::MAX)
             .min(self.entries.len());
-        let numbers = (skipped..).map(|place| self.number_at(place));
+        let numbers = (skipped..).map(|index| self.number_at(index));
         Ok(numbers.zip(self.entries.range(skipped..)))
     }
 }
@@ -213,6 +217,47 @@ impl Journal {
 impl Entry {
     fn bytes(&self) -> usize {
         self.value.as_ref().len()
+    }
+}
+
+impl KvState {
+    /// A journal's entries with their numbers, starting at `from` or at the oldest one. `None` if the journal does not
+    /// exist, and an error if `from` has been evicted.
+    pub fn journal(
+        &self,
+        name: &str,
+        from: Option<u64>,
+    ) -> Option<Result<impl Iterator<Item = (u64, &Entry)>, Compacted>> {
+        self.journals.read(name, from)
+    }
+
+    /// The number of a journal's last entry; 0 if it has none.
+    #[must_use]
+    pub fn journal_last(&self, name: &str) -> u64 {
+        self.journals.last(name)
+    }
+
+    /// The last `most` entries across all journals, oldest first, as journal name, number and entry.
+    #[must_use]
+    pub fn journal_tail(&self, most: usize) -> Vec<(&str, u64, &Entry)> {
+        self.journals.tail(most)
+    }
+
+    /// Number of journals.
+    #[must_use]
+    pub fn journals(&self) -> usize {
+        self.journals.count()
+    }
+
+    pub(crate) fn append(&mut self, at: LogTime, journal: Arc<str>, value: Value) -> Outcome {
+        let entry = Entry {
+            unix_ms: at.unix_ms,
+            value,
+        };
+        // After a restore, the old group may have had a journal of this name. Counting from the revision avoids its numbers.
+        let is_restored = self.revision >= RESTORED_REVISION_MIN;
+        let start = if is_restored { self.revision } else { 0 };
+        self.journals.append(journal, entry, start)
     }
 }
 

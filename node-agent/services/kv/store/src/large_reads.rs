@@ -1,16 +1,17 @@
 //! What a change reads, and which member gathers it.
 //!
 //! Every member gathers as much as a session keeps for a retry, since that is replicated state. Only the member whose client
-//! waits gathers more, and gets it through its [`Audience`]. The audience never influences the state.
+//! waits gathers more, and gets it through its [`OutcomeSink`]. The audience never influences the state.
 
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 
 use replication::LogTime;
 
-use super::etcd::{Allowance, Step as EtcdStep, Txn};
-use super::session::VALUE_BYTES_KEPT_MAX;
-use super::{Change, KvState, Made, Outcome, Owner, Request, Step, transaction};
+use crate::etcd::{Step as EtcdStep, Txn};
+use crate::read_limits::ReadBudget;
+use crate::session::VALUE_BYTES_KEPT_MAX;
+use crate::{Change, KvState, Outcome, Owner, Request, Step, StepResult, native};
 
 /// Identifies a request in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,7 @@ pub struct RequestId {
 }
 
 /// The requests whose large outcomes this member waits for. Called while the state is locked, so it must not block.
-pub trait Audience: Debug + Send + Sync {
+pub trait OutcomeSink: Debug + Send + Sync {
     /// How many bytes of keys and values this member takes for a request; 0 if it does not wait for the request.
     fn bytes_wanted(&self, request: RequestId) -> usize;
     /// Takes the whole outcome that the log entry at `index` gave a request.
@@ -33,42 +34,43 @@ pub trait Audience: Debug + Send + Sync {
 
 /// The part of the state that differs between members. Snapshots do not hold it.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
-    audience: OnceLock<Arc<dyn Audience>>,
-    /// [`Audience::bytes_wanted`] of the request that is being applied.
+pub(crate) struct LargeReads {
+    sink: OnceLock<Arc<dyn OutcomeSink>>,
+    /// [`OutcomeSink::bytes_wanted`] of the request that is being applied.
     bytes_wanted: usize,
 }
 
 impl KvState {
     /// Sets the audience, unless the state has one. A state that was read from a snapshot has none.
-    pub fn attach<A: Audience + 'static>(&self, audience: &Arc<A>) {
-        self.reads.audience.get_or_init(|| audience.clone());
+    pub fn attach<A: OutcomeSink + 'static>(&self, sink: &Arc<A>) {
+        self.large_reads.sink.get_or_init(|| sink.clone());
     }
 
     /// Carries a request out. An outcome that is larger than a session keeps goes to the audience, and
     /// [`Outcome::Withheld`] takes its place.
-    pub(super) fn request_with_reads(&mut self, at: LogTime, request: Request) -> Outcome {
-        if request.session == 0 || !request.change.reads() {
-            return self.request(at, request);
-        }
-        let id = request.id();
-        let wanted = |audience: &Arc<dyn Audience>| audience.bytes_wanted(id);
-        self.reads.bytes_wanted = self.reads.audience.get().map_or(0, wanted);
-        let outcome = self.request(at, request);
-        self.reads.bytes_wanted = 0;
+    pub(crate) fn with_large_reads(
+        &mut self,
+        at: LogTime,
+        id: RequestId,
+        apply: impl FnOnce(&mut Self) -> Outcome,
+    ) -> Outcome {
+        let wanted = |sink: &Arc<dyn OutcomeSink>| sink.bytes_wanted(id);
+        self.large_reads.bytes_wanted = self.large_reads.sink.get().map_or(0, wanted);
+        let outcome = apply(self);
+        self.large_reads.bytes_wanted = 0;
         if outcome.bytes_read() <= VALUE_BYTES_KEPT_MAX {
             return outcome;
         }
-        if let Some(audience) = self.reads.audience.get() {
-            audience.deliver(id, at.index, &outcome);
+        if let Some(sink) = self.large_reads.sink.get() {
+            sink.deliver(id, at.index, &outcome);
         }
         outcome.withheld(at.index)
     }
 
     /// How much the transaction that is being applied may gather.
-    pub(super) fn allowance(&self) -> Allowance {
-        let bytes = self.reads.bytes_wanted.max(VALUE_BYTES_KEPT_MAX);
-        Allowance::new(bytes, self.pairs_max())
+    pub(crate) fn read_budget(&self) -> ReadBudget {
+        let bytes = self.large_reads.bytes_wanted.max(VALUE_BYTES_KEPT_MAX);
+        ReadBudget::new(bytes, self.pairs_max())
     }
 }
 
@@ -117,8 +119,8 @@ impl Outcome {
     /// Size of the stored keys and values in the outcome.
     #[must_use]
     pub fn bytes_read(&self) -> usize {
-        let found = |made: &Made| match made {
-            Made::Found {
+        let found = |made: &StepResult| match made {
+            StepResult::Found {
                 value: Some(value), ..
             } => value.len(),
             _ => 0,
@@ -134,7 +136,7 @@ impl Outcome {
     }
 
     /// What stands for the outcome, which is too large for a session, in the log entry at `index`.
-    pub(super) fn withheld(&self, index: u64) -> Self {
+    pub(crate) fn withheld(&self, index: u64) -> Self {
         let fallback = match self {
             Self::Transacted {
                 holds,
@@ -142,7 +144,7 @@ impl Outcome {
                 revision,
             } => Self::Transacted {
                 holds: *holds,
-                made: transaction::kept(made, VALUE_BYTES_KEPT_MAX),
+                made: native::without_large_values(made, VALUE_BYTES_KEPT_MAX),
                 revision: *revision,
             },
             Self::Txn { done, .. } if done.changes() => Self::Forgotten,

@@ -6,25 +6,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_api::Lifetime;
+use replication::LogTime;
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Owner};
+use crate::{Key, KvState, Outcome, Owner};
 
 /// Leases that exist at a time; a further one is refused.
-pub(super) const LEASES_MAX: usize = 65_536;
+pub(crate) const LEASES_MAX: usize = 65_536;
 
 /// All leases, and all keys that expire.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
-pub(super) struct Leases {
+pub(crate) struct Leases {
     last: u64,
     open: BTreeMap<u64, Lease>,
-    keys: BTreeMap<Key, Bound>,
+    keys: BTreeMap<Key, KeyExpiry>,
     /// Lease id and owner, for leases of callers with a token. Snapshots hold them in a part of their own.
     #[serde(skip)]
     owners: BTreeMap<u64, Owner>,
     /// The end of each lease and key, in milliseconds since the Unix epoch, the earliest first.
     #[serde(skip)]
-    due: BTreeSet<(u64, Due)>,
+    due: BTreeSet<(u64, Expiring)>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ struct Lease {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Bound {
+enum KeyExpiry {
     /// Ends at this time, in milliseconds since the Unix epoch.
     At(u64),
     /// Ends with the lease of this id.
@@ -43,97 +44,97 @@ enum Bound {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Due {
+enum Expiring {
     Lease(u64),
     Key(Key),
 }
 
 impl Leases {
     /// Whether a snapshot can leave the leases out.
-    pub(super) fn is_untouched(&self) -> bool {
+    pub(crate) fn is_untouched(&self) -> bool {
         self.last == 0 && self.keys.is_empty() && self.open.is_empty()
     }
 
     /// Recomputes the fields that snapshots do not hold.
-    pub(super) fn index(&mut self) {
+    pub(crate) fn index(&mut self) {
         let leases = self
             .open
             .iter()
-            .map(|(id, lease)| (lease.ends_ms, Due::Lease(*id)));
-        let keys = self.keys.iter().filter_map(|(key, bound)| match bound {
-            Bound::At(ends_ms) => Some((*ends_ms, Due::Key(key.clone()))),
-            Bound::Lease(_) => None,
+            .map(|(id, lease)| (lease.ends_ms, Expiring::Lease(*id)));
+        let keys = self.keys.iter().filter_map(|(key, expiry)| match expiry {
+            KeyExpiry::At(ends_ms) => Some((*ends_ms, Expiring::Key(key.clone()))),
+            KeyExpiry::Lease(_) => None,
         });
         self.due = leases.chain(keys).collect();
     }
 
     /// Makes the ids of all later leases greater than `number`.
-    pub(super) fn count_from(&mut self, number: u64) {
+    pub(crate) fn count_from(&mut self, number: u64) {
         self.last = self.last.max(number);
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.open.len()
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u64> {
         self.open.keys().copied()
     }
 
     /// When the first lease ends, in milliseconds since the Unix epoch.
-    pub(super) fn first_end(&self) -> Option<u64> {
+    pub(crate) fn first_end(&self) -> Option<u64> {
         self.open.values().map(|lease| lease.ends_ms).min()
     }
 
     /// The owner of a lease; none when there is no such lease.
-    pub(super) fn owner(&self, id: u64) -> Option<Owner> {
+    pub(crate) fn owner(&self, id: u64) -> Option<Owner> {
         self.has(id)
             .then(|| self.owners.get(&id).copied().unwrap_or_default())
     }
 
     /// Lease id and owner, for leases of callers with a token.
-    pub(super) const fn owners(&self) -> &BTreeMap<u64, Owner> {
+    pub(crate) const fn owners(&self) -> &BTreeMap<u64, Owner> {
         &self.owners
     }
 
     /// The inverse of [`Leases::owners`].
-    pub(super) fn set_owners(&mut self, owners: BTreeMap<u64, Owner>) {
+    pub(crate) fn set_owners(&mut self, owners: BTreeMap<u64, Owner>) {
         self.owners = owners;
     }
 
-    pub(super) fn has(&self, id: u64) -> bool {
+    fn has(&self, id: u64) -> bool {
         self.open.contains_key(&id)
     }
 
     /// When the next key or lease ends, in milliseconds since the Unix epoch; none when nothing ends.
-    pub(super) fn first_due(&self) -> Option<u64> {
+    pub(crate) fn first_due(&self) -> Option<u64> {
         self.due.first().map(|(ends_ms, _)| *ends_ms)
     }
 
     /// When a key expires, in milliseconds since the Unix epoch; none if it does not.
-    pub(super) fn ends(&self, key: &[u8]) -> Option<u64> {
+    pub(crate) fn ends(&self, key: &[u8]) -> Option<u64> {
         match self.keys.get(key)? {
-            Bound::At(ends_ms) => Some(*ends_ms),
-            Bound::Lease(id) => self.open.get(id).map(|lease| lease.ends_ms),
+            KeyExpiry::At(ends_ms) => Some(*ends_ms),
+            KeyExpiry::Lease(id) => self.open.get(id).map(|lease| lease.ends_ms),
         }
     }
 
     /// Id of the lease with which a key ends; 0 for none.
-    pub(super) fn lease_of(&self, key: &[u8]) -> u64 {
+    pub(crate) fn lease_of(&self, key: &[u8]) -> u64 {
         match self.keys.get(key) {
-            Some(Bound::Lease(id)) => *id,
+            Some(KeyExpiry::Lease(id)) => *id,
             _ => 0,
         }
     }
 
     /// A lease's TTL in milliseconds, its end in milliseconds since the Unix epoch, and its keys.
-    pub(super) fn get(&self, id: u64) -> Option<(u64, u64, impl Iterator<Item = &Key>)> {
+    pub(crate) fn get(&self, id: u64) -> Option<(u64, u64, impl Iterator<Item = &Key>)> {
         let lease = self.open.get(&id)?;
         Some((lease.ttl_ms, lease.ends_ms, lease.keys.iter()))
     }
 
     /// Grants a lease and returns its id; none when there are too many.
-    pub(super) fn grant(&mut self, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<u64> {
+    pub(crate) fn grant(&mut self, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<u64> {
         if self.open.len() >= LEASES_MAX {
             return None;
         }
@@ -142,29 +143,29 @@ impl Leases {
         while self.has(self.last) {
             self.last += 1;
         }
-        self.begin(self.last, owner, ttl_ms, now_ms);
+        self.insert(self.last, owner, ttl_ms, now_ms);
         Some(self.last)
     }
 
     /// Grants a lease with this id. Returns `false` when there is one already, and none when there are too many.
-    pub(super) fn grant_as(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<bool> {
+    pub(crate) fn grant_as(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<bool> {
         if self.has(id) {
             return Some(false);
         }
         if self.open.len() >= LEASES_MAX {
             return None;
         }
-        self.begin(id, owner, ttl_ms, now_ms);
+        self.insert(id, owner, ttl_ms, now_ms);
         Some(true)
     }
 
-    fn begin(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) {
+    fn insert(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) {
         let lease = Lease {
             ttl_ms,
             ends_ms: now_ms.saturating_add(ttl_ms),
             keys: BTreeSet::new(),
         };
-        self.due.insert((lease.ends_ms, Due::Lease(id)));
+        self.due.insert((lease.ends_ms, Expiring::Lease(id)));
         self.open.insert(id, lease);
         if owner != Owner::NOBODY {
             self.owners.insert(id, owner);
@@ -173,59 +174,58 @@ impl Leases {
 
     /// Renews a lease for its whole TTL. Returns the TTL in milliseconds, or none when there is no such
     /// lease.
-    pub(super) fn keep_alive(&mut self, id: u64, now_ms: u64) -> Option<u64> {
+    pub(crate) fn keep_alive(&mut self, id: u64, now_ms: u64) -> Option<u64> {
         let lease = self.open.get_mut(&id)?;
-        self.due.remove(&(lease.ends_ms, Due::Lease(id)));
+        self.due.remove(&(lease.ends_ms, Expiring::Lease(id)));
         lease.ends_ms = now_ms.saturating_add(lease.ttl_ms);
-        self.due.insert((lease.ends_ms, Due::Lease(id)));
+        self.due.insert((lease.ends_ms, Expiring::Lease(id)));
         Some(lease.ttl_ms)
     }
 
     /// Ends a lease. Returns the keys that end with it, or none when there is no such lease. The caller has to remove them.
     /// Until then they name the lease, so that the history can tell it.
-    pub(super) fn revoke(&mut self, id: u64) -> Option<Vec<Key>> {
+    pub(crate) fn revoke(&mut self, id: u64) -> Option<Vec<Key>> {
         let lease = self.open.remove(&id)?;
-        self.due.remove(&(lease.ends_ms, Due::Lease(id)));
+        self.due.remove(&(lease.ends_ms, Expiring::Lease(id)));
         self.owners.remove(&id);
         Some(lease.keys.into_iter().collect())
     }
 
-    /// Gives a key this lifetime. Returns `false`, and changes nothing, when there is no such lease.
-    pub(super) fn bind(&mut self, key: &Key, lifetime: Lifetime, now_ms: u64) -> bool {
-        if let Lifetime::Lease(id) = lifetime
-            && !self.has(id)
-        {
-            return false;
-        }
+    /// Whether a key can be given this lifetime. It cannot be attached to a lease that does not exist.
+    pub(crate) fn can_bind(&self, lifetime: Lifetime) -> bool {
+        lifetime.lease().is_none_or(|id| self.has(id))
+    }
+
+    /// Replaces a key's TTL or lease. The caller must have checked [`Leases::can_bind`].
+    pub(crate) fn bind(&mut self, key: &Key, lifetime: Lifetime, now_ms: u64) {
         self.unbind(key);
-        let bound = match lifetime {
-            Lifetime::Forever => return true,
+        let expiry = match lifetime {
+            Lifetime::Forever => return,
             Lifetime::Millis(millis) => {
                 let ends_ms = now_ms.saturating_add(millis);
-                self.due.insert((ends_ms, Due::Key(key.clone())));
-                Bound::At(ends_ms)
+                self.due.insert((ends_ms, Expiring::Key(key.clone())));
+                KeyExpiry::At(ends_ms)
             }
             Lifetime::Lease(id) => {
                 if let Some(lease) = self.open.get_mut(&id) {
                     lease.keys.insert(key.clone());
                 }
-                Bound::Lease(id)
+                KeyExpiry::Lease(id)
             }
         };
-        self.keys.insert(key.clone(), bound);
-        true
+        self.keys.insert(key.clone(), expiry);
     }
 
     /// Ends a key's lifetime: it does not expire.
-    pub(super) fn unbind(&mut self, key: &[u8]) {
-        let Some((key, bound)) = self.keys.remove_entry(key) else {
+    pub(crate) fn unbind(&mut self, key: &[u8]) {
+        let Some((key, expiry)) = self.keys.remove_entry(key) else {
             return;
         };
-        match bound {
-            Bound::At(ends_ms) => {
-                self.due.remove(&(ends_ms, Due::Key(key)));
+        match expiry {
+            KeyExpiry::At(ends_ms) => {
+                self.due.remove(&(ends_ms, Expiring::Key(key)));
             }
-            Bound::Lease(id) => {
+            KeyExpiry::Lease(id) => {
                 if let Some(lease) = self.open.get_mut(&id) {
                     lease.keys.remove(&key);
                 }
@@ -233,22 +233,91 @@ impl Leases {
         }
     }
 
-    /// Ends what is due. Returns the keys that ended, the earliest first.
-    pub(super) fn end_due(&mut self, now_ms: u64) -> Vec<Key> {
-        let mut ended = Vec::new();
+    /// Ends what is due. Returns the keys that expired, the earliest first.
+    pub(crate) fn take_expired(&mut self, now_ms: u64) -> Vec<Key> {
+        let mut expired = Vec::new();
         while let Some((ends_ms, due)) = self.due.pop_first() {
             if ends_ms > now_ms {
                 self.due.insert((ends_ms, due));
                 break;
             }
             match due {
-                Due::Lease(id) => ended.extend(self.revoke(id).unwrap_or_default()),
-                Due::Key(key) => {
+                Expiring::Lease(id) => expired.extend(self.revoke(id).unwrap_or_default()),
+                Expiring::Key(key) => {
                     self.keys.remove(&key);
-                    ended.push(key);
+                    expired.push(key);
                 }
             }
         }
-        ended
+        expired
+    }
+}
+
+impl KvState {
+    /// When a key expires, in milliseconds since the Unix epoch; `None` if it has neither a TTL nor a lease.
+    #[must_use]
+    pub fn ends(&self, key: impl AsRef<[u8]>) -> Option<u64> {
+        self.leases.ends(key.as_ref())
+    }
+
+    /// When the next key or lease expires, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn first_due(&self) -> Option<u64> {
+        self.leases.first_due()
+    }
+
+    /// Number of leases.
+    #[must_use]
+    pub fn leases(&self) -> usize {
+        self.leases.count()
+    }
+
+    /// The owner of a lease; `None` if the lease does not exist.
+    #[must_use]
+    pub fn lease_owner(&self, id: u64) -> Option<Owner> {
+        self.leases.owner(id)
+    }
+
+    /// The IDs of all leases.
+    #[must_use]
+    pub fn lease_ids(&self) -> Vec<u64> {
+        self.leases.ids().collect()
+    }
+
+    /// When the next lease expires, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn first_lease_end(&self) -> Option<u64> {
+        self.leases.first_end()
+    }
+
+    /// A lease's TTL in milliseconds, its expiry in milliseconds since the Unix epoch, and its keys.
+    #[must_use]
+    pub fn lease(&self, id: u64) -> Option<(u64, u64, Vec<Key>)> {
+        let (ttl_ms, ends_ms, keys) = self.leases.get(id)?;
+        Some((ttl_ms, ends_ms, keys.cloned().collect()))
+    }
+
+    pub(crate) fn revoke(&mut self, lease: u64) -> Outcome {
+        let Some(keys) = self.leases.revoke(lease) else {
+            return Outcome::NoLease;
+        };
+        self.delete_all(&keys);
+        self.done()
+    }
+
+    /// Deletes the keys whose TTL or lease has expired.
+    pub(crate) fn expire(&mut self, at: LogTime) {
+        if self.leases.first_due().is_some_and(|due| due <= at.unix_ms) {
+            let expired = self.leases.take_expired(at.unix_ms);
+            self.delete_all(&expired);
+        }
+    }
+
+    fn delete_all(&mut self, keys: &[Key]) {
+        self.in_one_revision(|state| {
+            for key in keys {
+                state.delete(key);
+            }
+        });
     }
 }

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Outcome, Value};
+use crate::{KvState, Outcome, Value};
 
 /// Servers whose logs are extracted; a log of a further one is refused.
-pub(super) const SERVERS_MAX: usize = 4096;
+pub(crate) const SERVERS_MAX: usize = 4096;
 /// Logs of one server that are remembered: the current one, and those that were rotated away last.
 const GENERATIONS_MAX: usize = 4;
 /// How many first lines of a log are kept, to tell it from others.
@@ -28,7 +28,7 @@ const EVIDENCE_LINES: usize = 8;
 
 /// How much was handed out, by server.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Logs(BTreeMap<Arc<str>, Mark>);
+pub(crate) struct Logs(BTreeMap<Arc<str>, Mark>);
 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Mark {
@@ -53,7 +53,7 @@ struct Generation {
 
 impl Logs {
     /// Hands out the new lines of a copy. `digests` has 8 bytes for each line, little-endian.
-    pub(super) fn extract(&mut self, server: &Arc<str>, digests: &Value) -> Outcome {
+    pub(crate) fn extract(&mut self, server: &Arc<str>, digests: &Value) -> Outcome {
         let (numbers, _) = digests.as_ref().as_chunks::<8>();
         let lines: Vec<u64> = numbers.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect();
         if !self.0.contains_key(server) && self.0.len() >= SERVERS_MAX {
@@ -67,7 +67,7 @@ impl Logs {
     }
 
     /// How many servers have logs that callers extract records from.
-    pub(super) fn servers(&self) -> usize {
+    pub(crate) fn servers(&self) -> usize {
         self.0.len()
     }
 }
@@ -169,6 +169,14 @@ fn chain(from: u64, lines: &[u64]) -> u64 {
         let mixed = (hash ^ line).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed ^ (mixed >> 32)
     })
+}
+
+impl KvState {
+    /// Number of servers whose logs have been extracted from.
+    #[must_use]
+    pub fn log_servers(&self) -> usize {
+        self.logs.servers()
+    }
 }
 
 #[cfg(test)]

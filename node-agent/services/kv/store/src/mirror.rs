@@ -4,8 +4,8 @@
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::history::History;
-use super::{Event, Item, Key, KvState, Outcome, size};
+use crate::history::History;
+use crate::{Event, Item, Key, KvState, Outcome};
 
 /// What a cache takes in at once. A stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,11 +78,11 @@ impl Extent {
 
     /// Whether the copy reaches all keys that begin so.
     #[must_use]
-    pub fn holds_all(&self, begin: impl AsRef<[u8]>) -> bool {
-        let begin = begin.as_ref();
-        let is_before = |border: &Key| *begin < **border && !border.starts_with(begin);
+    pub fn holds_all(&self, wanted: impl AsRef<[u8]>) -> bool {
+        let wanted = wanted.as_ref();
+        let is_before = |border: &Key| *wanted < **border && !border.starts_with(wanted);
         self.border.as_ref().is_none_or(is_before)
-            && self.prefixes.iter().any(|prefix| begin.starts_with(prefix))
+            && self.prefixes.iter().any(|prefix| wanted.starts_with(prefix))
     }
 
     /// Whether keys may leave the copy when `later` follows this one.
@@ -103,13 +103,13 @@ impl KvState {
     }
 
     /// Takes in a part of the copy. A part that comes twice changes nothing more.
-    pub(super) fn take_in(&mut self, part: Mirrored) -> Outcome {
+    pub(crate) fn apply_mirrored(&mut self, update: Mirrored) -> Outcome {
         let Mirrored {
             extent,
             revision,
             copies,
             merged,
-        } = part;
+        } = update;
         let before = self.revision;
         let former = self.extent.as_ref();
         let shrinks = former.is_some_and(|former| former.shrinks_to(&extent));
@@ -121,7 +121,13 @@ impl KvState {
                 Copied::Known(_) => continue,
             };
             let value = item.as_ref().map(|item| item.value.clone());
-            let is_change = self.replace(key.clone(), item);
+            let is_change = match item {
+                Some(item) => {
+                    self.keyspace.upsert(key.clone(), |_| item);
+                    true
+                }
+                None => self.keyspace.remove(&key).is_some(),
+            };
             // A walk comes in the order of keys, and watchers are told changes in that of revisions.
             if is_change && !walks && at > before {
                 self.history.push(Event {
@@ -139,40 +145,8 @@ impl KvState {
         }
         self.extent = Some(extent);
         if let Some(merged) = merged {
-            self.note_merged(&merged);
+            self.merges.advance(&merged);
         }
         Outcome::Done { revision }
-    }
-
-    /// Puts an item in the place of the present one, or none. Returns whether there was one, or is one now.
-    fn replace(&mut self, key: Key, item: Option<Item>) -> bool {
-        let bytes = |item: &Option<Item>| item.as_ref().map_or(0, |item| size(&key, item));
-        let (is_there, added) = (item.is_some(), bytes(&item));
-        let before = match item {
-            Some(item) => self.items.insert(key.clone(), item),
-            None => self.items.remove(&key),
-        };
-        self.bytes = self.bytes + added - bytes(&before);
-        is_there || before.is_some()
-    }
-
-    fn note_merged(&mut self, merged: &Merged) {
-        let last = self.merged(merged.member);
-        for number in merged.dropped.iter().filter(|number| **number > last) {
-            self.drop_remembered(merged.member, *number);
-        }
-        self.merged.insert(merged.member, merged.number.max(last));
-    }
-
-    /// The writes of `member` after the number `known` that were merged; none if there are no further ones.
-    #[must_use]
-    pub fn merged_after(&self, member: NodeId, known: u64) -> Option<Merged> {
-        let number = self.merged(member);
-        let dropped = self.dropped_last.get(&member).into_iter().flatten();
-        (number > known).then(|| Merged {
-            member,
-            number,
-            dropped: dropped.copied().filter(|number| *number > known).collect(),
-        })
     }
 }

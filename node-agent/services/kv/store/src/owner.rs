@@ -4,12 +4,10 @@
 
 use std::sync::Arc;
 
-use replication::LogTime;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::etcd::Declined;
-use super::{Change, Key, KvState, Outcome};
+use crate::{Change, Key, KvState};
 
 /// A digest of the name of a caller's token. The token itself may be renewed under its name: a repeated
 /// request then still counts as the same one. [`Owner::NOBODY`] where the store asks for no tokens.
@@ -72,7 +70,7 @@ impl Change {
     }
 
     /// Splits the change into its caller and what the caller asks for.
-    pub(super) fn caller(self) -> (Caller, Self) {
+    pub(crate) fn split_caller(self) -> (Caller, Self) {
         match self {
             Self::By { caller, change } => (caller, *change),
             other => (Caller::default(), other),
@@ -102,19 +100,5 @@ impl KvState {
                 .leases
                 .get(*lease)
                 .is_none_or(|(_, _, mut keys)| keys.all(is_writable))
-    }
-
-    /// Applies a [`Change::Guarded`].
-    pub(super) fn guarded(
-        &mut self,
-        at: LogTime,
-        caller: Owner,
-        writable: &[Arc<str>],
-        change: Change,
-    ) -> Outcome {
-        match self.may_use_leases(caller, writable, &change) {
-            true => self.change(at, caller, change),
-            false => Outcome::Declined(Declined::ForeignLease),
-        }
     }
 }

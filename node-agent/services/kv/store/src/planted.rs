@@ -4,7 +4,7 @@
 use replication::LogTime;
 use replication::simulation::{Bug, is_planted};
 
-use super::{Change, Command, Key, KvState, Remembered};
+use crate::{Change, Command, Key, KvState, OfflineWrite};
 
 /// Bugs of the state that can be planted.
 pub const BUGS: &[Bug] = &[
@@ -34,7 +34,7 @@ pub const BUGS: &[Bug] = &[
 ];
 
 /// Called before a command is applied; returns the command to apply instead.
-pub(super) fn before(state: &mut KvState, at: LogTime, command: Command) -> Command {
+pub(crate) fn before(state: &mut KvState, at: LogTime, command: Command) -> Command {
     let Command::Batch(mut requests) = command;
     for request in &mut requests {
         // A request without a session acts each time it is ordered.
@@ -43,20 +43,19 @@ pub(super) fn before(state: &mut KvState, at: LogTime, command: Command) -> Comm
         }
         match &mut request.change {
             Change::Merge { member, remembered } if is_planted("outbox-replayed-twice") => {
-                state.merged.remove(member);
+                state.merges.merged.remove(member);
                 remembered.iter_mut().for_each(forget_request);
             }
             Change::MergeFor { member, remembered } if is_planted("outbox-replayed-twice") => {
-                state.merged.remove(member);
+                state.merges.merged.remove(member);
                 remembered.iter_mut().for_each(|(_, one)| forget_request(one));
             }
             Change::Compact { revision } => {
-                let mut items = state.items.iter();
-                if let Some((key, _)) = items.find(|(_, item)| item.revision < *revision)
+                let stale = state.keyspace.iter().find(|(_, item)| item.revision < *revision);
+                if let Some(key) = stale.map(|(key, _)| key.clone())
                     && is_planted("compaction-drops-value")
                 {
-                    let key = key.clone();
-                    state.items.remove(&key);
+                    state.keyspace.remove(&key);
                 }
             }
             _ => {}
@@ -64,7 +63,7 @@ pub(super) fn before(state: &mut KvState, at: LogTime, command: Command) -> Comm
     }
     let ending: Vec<u64> = state.leases.ids().collect();
     for lease in ending {
-        if let Some(key) = first_key_that_ends(state, lease, at)
+        if let Some(key) = first_expired_key(state, lease, at)
             && is_planted("lease-leaves-key")
         {
             state.leases.unbind(&key);
@@ -74,7 +73,7 @@ pub(super) fn before(state: &mut KvState, at: LogTime, command: Command) -> Comm
 }
 
 /// Called before a change gets its revision.
-pub(super) fn before_revision(state: &mut KvState) {
+pub(crate) fn before_revision(state: &mut KvState) {
     let is_shared = state.shared_revision == Some(state.revision);
     if is_shared && is_planted("revision-for-each-key") {
         state.shared_revision = None;
@@ -82,18 +81,18 @@ pub(super) fn before_revision(state: &mut KvState) {
 }
 
 /// Makes a remembered write one whose original request was never ordered.
-fn forget_request(remembered: &mut Remembered) {
+fn forget_request(remembered: &mut OfflineWrite) {
     remembered.session = 0;
 }
 
 /// The first key of a lease that is over at this time.
-fn first_key_that_ends(state: &KvState, lease: u64, at: LogTime) -> Option<Key> {
+fn first_expired_key(state: &KvState, lease: u64, at: LogTime) -> Option<Key> {
     let (_, ends_ms, mut keys) = state.leases.get(lease)?;
     (ends_ms <= at.unix_ms).then(|| keys.next().cloned()).flatten()
 }
 
 /// Called with the state that was read from a snapshot; returns it as if the snapshot had lacked a part.
-pub(super) fn restored(mut state: KvState) -> KvState {
+pub(crate) fn restored(mut state: KvState) -> KvState {
     if is_planted("marks-not-in-snapshot") {
         state.logs = Default::default();
     }

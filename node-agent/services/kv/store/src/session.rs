@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use replication::NodeId;
 
-use super::{Caller, Outcome, Owner, transaction};
-pub(super) use stored::{Owned, Stored};
+use crate::{Caller, KvState, Outcome, Owner, native};
+pub(crate) use stored::{OwnedSessions, StoredSessions};
 
 /// Sessions of clients that exist at a time. At the limit, a new one replaces the one that was unused for the
 /// longest time.
@@ -22,15 +22,15 @@ const MEMBER_SESSIONS_MAX: usize = 1024;
 /// A client's session ends when it is not used for so long, by the log's time.
 const IDLE_MS_MAX: u64 = 24 * 3600 * 1000;
 /// Answers that a client's session keeps; older ones are forgotten.
-const CLIENT_ANSWERS_MAX: usize = 1024;
+const CLIENT_OUTCOMES_MAX: usize = 1024;
 /// Answers that a member's session keeps: more than it has requests under way.
-const MEMBER_ANSWERS_MAX: usize = 32_768;
+const MEMBER_OUTCOMES_MAX: usize = 32_768;
 /// Bytes of values that are kept with an answer. If a refused swap found a larger value, its answer is not
 /// kept: it changed nothing, and is evaluated anew when it is repeated.
-pub(super) const VALUE_BYTES_KEPT_MAX: usize = 4096;
+pub(crate) const VALUE_BYTES_KEPT_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Sessions {
+pub(crate) struct Sessions {
     last: u64,
     open: BTreeMap<u64, Session>,
 }
@@ -44,24 +44,24 @@ struct Session {
     /// Requests with a lower number are not carried out any more.
     floor: u64,
     /// The answers by request number and owner.
-    answers: BTreeMap<(u64, Owner), Outcome>,
+    outcomes: BTreeMap<(u64, Owner), Outcome>,
 }
 
 /// The request to look up.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
-    pub(super) session: u64,
-    pub(super) seq: u64,
+pub(crate) struct Attempt {
+    pub(crate) session: u64,
+    pub(crate) seq: u64,
     /// The client never repeats requests with a lower number.
-    pub(super) floor: u64,
-    pub(super) caller: Caller,
+    pub(crate) floor: u64,
+    pub(crate) caller: Caller,
     /// Whether this only cancels the request of the same number.
-    pub(super) cancels: bool,
+    pub(crate) cancels: bool,
 }
 
-impl Asked {
+impl Attempt {
     /// The original request of a remembered write; it may have been ordered already.
-    pub(super) fn remembered(owner: Owner, session: u64, seq: u64) -> Self {
+    pub(crate) fn offline(owner: Owner, session: u64, seq: u64) -> Self {
         Self {
             session,
             seq,
@@ -76,22 +76,22 @@ impl Asked {
 }
 
 /// Whether a request is carried out.
-pub(super) enum Admission {
+pub(crate) enum Admission {
     /// The request is to be carried out.
     New,
     /// The request is not carried out; this is its answer.
-    Answered(Outcome),
+    Settled(Outcome),
 }
 
 impl Sessions {
     /// Makes the ids of all later sessions greater than `number`.
-    pub(super) fn count_from(&mut self, number: u64) {
+    pub(crate) fn count_from(&mut self, number: u64) {
         self.last = self.last.max(number);
     }
 
     /// Opens a session and returns its id. At the limit, another session ends.
-    pub(super) fn open(&mut self, member: Option<NodeId>, owner: Owner, now_ms: u64) -> u64 {
-        self.open.retain(|_, session| !session.is_over(now_ms));
+    pub(crate) fn open(&mut self, member: Option<NodeId>, owner: Owner, now_ms: u64) -> u64 {
+        self.open.retain(|_, session| !session.is_expired(now_ms));
         let alike = || {
             self.open
                 .iter()
@@ -115,38 +115,39 @@ impl Sessions {
             owner,
             used_ms: now_ms,
             floor: 0,
-            answers: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
         };
         self.open.insert(self.last, session);
         self.last
     }
 
     /// Looks a request up before it is carried out.
-    pub(super) fn admit(&mut self, asked: Asked, now_ms: u64) -> Admission {
-        let (seq, owner) = (asked.seq, asked.caller.owner);
-        let session = self.open.get_mut(&asked.session);
-        let Some(session) = session.filter(|session| session.is_of(owner) && !session.is_over(now_ms)) else {
-            return Admission::Answered(Outcome::NoSession);
+    pub(crate) fn admit(&mut self, attempt: Attempt, now_ms: u64) -> Admission {
+        let (seq, owner) = (attempt.seq, attempt.caller.owner);
+        let session = self.open.get_mut(&attempt.session);
+        let Some(session) = session.filter(|session| session.accepts(owner) && !session.is_expired(now_ms))
+        else {
+            return Admission::Settled(Outcome::NoSession);
         };
         session.used_ms = now_ms;
         // In a member's session only that member raises the floor and begins requests. Others come with a
         // ticket, to ask for an answer or to cancel.
-        let is_visitor = asked.caller.has_numbered && session.member.is_some();
-        if !is_visitor {
-            session.forget_below(asked.floor.min(seq));
+        let is_ticket_holder = attempt.caller.has_numbered && session.member.is_some();
+        if !is_ticket_holder {
+            session.forget_below(attempt.floor.min(seq));
         }
-        match session.answers.get(&(seq, owner)) {
-            Some(answer) => Admission::Answered(answer.clone()),
-            None if seq < session.floor => Admission::Answered(Outcome::Forgotten),
-            None if is_visitor && !asked.cancels => Admission::Answered(Outcome::NoSession),
+        match session.outcomes.get(&(seq, owner)) {
+            Some(answer) => Admission::Settled(answer.clone()),
+            None if seq < session.floor => Admission::Settled(Outcome::Forgotten),
+            None if is_ticket_holder && !attempt.cancels => Admission::Settled(Outcome::NoSession),
             None => Admission::New,
         }
     }
 
     /// Keeps the answer of a request that was carried out.
-    pub(super) fn record(&mut self, id: u64, seq: u64, owner: Owner, outcome: &Outcome) {
+    pub(crate) fn record(&mut self, id: u64, seq: u64, owner: Owner, outcome: &Outcome) {
         let session = self.open.get_mut(&id);
-        let Some(session) = session.filter(|session| session.is_of(owner) && seq >= session.floor) else {
+        let Some(session) = session.filter(|session| session.accepts(owner) && seq >= session.floor) else {
             return;
         };
         if let Outcome::Differs {
@@ -163,7 +164,7 @@ impl Sessions {
                 revision,
             } => Outcome::Transacted {
                 holds: *holds,
-                made: transaction::kept(made, VALUE_BYTES_KEPT_MAX),
+                made: native::without_large_values(made, VALUE_BYTES_KEPT_MAX),
                 revision: *revision,
             },
             // A transaction that changed nothing is answered anew.
@@ -174,14 +175,14 @@ impl Sessions {
             Outcome::Withheld { .. } => Outcome::Forgotten,
             other => other.clone(),
         };
-        session.answers.insert((seq, owner), kept);
+        session.outcomes.insert((seq, owner), kept);
         let most = if session.member.is_some() {
-            MEMBER_ANSWERS_MAX
+            MEMBER_OUTCOMES_MAX
         } else {
-            CLIENT_ANSWERS_MAX
+            CLIENT_OUTCOMES_MAX
         };
-        if session.answers.len() > most
-            && let Some(((first, _), _)) = session.answers.pop_first()
+        if session.outcomes.len() > most
+            && let Some(((first, _), _)) = session.outcomes.pop_first()
         {
             session.floor = session.floor.max(first + 1);
         }
@@ -189,30 +190,30 @@ impl Sessions {
 
     /// What became of a request: its answer; [`Outcome::NoSession`] or [`Outcome::Forgotten`] where that is
     /// not known; none when it has not been carried out.
-    pub(super) fn answer(&self, owner: Owner, id: u64, seq: u64) -> Option<Outcome> {
-        match self.open.get(&id).filter(|session| session.is_of(owner)) {
+    pub(crate) fn answer(&self, owner: Owner, id: u64, seq: u64) -> Option<Outcome> {
+        match self.open.get(&id).filter(|session| session.accepts(owner)) {
             None => Some(Outcome::NoSession),
-            Some(session) => match session.answers.get(&(seq, owner)) {
+            Some(session) => match session.outcomes.get(&(seq, owner)) {
                 Some(answer) => Some(answer.clone()),
                 None => (seq < session.floor).then_some(Outcome::Forgotten),
             },
         }
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.open.len()
     }
 }
 
 impl Session {
     /// Whether the session may carry requests of this owner.
-    fn is_of(&self, owner: Owner) -> bool {
+    fn accepts(&self, owner: Owner) -> bool {
         self.member.is_some() || self.owner == owner
     }
 
     /// Whether the session was idle for too long. Members' sessions never end by time: a member that was cut
     /// off for long still merges its remembered writes under them.
-    fn is_over(&self, now_ms: u64) -> bool {
+    fn is_expired(&self, now_ms: u64) -> bool {
         self.member.is_none() && now_ms.saturating_sub(self.used_ms) > IDLE_MS_MAX
     }
 
@@ -221,11 +222,25 @@ impl Session {
             return;
         }
         self.floor = floor;
-        while let Some(first) = self.answers.first_entry() {
+        while let Some(first) = self.outcomes.first_entry() {
             if first.key().0 >= floor {
                 break;
             }
             first.remove();
         }
+    }
+}
+
+impl KvState {
+    /// Number of open sessions.
+    #[must_use]
+    pub fn sessions(&self) -> usize {
+        self.sessions.count()
+    }
+
+    /// The recorded outcome of a request of `owner`; `None` if the request has not been applied.
+    #[must_use]
+    pub fn answer(&self, owner: Owner, session: u64, seq: u64) -> Option<Outcome> {
+        self.sessions.answer(owner, session, seq)
     }
 }

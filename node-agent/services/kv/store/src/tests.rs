@@ -1,5 +1,8 @@
+mod equivalence;
 mod lifetimes;
 mod owners;
+
+use std::sync::Arc;
 
 use super::*;
 
@@ -34,8 +37,8 @@ fn swap(key: &str, old: &str, new: &str) -> Change {
     }
 }
 
-fn remembered(number: u64, key: &str, value: Option<&str>, policy: Policy) -> Remembered {
-    Remembered {
+fn remembered(number: u64, key: &str, value: Option<&str>, policy: Policy) -> OfflineWrite {
+    OfflineWrite {
         number,
         session: 0,
         seq: 0,
@@ -48,7 +51,7 @@ fn remembered(number: u64, key: &str, value: Option<&str>, policy: Policy) -> Re
     }
 }
 
-fn merge(state: &mut KvState, remembered: Vec<Remembered>) -> (u64, Vec<u64>) {
+fn merge(state: &mut KvState, remembered: Vec<OfflineWrite>) -> (u64, Vec<u64>) {
     match apply(
         state,
         Change::Merge {

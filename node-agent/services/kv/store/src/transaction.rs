@@ -1,131 +1,295 @@
-//! Carries transactions out.
+//! The transaction engine, for both APIs. `native.rs` and `etcd.rs` translate their log entries into an [`EngineTxn`].
+//!
+//! A transaction runs in two phases. Planning evaluates all comparisons and validates the chosen branches without changing
+//! anything. Execution then cannot fail, so a transaction takes effect completely or not at all.
 
-use kv_api::{Comparison, Condition, Row, Step, Transaction, Value};
+use std::cmp::Ordering;
+
 use replication::LogTime;
 use serde::{Deserialize, Serialize};
 
-use super::{Item, KvState, Origin, Outcome};
+use crate::read_limits::ReadBudget;
+use crate::write::WriteOrigin;
+use crate::{Declined, End, Found, Key, KvState, Lifetime, Pair, Range, Record, Span, Value};
 
-/// What one step of a transaction did.
+/// A transaction in the engine's own form, a superset of what both APIs can express. It is never stored.
+pub(crate) struct EngineTxn {
+    pub(crate) compare: Vec<Compare>,
+    pub(crate) then: Vec<Op>,
+    pub(crate) otherwise: Vec<Op>,
+}
+
+/// One operation of an [`EngineTxn`].
+pub(crate) enum Op {
+    Range(Range),
+    Put(PutOp),
+    Delete(Delete),
+    Txn(Box<EngineTxn>),
+}
+
+pub(crate) struct PutOp {
+    pub(crate) key: Key,
+    /// `None` keeps the current value.
+    pub(crate) value: Option<Value>,
+    /// `None` keeps the current TTL or lease.
+    pub(crate) lifetime: Option<Lifetime>,
+    /// Whether to return the previous pair.
+    pub(crate) previous: bool,
+}
+
+/// Deletes a span of keys. A stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Made {
-    /// The key was set or removed.
-    Changed {
-        /// The store's revision after the change.
-        revision: u64,
-    },
-    /// The key that was to be removed was absent.
-    Absent,
-    /// What a `Get` read.
-    Found {
-        /// The value; none for an absent key.
-        value: Option<Value>,
-        /// The store's revision at which the value was written; 0 for an absent key.
-        revision: u64,
-    },
-    /// In the answer to a repeated request: a `Get` read a value that was too large to be kept.
-    Forgotten,
+pub struct Delete {
+    /// The keys to delete.
+    pub span: Span,
+    /// Whether to return the deleted pairs.
+    pub previous: bool,
 }
 
-impl From<&Made> for Row {
-    fn from(made: &Made) -> Self {
-        match made {
-            Made::Changed { revision } => Self {
-                valid: Some(true),
-                revision: Some(*revision),
-                ..Self::default()
-            },
-            Made::Found {
-                value: Some(value),
-                revision,
-            } => Self {
-                valid: Some(true),
-                value: value.clone(),
-                revision: Some(*revision),
-                ..Self::default()
-            },
-            Made::Forgotten => Self {
-                valid: Some(true),
-                forgotten: true,
-                ..Self::default()
-            },
-            Made::Absent | Made::Found { value: None, .. } => Self {
-                valid: Some(false),
-                ..Self::default()
-            },
-        }
-    }
+/// A condition that must hold for every key of a span. A stored format.
+///
+/// As in etcd, an empty span is compared as one record of zeros, except that a comparison of values never holds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compare {
+    /// The keys to compare.
+    pub span: Span,
+    /// The operator, with the stored field on its left and `target` on its right.
+    pub relation: Relation,
+    /// The field to compare, and the operand.
+    pub target: Target,
 }
 
-/// The results as a session keeps them: values that exceed `bytes_max` together are left out.
-pub(super) fn kept(made: &[Made], bytes_max: usize) -> Vec<Made> {
-    let mut room = bytes_max;
-    made.iter()
-        .map(|one| match one {
-            Made::Found {
-                value: Some(value), ..
-            } if value.as_ref().len() > room => Made::Forgotten,
-            Made::Found {
-                value: Some(value), ..
-            } => {
-                room -= value.as_ref().len();
-                one.clone()
-            }
-            _ => one.clone(),
-        })
-        .collect()
+/// The operator of a [`Compare`]. A stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Relation {
+    /// The stored field equals the operand.
+    Equal,
+    /// The stored field is greater than the operand.
+    Greater,
+    /// The stored field is less than the operand.
+    Less,
+    /// The stored field differs from the operand.
+    NotEqual,
+}
+
+/// The field that a [`Compare`] looks at, with its operand. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    /// See [`Record::version`].
+    Version(u64),
+    /// See [`Record::created`].
+    Created(u64),
+    /// See [`Record::modified`].
+    Modified(u64),
+    /// See [`Record::value`].
+    Value(Value),
+    /// See [`Record::lease`].
+    Lease(u64),
+}
+
+/// The result of a transaction. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnDone {
+    /// Whether all comparisons held.
+    pub holds: bool,
+    /// The result of each step of the executed branch, in order.
+    pub steps: Vec<StepDone>,
+}
+
+/// The result of one step of a transaction. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepDone {
+    /// The keys that were read.
+    Range(Found),
+    /// The value was stored.
+    Put {
+        /// The previous pair, if the step requested it and the key existed.
+        previous: Option<Pair>,
+    },
+    /// The keys were deleted.
+    Delete {
+        /// Number of deleted keys.
+        deleted: u64,
+        /// The deleted pairs, if the step requested them.
+        previous: Vec<Pair>,
+    },
+    /// The result of a nested transaction.
+    Txn(TxnDone),
+}
+
+/// The validated branch of a transaction.
+struct TxnPlan {
+    holds: bool,
+    ops: Vec<PlannedOp>,
+}
+
+enum PlannedOp {
+    /// A read of the current revision, which must see the writes before it.
+    Range(Range),
+    /// A read of an explicit revision. It ran during planning, because the transaction's own writes may push that revision
+    /// out of the history.
+    Found(Found),
+    Put(PutOp),
+    Delete(Delete),
+    Txn(TxnPlan),
 }
 
 impl KvState {
-    pub(super) fn transact(&mut self, at: LogTime, transaction: Transaction) -> Outcome {
-        let holds = transaction.compare.iter().all(|one| self.holds(one));
-        let steps = if holds {
-            transaction.then
+    /// Executes a transaction. Reads that exceed `budget` return nothing; the writes do not depend on the budget.
+    ///
+    /// # Errors
+    /// If a step of a chosen branch is invalid. Nothing has changed then.
+    pub(crate) fn transact(
+        &mut self,
+        at: LogTime,
+        txn: EngineTxn,
+        budget: &mut ReadBudget,
+    ) -> Result<TxnDone, Declined> {
+        let plan = self.plan(txn, budget)?;
+        Ok(self.in_one_revision(|state| state.execute(at, plan, budget)))
+    }
+
+    /// Whether all comparisons hold at the current revision.
+    pub(crate) fn all_hold(&self, compare: &[Compare]) -> bool {
+        compare.iter().all(|compare| {
+            let mut pairs = self.scan(&compare.span).peekable();
+            match pairs.peek() {
+                Some(_) => pairs.all(|pair| compare.holds(&pair.record())),
+                None => !matches!(compare.target, Target::Value(_)) && compare.holds(&Record::default()),
+            }
+        })
+    }
+
+    fn plan(&self, txn: EngineTxn, budget: &mut ReadBudget) -> Result<TxnPlan, Declined> {
+        let holds = self.all_hold(&txn.compare);
+        let branch = if holds { txn.then } else { txn.otherwise };
+        let ops = branch.into_iter().map(|op| self.plan_op(op, budget));
+        let ops = ops.collect::<Result<_, _>>()?;
+        Ok(TxnPlan { holds, ops })
+    }
+
+    fn plan_op(&self, op: Op, budget: &mut ReadBudget) -> Result<PlannedOp, Declined> {
+        Ok(match op {
+            Op::Range(range) if range.revision == 0 => PlannedOp::Range(range),
+            Op::Range(range) => {
+                self.check_revision(range.revision)?;
+                PlannedOp::Found(budget.read(self, &range))
+            }
+            Op::Put(put) => {
+                let needs_key = put.value.is_none() || put.lifetime.is_none();
+                if needs_key && self.get(&put.key).is_none() {
+                    return Err(Declined::NoKey);
+                }
+                if put
+                    .lifetime
+                    .is_some_and(|lifetime| !self.leases.can_bind(lifetime))
+                {
+                    return Err(Declined::NoLease);
+                }
+                PlannedOp::Put(put)
+            }
+            Op::Delete(delete) => PlannedOp::Delete(delete),
+            Op::Txn(txn) => PlannedOp::Txn(self.plan(*txn, budget)?),
+        })
+    }
+
+    fn execute(&mut self, at: LogTime, plan: TxnPlan, budget: &mut ReadBudget) -> TxnDone {
+        // Not `collect`, which could reuse the larger allocation of `ops` for a result that sessions retain.
+        let mut steps = Vec::with_capacity(plan.ops.len());
+        steps.extend(plan.ops.into_iter().map(|op| match op {
+            PlannedOp::Range(range) => StepDone::Range(budget.read(self, &range)),
+            PlannedOp::Found(found) => StepDone::Range(found),
+            PlannedOp::Put(put) => self.execute_put(at, put, budget),
+            PlannedOp::Delete(delete) => self.execute_delete(&delete, budget),
+            PlannedOp::Txn(plan) => StepDone::Txn(self.execute(at, plan, budget)),
+        }));
+        TxnDone {
+            holds: plan.holds,
+            steps,
+        }
+    }
+
+    fn execute_put(&mut self, at: LogTime, put: PutOp, budget: &mut ReadBudget) -> StepDone {
+        let previous = match put.previous {
+            true => budget
+                .read(self, &Range::now(Span::one(put.key.clone())))
+                .pairs
+                .pop(),
+            false => None,
+        };
+        let current = || self.get(&put.key).map(|item| item.value.clone());
+        let value = put.value.or_else(current).unwrap_or_default();
+        self.put(put.key, value, put.lifetime, WriteOrigin::quorum(at));
+        StepDone::Put { previous }
+    }
+
+    fn execute_delete(&mut self, delete: &Delete, budget: &mut ReadBudget) -> StepDone {
+        let previous = match delete.previous {
+            true => budget.read(self, &Range::now(delete.span.clone())).pairs,
+            false => Vec::new(),
+        };
+        let deleted = if delete.span.end == End::Here {
+            u64::from(self.delete(&delete.span.key).is_some())
         } else {
-            transaction.otherwise
+            let keys: Vec<Key> = self.scan(&delete.span).map(|pair| pair.key().clone()).collect();
+            for key in &keys {
+                self.delete(key);
+            }
+            keys.len() as u64
         };
-        if steps
-            .iter()
-            .filter_map(Step::lease)
-            .any(|lease| !self.leases.has(lease))
-        {
-            return Outcome::NoLease;
-        }
-        let take = |state: &mut Self| steps.into_iter().map(|one| state.take_step(at, one)).collect();
-        let made = self.together(take);
-        Outcome::Transacted {
-            holds,
-            made,
-            revision: self.revision,
+        StepDone::Delete { deleted, previous }
+    }
+}
+
+impl Compare {
+    fn holds(&self, record: &Record) -> bool {
+        let order = match &self.target {
+            Target::Version(version) => record.version.cmp(version),
+            Target::Created(revision) => record.created.cmp(revision),
+            Target::Modified(revision) => record.modified.cmp(revision),
+            Target::Value(value) => record.value.cmp(value),
+            Target::Lease(lease) => record.lease.cmp(lease),
+        };
+        match self.relation {
+            Relation::Equal => order == Ordering::Equal,
+            Relation::Greater => order == Ordering::Greater,
+            Relation::Less => order == Ordering::Less,
+            Relation::NotEqual => order != Ordering::Equal,
         }
     }
+}
 
-    fn holds(&self, comparison: &Comparison) -> bool {
-        let item = self.get(&*comparison.key);
-        match &comparison.condition {
-            Condition::Value(value) => item.is_some_and(|item| item.value == *value),
-            Condition::Revision(revision) => item.map_or(0, |item| item.revision) == *revision,
-            Condition::Exists(exists) => item.is_some() == *exists,
-        }
+impl TxnDone {
+    /// Whether the transaction stored or deleted anything.
+    #[must_use]
+    pub fn changes(&self) -> bool {
+        self.steps.iter().any(|step| match step {
+            StepDone::Range(_) => false,
+            StepDone::Put { .. } => true,
+            StepDone::Delete { deleted, .. } => *deleted > 0,
+            StepDone::Txn(done) => done.changes(),
+        })
     }
 
-    fn take_step(&mut self, at: LogTime, step: Step) -> Made {
-        let outcome = match step {
-            Step::Set { key, value, lifetime } => {
-                self.set_for(key.into(), value, lifetime, Origin::quorum(at), at)
-            }
-            Step::Delete { key } => self.delete(key.as_bytes()),
-            Step::Get { key } => {
-                let item = self.get(&*key);
-                return Made::Found {
-                    value: item.map(|item: &Item| item.value.clone()),
-                    revision: item.map_or(0, |item| item.revision),
-                };
-            }
-        };
-        match outcome {
-            Outcome::Done { revision } => Made::Changed { revision },
-            _ => Made::Absent,
-        }
+    /// Size of the returned keys and values in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.sum(Pair::bytes)
+    }
+
+    /// The sum of [`Pair::memory`] over all returned pairs.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.sum(Pair::memory)
+    }
+
+    fn sum(&self, size: fn(&Pair) -> usize) -> usize {
+        let steps = self.steps.iter().map(|step| match step {
+            StepDone::Range(found) => found.pairs.iter().map(size).sum(),
+            StepDone::Put { previous } => previous.iter().map(size).sum(),
+            StepDone::Delete { previous, .. } => previous.iter().map(size).sum(),
+            StepDone::Txn(done) => done.sum(size),
+        });
+        steps.sum()
     }
 }

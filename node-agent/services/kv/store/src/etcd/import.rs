@@ -5,10 +5,10 @@ use replication::RestoreError;
 
 use super::Pair;
 use crate::history::History;
-use crate::{Item, KvState, Lifetime, Lineage, Owner, size};
+use crate::{Item, KvState, Lifetime, Lineage, Owner};
 
 /// Bytes that old revisions may take until the first leader says what its quota allows.
-const PAST_BYTES_MAX: u64 = 64 << 20;
+const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
 impl KvState {
     /// A state that holds these keys, each once and with its record, as after the revision `revision`. Old revisions can be
@@ -30,7 +30,7 @@ impl KvState {
             history: History::after(revision),
             ..Self::default()
         };
-        state.history.keep(revision, PAST_BYTES_MAX);
+        state.history.enable_mvcc(revision, HISTORY_BYTES_MAX);
         for (id, ttl_ms) in leases {
             let reason = match state.leases.grant_as(id, Owner::NOBODY, ttl_ms, unix_ms) {
                 Some(true) => continue,
@@ -47,8 +47,9 @@ impl KvState {
                 );
                 return Err(RestoreError { reason });
             }
-            if record.lease != 0 {
-                state.leases.bind(&key, Lifetime::Lease(record.lease), unix_ms);
+            let lifetime = Lifetime::Lease(record.lease);
+            if record.lease != 0 && state.leases.can_bind(lifetime) {
+                state.leases.bind(&key, lifetime, unix_ms);
             }
             let item = Item {
                 value: record.value,
@@ -61,8 +62,7 @@ impl KvState {
                     version: record.version,
                 },
             };
-            state.bytes += size(&key, &item);
-            state.items.insert(key, item);
+            state.keyspace.upsert(key, |_| item);
         }
         Ok(state)
     }

@@ -11,7 +11,7 @@ use crate::{Command, Value};
 #[derive(Debug, Default)]
 struct Everything(Mutex<Vec<Outcome>>);
 
-impl Audience for Everything {
+impl OutcomeSink for Everything {
     fn bytes_wanted(&self, _: RequestId) -> usize {
         usize::MAX
     }
@@ -76,13 +76,13 @@ fn withheld(fallback: Outcome) -> Outcome {
 fn only_the_member_that_waits_gathers_large_reads() {
     let change = txn([mark(), EtcdStep::Range(list())]);
     let (mut asked, mut other) = (store([100; 100]), store([100; 100]));
-    let audience = Arc::new(Everything::default());
-    asked.attach(&audience);
+    let sink = Arc::new(Everything::default());
+    asked.attach(&sink);
     for state in [&mut asked, &mut other] {
         assert_eq!(apply(state, 1, change.clone()), withheld(Outcome::Forgotten));
     }
     assert_eq!(asked.snapshot(), other.snapshot());
-    let Some(Outcome::Txn { done, .. }) = audience.0.lock().unwrap().pop() else {
+    let Some(Outcome::Txn { done, .. }) = sink.0.lock().unwrap().pop() else {
         panic!("the audience got no transaction");
     };
     assert_eq!(done.steps[1], StepDone::Range(asked.find(&list()).unwrap()));
@@ -91,13 +91,13 @@ fn only_the_member_that_waits_gathers_large_reads() {
 #[test]
 fn a_logged_transaction_beyond_the_bound_makes_its_changes_and_gathers_nothing() {
     let mut state = store([0; 3000]);
-    let audience = Arc::new(Everything::default());
-    state.attach(&audience);
+    let sink = Arc::new(Everything::default());
+    state.attach(&sink);
     let change = txn(vec![EtcdStep::Range(list()); 127].into_iter().chain([mark()]));
     assert!(matches!(&change, Change::Txn(txn) if state.response_bytes(txn).is_none()));
     assert_eq!(apply(&mut state, 1, change), withheld(Outcome::Forgotten));
     assert!(state.get("mark").is_some());
-    assert_eq!(*audience.0.lock().unwrap(), []);
+    assert_eq!(*sink.0.lock().unwrap(), []);
 }
 
 fn step() -> impl Strategy<Value = EtcdStep> {

@@ -1,5 +1,5 @@
-//! Sessions as snapshots hold them. A stored format: `Stored` never changes and has no place for owners. What
-//! has an owner is in a part of its own, `Owned`.
+//! Sessions as snapshots hold them. A stored format: `StoredSessions` never changes and has no place for owners. What
+//! has an owner is in a part of its own, `OwnedSessions`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::{Outcome, Owner};
 
 /// The sessions, with the answers to callers without a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct StoredSessions {
     last: u64,
     open: BTreeMap<u64, StoredSession>,
 }
@@ -21,49 +21,49 @@ struct StoredSession {
     member: Option<NodeId>,
     used_ms: u64,
     floor: u64,
-    answers: BTreeMap<u64, Outcome>,
+    outcomes: BTreeMap<u64, Outcome>,
 }
 
 /// The owners of sessions, and the answers to callers with a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Owned {
+pub(crate) struct OwnedSessions {
     /// Session id and owner, for clients' sessions.
     sessions: BTreeMap<u64, Owner>,
     /// Session id, request number, owner and answer.
-    answers: Vec<(u64, u64, Owner, Outcome)>,
+    outcomes: Vec<(u64, u64, Owner, Outcome)>,
 }
 
-impl Owned {
+impl OwnedSessions {
     pub(crate) fn is_empty(&self) -> bool {
-        self.sessions.is_empty() && self.answers.is_empty()
+        self.sessions.is_empty() && self.outcomes.is_empty()
     }
 }
 
 impl Sessions {
     /// The sessions in their stored form.
-    pub(crate) fn stored(&self) -> (Stored, Owned) {
-        let (mut open, mut owned) = (BTreeMap::new(), Owned::default());
+    pub(crate) fn stored(&self) -> (StoredSessions, OwnedSessions) {
+        let (mut open, mut owned) = (BTreeMap::new(), OwnedSessions::default());
         for (id, session) in &self.open {
             if session.owner != Owner::NOBODY {
                 owned.sessions.insert(*id, session.owner);
             }
-            let mut answers = BTreeMap::new();
-            for ((seq, owner), outcome) in &session.answers {
+            let mut outcomes = BTreeMap::new();
+            for ((seq, owner), outcome) in &session.outcomes {
                 if *owner == Owner::NOBODY {
-                    answers.insert(*seq, outcome.clone());
+                    outcomes.insert(*seq, outcome.clone());
                 } else {
-                    owned.answers.push((*id, *seq, *owner, outcome.clone()));
+                    owned.outcomes.push((*id, *seq, *owner, outcome.clone()));
                 }
             }
             let stored = StoredSession {
                 member: session.member,
                 used_ms: session.used_ms,
                 floor: session.floor,
-                answers,
+                outcomes,
             };
             open.insert(*id, stored);
         }
-        let stored = Stored {
+        let stored = StoredSessions {
             last: self.last,
             open,
         };
@@ -71,24 +71,24 @@ impl Sessions {
     }
 
     /// The inverse of [`Sessions::stored`].
-    pub(crate) fn of(stored: Stored, owned: Owned) -> Self {
-        let of_nobody = |(id, session): (u64, StoredSession)| {
-            let answers = session.answers.into_iter();
+    pub(crate) fn of(stored: StoredSessions, owned: OwnedSessions) -> Self {
+        let unowned = |(id, session): (u64, StoredSession)| {
+            let outcomes = session.outcomes.into_iter();
             let session = Session {
                 member: session.member,
                 owner: owned.sessions.get(&id).copied().unwrap_or_default(),
                 used_ms: session.used_ms,
                 floor: session.floor,
-                answers: answers
+                outcomes: outcomes
                     .map(|(seq, outcome)| ((seq, Owner::NOBODY), outcome))
                     .collect(),
             };
             (id, session)
         };
-        let mut open: BTreeMap<_, _> = stored.open.into_iter().map(of_nobody).collect();
-        for (id, seq, owner, outcome) in owned.answers {
+        let mut open: BTreeMap<_, _> = stored.open.into_iter().map(unowned).collect();
+        for (id, seq, owner, outcome) in owned.outcomes {
             if let Some(session) = open.get_mut(&id) {
-                session.answers.insert((seq, owner), outcome);
+                session.outcomes.insert((seq, owner), outcome);
             }
         }
         Self {

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::Record;
-use crate::history::{History, Past};
+use crate::history::{History, MvccWindow};
 use crate::{Event, Item, Key, KvState, Lineage, Trace};
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredPast {
-    past: Past,
+pub(super) struct StoredMvcc {
+    mvcc: MvccWindow,
     /// Those of all items, in the order of their keys.
     lineages: Vec<Lineage>,
     /// Those of the last events, in their order.
@@ -28,10 +28,10 @@ struct StoredTrace {
     before: Option<Record>,
 }
 
-impl StoredPast {
+impl StoredMvcc {
     /// The part for these items and events; none before a client has used etcd's API.
     pub(super) fn of<'a>(items: impl Iterator<Item = &'a Item>, history: &History) -> Option<Self> {
-        let past = history.past()?.clone();
+        let mvcc = history.mvcc()?.clone();
         let mut seen = BTreeMap::new();
         let traced = history.events().iter().filter_map(|event| {
             let trace = event.trace.as_ref()?;
@@ -45,17 +45,15 @@ impl StoredPast {
         });
         let traces = traced.collect();
         Some(Self {
-            past,
+            mvcc,
             lineages: items.map(|item| item.lineage).collect(),
             traces,
         })
     }
 
-    /// The inverse of [`StoredPast::of`]: adds the part to a state that has all others.
+    /// The inverse of [`StoredMvcc::of`]: adds the part to a state that has all others.
     pub(super) fn add_to(self, state: &mut KvState) {
-        for (item, lineage) in state.items.values_mut().zip(self.lineages) {
-            item.lineage = lineage;
-        }
+        state.keyspace.set_lineages(self.lineages);
         let events = state.history.events_mut();
         let untraced = events.len().saturating_sub(self.traces.len());
         let mut written: BTreeMap<Key, Option<Record>> = BTreeMap::new();
@@ -73,7 +71,7 @@ impl StoredPast {
             written.insert(event.key.clone(), record_after(event, &trace));
             event.trace = Some(trace.into());
         }
-        state.history.set_past(self.past);
+        state.history.set_mvcc(self.mvcc);
     }
 }
 

@@ -8,35 +8,35 @@ use replication::RestoreError;
 use serde::de::DeserializeOwned;
 
 /// Reads one value, and nothing that follows it.
-pub(super) fn take<T: DeserializeOwned>(from: &mut dyn io::Read) -> Result<T, RestoreError> {
-    let (mut taken, mut problem) = (Vec::new(), None);
-    let stream = Stream {
+pub(super) fn decode<T: DeserializeOwned>(from: &mut dyn io::Read) -> Result<T, RestoreError> {
+    let (mut buffer, mut io_error) = (Vec::new(), None);
+    let stream = ReadFlavor {
         from,
-        taken: &mut taken,
-        problem: &mut problem,
+        buffer: &mut buffer,
+        io_error: &mut io_error,
     };
     let value = T::deserialize(&mut Deserializer::from_flavor(stream));
     value.map_err(|error| RestoreError {
-        reason: problem.map_or_else(|| error.to_string(), |problem: io::Error| problem.to_string()),
+        reason: io_error.map_or_else(|| error.to_string(), |io_error: io::Error| io_error.to_string()),
     })
 }
 
-struct Stream<'a> {
+struct ReadFlavor<'a> {
     from: &'a mut dyn io::Read,
     /// The bytes of the last text or value.
-    taken: &'a mut Vec<u8>,
+    buffer: &'a mut Vec<u8>,
     /// Why the stream failed: postcard's errors have no room for it.
-    problem: &'a mut Option<io::Error>,
+    io_error: &'a mut Option<io::Error>,
 }
 
-impl Stream<'_> {
-    fn failed(&mut self, problem: io::Error) -> Error {
-        *self.problem = Some(problem);
+impl ReadFlavor<'_> {
+    fn failed(&mut self, io_error: io::Error) -> Error {
+        *self.io_error = Some(io_error);
         Error::DeserializeUnexpectedEnd
     }
 }
 
-impl<'a> Flavor<'a> for Stream<'a> {
+impl<'a> Flavor<'a> for ReadFlavor<'a> {
     type Remainder = ();
     type Source = ();
 
@@ -55,11 +55,11 @@ impl<'a> Flavor<'a> for Stream<'a> {
     where
         'a: 'b,
     {
-        self.taken.clear();
+        self.buffer.clear();
         // This asks for no more memory than there are bytes, whatever the count says.
-        let read = (&mut *self.from).take(count as u64).read_to_end(self.taken);
+        let read = (&mut *self.from).take(count as u64).read_to_end(self.buffer);
         match read {
-            Ok(read) if read == count => Ok(self.taken),
+            Ok(read) if read == count => Ok(self.buffer),
             Ok(_) => Err(Error::DeserializeUnexpectedEnd),
             Err(error) => Err(self.failed(error)),
         }

@@ -54,16 +54,16 @@ fn transaction_does_one_list_or_the_other() {
         ],
         otherwise: vec![Step::Get { key: "a".into() }],
     };
-    let changed = |revision| Made::Changed { revision };
+    let changed = |revision| StepResult::Changed { revision };
     assert_eq!(
         apply(&mut state, Change::Transact(transaction.clone())),
         Outcome::Transacted {
             holds: true,
-            made: vec![changed(2), changed(3), Made::Absent],
+            made: vec![changed(2), changed(3), StepResult::Absent],
             revision: 3,
         }
     );
-    let found = Made::Found {
+    let found = StepResult::Found {
         value: Some("2".into()),
         revision: 2,
     };
@@ -91,11 +91,11 @@ fn repeated_transaction_acts_once_and_forgets_large_values_only() {
     let first = request(&mut state, 1, 1, change.clone());
     let again = request(&mut state, 1, 1, change);
     assert_eq!(state.revision(), 2);
-    let found = Made::Found {
+    let found = StepResult::Found {
         value: Some("1".into()),
         revision: 2,
     };
-    let made = [Made::Changed { revision: 2 }, Made::Forgotten, found];
+    let made = [StepResult::Changed { revision: 2 }, StepResult::Forgotten, found];
     assert!(matches!(&again, Outcome::Transacted { made: kept, .. } if *kept == made));
     assert!(matches!(first, Outcome::Withheld { fallback, .. } if *fallback == again));
 }
@@ -244,7 +244,11 @@ fn golden_bytes_of_lifetimes() {
     let outcome = |outcome: &Outcome| postcard::to_allocvec(outcome).unwrap();
     let transacted = Outcome::Transacted {
         holds: true,
-        made: vec![Made::Changed { revision: 2 }, Made::Absent, Made::Forgotten],
+        made: vec![
+            StepResult::Changed { revision: 2 },
+            StepResult::Absent,
+            StepResult::Forgotten,
+        ],
         revision: 2,
     };
     assert_eq!(outcome(&transacted), b"\x09\x01\x03\x00\x02\x01\x03\x02");

@@ -1,0 +1,111 @@
+//! Applies one request of a log entry: deduplicates it by its session, then dispatches its change.
+
+use replication::LogTime;
+
+use crate::session::{Admission, Attempt};
+use crate::{Change, Declined, KvState, Lifetime, Outcome, Owner, Request};
+
+impl KvState {
+    pub(crate) fn apply_request(&mut self, at: LogTime, request: Request) -> Outcome {
+        if request.session != 0 && request.change.reads() {
+            self.with_large_reads(at, request.id(), |state| state.apply_once(at, request))
+        } else {
+            self.apply_once(at, request)
+        }
+    }
+
+    /// Applies a request, unless its session already has an outcome for it.
+    fn apply_once(&mut self, at: LogTime, request: Request) -> Outcome {
+        let Request {
+            session,
+            seq,
+            floor,
+            change,
+        } = request;
+        let (caller, change) = change.split_caller();
+        let owner = caller.owner;
+        if session == 0 {
+            return self.apply_change(at, owner, change);
+        }
+        let attempt = Attempt {
+            session,
+            seq,
+            floor,
+            caller,
+            cancels: matches!(change, Change::Cancel),
+        };
+        match self.sessions.admit(attempt, at.unix_ms) {
+            Admission::Settled(outcome) => outcome,
+            Admission::New => {
+                let outcome = self.apply_change(at, owner, change);
+                self.sessions.record(session, seq, owner, &outcome);
+                outcome
+            }
+        }
+    }
+
+    fn apply_change(&mut self, at: LogTime, owner: Owner, change: Change) -> Outcome {
+        match change {
+            Change::Set { key, value } => self.apply_set(at, key, value, Lifetime::Forever),
+            Change::SetFor { key, value, lifetime } => self.apply_set(at, key, value, lifetime),
+            Change::Delete { key } => self.apply_delete(&key),
+            Change::Swap { key, old, new } => self.apply_swap(at, key, &old, new, Lifetime::Forever),
+            Change::SwapFor {
+                key,
+                old,
+                new,
+                lifetime,
+            } => self.apply_swap(at, key, &old, new, lifetime),
+            Change::Transact(transaction) => self.apply_native_txn(at, transaction),
+            Change::Txn(txn) => self.apply_etcd_txn(at, *txn),
+            Change::Grant { ttl_ms } => match self.leases.grant(owner, ttl_ms, at.unix_ms) {
+                Some(lease) => Outcome::Leased { lease, ttl_ms },
+                None => Outcome::Full,
+            },
+            Change::GrantAs { lease, ttl_ms } => match self.leases.grant_as(lease, owner, ttl_ms, at.unix_ms)
+            {
+                Some(true) => Outcome::Leased { lease, ttl_ms },
+                Some(false) => Outcome::Declined(Declined::LeaseExists),
+                None => Outcome::Full,
+            },
+            Change::KeepAlive { lease } => match self.leases.keep_alive(lease, at.unix_ms) {
+                Some(ttl_ms) => Outcome::Leased { lease, ttl_ms },
+                None => Outcome::NoLease,
+            },
+            Change::Revoke { lease } => self.revoke(lease),
+            // `State::apply` has already expired everything that is due.
+            Change::Expire => self.done(),
+            Change::KeepPast { bytes_max } => self.enable_mvcc(bytes_max),
+            Change::Compact { revision } => self.compact(revision),
+            Change::Append { journal, value } => self.append(at, journal, value),
+            Change::RemoveJournal { journal } => match self.journals.remove(&journal) {
+                true => self.done(),
+                false => Outcome::differs(None),
+            },
+            Change::Extract { server, digests } => self.logs.extract(&server, &digests),
+            Change::Open { member } => Outcome::Opened {
+                session: self.sessions.open(member, owner, at.unix_ms),
+            },
+            Change::Cancel => Outcome::Cancelled,
+            Change::Merge { member, remembered } => {
+                let unowned = remembered.into_iter().map(|write| (Owner::NOBODY, write));
+                self.merge(at, member, unowned)
+            }
+            Change::MergeFor { member, remembered } => self.merge(at, member, remembered.into_iter()),
+            Change::Mirror(update) => self.apply_mirrored(update),
+            // Only a change that is wrapped twice gets here, and members never propose one.
+            Change::By { caller, change } => self.apply_change(at, caller.owner, *change),
+            Change::Guarded { writable, change } => match self.may_use_leases(owner, &writable, &change) {
+                true => self.apply_change(at, owner, *change),
+                false => Outcome::Declined(Declined::ForeignLease),
+            },
+        }
+    }
+
+    /// [`Outcome::Done`] at the current revision.
+    pub(crate) const fn done(&self) -> Outcome {
+        Outcome::Done {
+            revision: self.revision,
+        }
+    }
+}

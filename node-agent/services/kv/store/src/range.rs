@@ -1,0 +1,385 @@
+//! The range engine, for both APIs.
+//!
+//! [`KvState::scan`] iterates over a span of keys. [`KvState::find`] builds on it, and adds an older revision, filters,
+//! sorting and a limit. An older revision is the current keyspace with the later events of the history undone.
+
+use std::collections::btree_map;
+use std::iter::Peekable;
+
+use serde::{Deserialize, Serialize};
+
+use crate::keyspace::Items;
+use crate::leases::Leases;
+use crate::{Declined, End, Item, Key, KvState, Record, Span, Value};
+
+/// A sorted range with a limit buffers at least this many keys beyond the limit before it sorts and truncates.
+const SORTED_SURPLUS_MIN: usize = 1024;
+
+/// A range request. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Range {
+    /// The keys to read.
+    pub span: Span,
+    /// The revision to read at; 0 for the current one.
+    pub revision: u64,
+    /// Maximum number of keys to return; 0 for no limit.
+    pub limit: u64,
+    /// The sort order of the result; `None` for key order.
+    pub order: Option<Order>,
+    /// Whether to return the keys without their values.
+    pub keys_only: bool,
+    /// Whether to return only the number of keys.
+    pub count_only: bool,
+    /// Inclusive minimum and maximum of [`Record::modified`]; 0 for no bound. Other keys are filtered out.
+    pub modified: (u64, u64),
+    /// Inclusive minimum and maximum of [`Record::created`]; 0 for no bound. Other keys are filtered out.
+    pub created: (u64, u64),
+}
+
+/// The sort order of a [`Range`]. A stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    /// The field to sort by.
+    pub by: Field,
+    /// Whether the order is descending.
+    pub falls: bool,
+}
+
+/// A field of a [`Pair`] to sort by. A stored format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Field {
+    /// The key itself.
+    Key,
+    /// See [`Record::version`].
+    Version,
+    /// See [`Record::created`].
+    Created,
+    /// See [`Record::modified`].
+    Modified,
+    /// See [`Record::value`].
+    Value,
+}
+
+/// The result of a [`Range`]. A stored format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Found {
+    /// The matching keys, in the requested order.
+    pub pairs: Vec<Pair>,
+    /// Whether more keys match than the limit allows.
+    pub more: bool,
+    /// Number of keys in the span, regardless of filters and limit.
+    pub count: u64,
+}
+
+/// A key with its record. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pair {
+    /// The key.
+    pub key: Key,
+    /// The key's record. Its value is empty if the request had [`Range::keys_only`].
+    pub record: Record,
+}
+
+/// A key and its record, borrowed from the store by a [`Scan`].
+#[derive(Debug, Clone, Copy)]
+pub struct PairRef<'a> {
+    key: &'a Key,
+    version: KeyVersion<'a>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum KeyVersion<'a> {
+    /// The version in the keyspace. Its lease is looked up only on demand.
+    Current(&'a Item, &'a Leases),
+    /// A version from the history, which a later event replaced.
+    Replaced(&'a Record),
+}
+
+/// Iterator over the keys of a span at one revision, in key order.
+#[derive(Debug)]
+pub struct Scan<'a> {
+    leases: &'a Leases,
+    current: Peekable<Items<'a>>,
+    /// The keys that changed after the revision, with their records at the revision. These override `current`.
+    replaced: Peekable<btree_map::IntoIter<&'a Key, Option<&'a Record>>>,
+}
+
+impl KvState {
+    /// Iterates over the keys of a span at the current revision.
+    #[must_use]
+    pub fn scan(&self, span: &Span) -> Scan<'_> {
+        self.scan_at(span, 0)
+    }
+
+    /// Iterates over the keys of a span at a revision; 0 means the current one. The result is exact only if
+    /// [`KvState::check_revision`] accepts the revision.
+    pub(crate) fn scan_at(&self, span: &Span, revision: u64) -> Scan<'_> {
+        let replaced = match revision > 0 && revision < self.revision {
+            true => self.history.replaced_after(revision, span).into_iter(),
+            false => btree_map::IntoIter::default(),
+        };
+        Scan {
+            leases: &self.leases,
+            current: self.keyspace.range(span).peekable(),
+            replaced: replaced.peekable(),
+        }
+    }
+
+    /// Executes a range request.
+    ///
+    /// # Errors
+    /// If the revision is compacted or in the future.
+    pub fn find(&self, range: &Range) -> Result<Found, Declined> {
+        self.check_revision(range.revision)?;
+        Ok(self.find_at_most(range, usize::MAX).unwrap_or_default())
+    }
+
+    /// Executes a range request whose revision was checked. Returns `None` if the result would have more than `pairs_max`
+    /// keys.
+    pub(crate) fn find_at_most(&self, range: &Range, pairs_max: usize) -> Option<Found> {
+        let (mut pairs, mut count) = (Vec::new(), 0);
+        let limit = range.pairs_max();
+        // One key beyond the limit shows that there are more.
+        let kept = limit.saturating_add(1);
+        let mut scan = self.scan_at(&range.span, range.revision);
+        while !range.count_only
+            && (range.order.is_some() || pairs.len() < kept)
+            && let Some(pair) = scan.next()
+        {
+            count += 1;
+            if !range.matches(pair.created(), pair.modified()) {
+                continue;
+            }
+            pairs.push(Pair {
+                key: pair.key.clone(),
+                record: pair.record(),
+            });
+            if let Some(order) = range.order
+                && pairs.len().saturating_sub(kept) > kept.max(SORTED_SURPLUS_MIN)
+            {
+                order.sort(&mut pairs);
+                pairs.truncate(kept);
+            }
+            if pairs.len().min(limit) > pairs_max {
+                return None;
+            }
+        }
+        Some(range.finish(pairs, count + scan.count() as u64))
+    }
+
+    /// All keys at a revision; 0 means the current one. The result shares its keys and values with the store.
+    ///
+    /// # Errors
+    /// If the revision is compacted or in the future.
+    pub fn everything(&self, revision: u64) -> Result<Found, Declined> {
+        self.find(&Range {
+            revision,
+            ..Range::now(Span::of_prefix(b""))
+        })
+    }
+
+    /// The [`Found::hash`] of all keys at a revision; 0 means the current one.
+    ///
+    /// # Errors
+    /// If the revision is compacted or in the future.
+    pub fn hash(&self, revision: u64) -> Result<u32, Declined> {
+        self.everything(revision).map(|all| all.hash())
+    }
+
+    /// The current items from `key` on, with the metadata that edge caches replicate. Clients' reads use
+    /// [`KvState::scan`].
+    pub fn range_from(&self, key: &[u8]) -> impl DoubleEndedIterator<Item = (&Key, &Item)> {
+        self.keyspace.range(&Span {
+            key: key.into(),
+            end: End::Nowhere,
+        })
+    }
+}
+
+impl<'a> Iterator for Scan<'a> {
+    type Item = PairRef<'a>;
+
+    fn next(&mut self) -> Option<PairRef<'a>> {
+        let leases = self.leases;
+        let current = |(key, item)| PairRef {
+            key,
+            version: KeyVersion::Current(item, leases),
+        };
+        while let Some(&(key, record)) = self.replaced.peek() {
+            if let Some(unchanged) = self.current.next_if(|(other, _)| *other < key) {
+                return Some(current(unchanged));
+            }
+            self.current.next_if(|(other, _)| *other == key);
+            self.replaced.next();
+            // A key without a record was created after the revision.
+            if let Some(record) = record {
+                let version = KeyVersion::Replaced(record);
+                return Some(PairRef { key, version });
+            }
+        }
+        self.current.next().map(current)
+    }
+
+    /// Takes time linear in the number of remaining keys.
+    fn count(mut self) -> usize {
+        let mut count = 0;
+        while self.replaced.peek().is_some() {
+            count += usize::from(self.next().is_some());
+        }
+        count + self.current.count()
+    }
+}
+
+impl<'a> PairRef<'a> {
+    /// The key.
+    #[must_use]
+    pub const fn key(self) -> &'a Key {
+        self.key
+    }
+
+    /// The stored bytes.
+    #[must_use]
+    pub const fn value(self) -> &'a Value {
+        match self.version {
+            KeyVersion::Current(item, _) => &item.value,
+            KeyVersion::Replaced(record) => &record.value,
+        }
+    }
+
+    /// The revision at which the key was created.
+    #[must_use]
+    pub const fn created(self) -> u64 {
+        match self.version {
+            KeyVersion::Current(item, _) => item.created(),
+            KeyVersion::Replaced(record) => record.created,
+        }
+    }
+
+    /// The revision at which the value was written.
+    #[must_use]
+    pub const fn modified(self) -> u64 {
+        match self.version {
+            KeyVersion::Current(item, _) => item.revision,
+            KeyVersion::Replaced(record) => record.modified,
+        }
+    }
+
+    /// The whole record. It shares its value with the store.
+    #[must_use]
+    pub fn record(self) -> Record {
+        match self.version {
+            KeyVersion::Current(item, leases) => item.clone().into_record(leases.lease_of(self.key)),
+            KeyVersion::Replaced(record) => record.clone(),
+        }
+    }
+}
+
+impl Range {
+    /// A request for all keys of a span at the current revision.
+    #[must_use]
+    pub const fn now(span: Span) -> Self {
+        Self {
+            span,
+            revision: 0,
+            limit: 0,
+            order: None,
+            keys_only: false,
+            count_only: false,
+            modified: (0, 0),
+            created: (0, 0),
+        }
+    }
+
+    /// Executes the request on `pairs` instead of the store. They must be the keys of its span, in key order.
+    #[must_use]
+    pub fn of(&self, mut pairs: Vec<Pair>) -> Found {
+        let count = pairs.len() as u64;
+        pairs.retain(|pair| !self.count_only && self.matches(pair.record.created, pair.record.modified));
+        self.finish(pairs, count)
+    }
+
+    /// Applies the sort order, the limit and `keys_only` to the matching pairs.
+    fn finish(&self, mut pairs: Vec<Pair>, count: u64) -> Found {
+        if let Some(order) = self.order {
+            order.sort(&mut pairs);
+        }
+        let more = pairs.len() > self.pairs_max();
+        pairs.truncate(self.pairs_max());
+        if self.keys_only {
+            pairs
+                .iter_mut()
+                .for_each(|pair| pair.record.value = Value::empty());
+        }
+        Found { pairs, more, count }
+    }
+
+    /// Maximum number of keys in the result.
+    pub(crate) fn pairs_max(&self) -> usize {
+        match self.limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Whether a key with these revisions passes the request's filters.
+    pub(crate) fn matches(&self, created: u64, modified: u64) -> bool {
+        let within = |revision: u64, (from, to): (u64, u64)| revision >= from && (to == 0 || revision <= to);
+        within(modified, self.modified) && within(created, self.created)
+    }
+}
+
+impl Order {
+    /// The sort is stable, so ties stay in key order.
+    fn sort(self, pairs: &mut [Pair]) {
+        let number = |pair: &Pair| match self.by {
+            Field::Version => pair.record.version,
+            Field::Created => pair.record.created,
+            Field::Modified => pair.record.modified,
+            Field::Key | Field::Value => 0,
+        };
+        pairs.sort_by(|one, other| {
+            let order = match self.by {
+                Field::Key => one.key.cmp(&other.key),
+                Field::Value => one.record.value.cmp(&other.record.value),
+                _ => number(one).cmp(&number(other)),
+            };
+            if self.falls { order.reverse() } else { order }
+        });
+    }
+}
+
+impl Found {
+    /// A CRC-32C of the keys and their records. It is the same on every member.
+    #[must_use]
+    pub fn hash(&self) -> u32 {
+        let mut hash = 0;
+        for Pair { key, record } in &self.pairs {
+            hash = crc32c::crc32c_append(hash, key);
+            hash = crc32c::crc32c_append(hash, record.value.as_ref());
+            for number in [record.created, record.modified, record.version, record.lease] {
+                hash = crc32c::crc32c_append(hash, &number.to_le_bytes());
+            }
+        }
+        hash
+    }
+
+    /// The sum of [`Pair::memory`] over all pairs.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.pairs.iter().map(Pair::memory).sum()
+    }
+}
+
+impl Pair {
+    /// Size of the key and the value in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.record.value.len()
+    }
+
+    /// Bytes of memory that the pair occupies or keeps from being freed.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        size_of::<Self>() + self.bytes()
+    }
+}

@@ -1,0 +1,109 @@
+//! Key ranges, as reads, deletes, comparisons and watches select them.
+
+use std::ops::Bound;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Key;
+
+/// A single key or a half-open range of keys. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    /// The first key, inclusive.
+    pub key: Key,
+    /// Where the span ends.
+    pub end: End,
+}
+
+/// The end of a [`Span`]. A stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum End {
+    /// The span contains only its first key.
+    Here,
+    /// The span ends before this key.
+    Before(Key),
+    /// The span has no upper bound.
+    Nowhere,
+}
+
+type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+impl Span {
+    /// The span of a single key.
+    #[must_use]
+    pub fn one(key: Key) -> Self {
+        Self { key, end: End::Here }
+    }
+
+    /// The span of all keys with a prefix.
+    #[must_use]
+    pub fn of_prefix(prefix: &[u8]) -> Self {
+        Self {
+            key: Key::from(prefix),
+            end: match after_prefix(prefix) {
+                Some(after) => End::Before(Key::from(&after[..])),
+                None => End::Nowhere,
+            },
+        }
+    }
+
+    /// The span of all keys with a prefix that sort after `after`, the last key of the previous page.
+    #[must_use]
+    pub fn page(prefix: &str, after: Option<&str>) -> Self {
+        let mut span = Self::of_prefix(prefix.as_bytes());
+        if let Some(after) = after.filter(|after| *after >= prefix) {
+            // Appending a zero byte gives the next possible key.
+            span.key = Key::from(&[after.as_bytes(), &[0]].concat()[..]);
+        }
+        span
+    }
+
+    /// Whether the span contains a key.
+    #[must_use]
+    pub fn has(&self, key: &[u8]) -> bool {
+        match &self.end {
+            End::Here => *key == *self.key,
+            End::Before(end) => *key >= *self.key && *key < **end,
+            End::Nowhere => *key >= *self.key,
+        }
+    }
+
+    /// Whether every key of the span has a prefix.
+    #[must_use]
+    pub fn is_within(&self, prefix: &[u8]) -> bool {
+        self.key.starts_with(prefix)
+            && match (&self.end, after_prefix(prefix)) {
+                (End::Here, _) | (_, None) => true,
+                (End::Before(end), Some(after)) => **end <= *after,
+                (End::Nowhere, Some(_)) => false,
+            }
+    }
+
+    /// The span as bounds for an ordered map, or `None` if it is empty.
+    pub(crate) fn bounds(&self) -> Option<Bounds<'_>> {
+        let first = Bound::Included(&*self.key);
+        match &self.end {
+            End::Here => Some((first, Bound::Included(&*self.key))),
+            End::Before(end) => (*self.key < **end).then_some((first, Bound::Excluded(&**end))),
+            End::Nowhere => Some((first, Bound::Unbounded)),
+        }
+    }
+
+    /// Size of the first key and the end key in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let end = match &self.end {
+            End::Before(end) => end.len(),
+            End::Here | End::Nowhere => 0,
+        };
+        self.key.len() + end
+    }
+}
+
+/// The smallest key that sorts after all keys with a prefix. `None` if the prefix is empty or all `0xff`.
+#[must_use]
+pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let mut after = prefix[..=last].to_vec();
+    after[last] += 1;
+    Some(after)
+}
