@@ -1,5 +1,4 @@
-//! The commands in the replicated log, and their outcomes. A stored format: variants and fields are only
-//! appended.
+//! The commands in the Raft log, and their outcomes. A stored format: variants and fields are only appended.
 
 use std::sync::Arc;
 
@@ -12,24 +11,25 @@ use crate::{Caller, Lifetime, Mirrored, OfflineWrite, Owner, StepResult, Transac
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Requests, carried out in this order.
+    /// Requests, applied in this order.
     Batch(Vec<Request>),
 }
 
-/// A change, with the numbers that identify the request: a repeated copy is not carried out again.
+/// A change with its request ID, `session` and `seq`. The store deduplicates retries by that ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// Id of the session; 0 for a request without one, which acts each time it is ordered.
+    /// ID of the session. 0 disables deduplication: the request is applied each time it is committed.
     pub session: u64,
-    /// The request's number in its session.
+    /// The request's sequence number in its session.
     pub seq: u64,
-    /// Requests of the session below this one have been answered and are never repeated.
+    /// The client has the responses to all lower sequence numbers and will not retry them, so their outcomes can be
+    /// dropped.
     pub floor: u64,
-    /// The change to carry out.
+    /// The change to apply.
     pub change: Change,
 }
 
-/// One change of the store.
+/// An operation on the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Stores a value.
@@ -50,69 +50,70 @@ pub enum Change {
         key: Arc<str>,
         /// The expected value; an empty one also stands for an absent key.
         old: Value,
-        /// The value to store if the expected one is there.
+        /// The value to store if the comparison succeeds.
         new: Value,
     },
     /// Opens a session.
     Open {
-        /// The member that opens the session for its own requests; none for a client's session.
+        /// The member that opens the session for the requests it proposes; `None` for a client's session.
         member: Option<NodeId>,
     },
-    /// Cancels the request of this session and number: unless it took place already, it never will.
+    /// Cancels the request with the same session and sequence number. If it has not been applied yet, it never will be.
     Cancel,
-    /// Merges writes that a member accepted while there was no quorum.
+    /// Merges offline writes that a member queued while it had no quorum.
     Merge {
-        /// Node id that the member had when it accepted the writes.
+        /// Node ID that the member had when it accepted the writes.
         member: NodeId,
         /// The writes, merged in this order.
         remembered: Vec<OfflineWrite>,
     },
-    /// Hands out the records of a server's log that nobody was handed before.
+    /// Claims the lines of a server's log that no caller has extracted yet.
     Extract {
         /// Name of the server.
         server: Arc<str>,
-        /// Digests of the lines in the caller's copy, 8 bytes each. The text of the lines does not enter the
-        /// replicated log.
+        /// Digests of the lines in the caller's copy of the log, 8 bytes each. The lines themselves never enter the
+        /// Raft log.
         digests: Value,
     },
-    /// Carries out several operations at once.
+    /// Executes a transaction of the native API.
     Transact(Transaction),
-    /// Stores a value that expires.
+    /// Stores a value with a TTL or a lease.
     SetFor {
         /// The key to write.
         key: Arc<str>,
         /// The new value.
         value: Value,
-        /// How long the value stays.
+        /// The key's TTL or lease.
         lifetime: Lifetime,
     },
-    /// As [`Change::Swap`], with a new value that expires.
+    /// Like [`Change::Swap`], but the new value has a TTL or a lease.
     SwapFor {
         /// The key to compare and write.
         key: Arc<str>,
         /// The expected value; an empty one also stands for an absent key.
         old: Value,
-        /// The value to store if the expected one is there.
+        /// The value to store if the comparison succeeds.
         new: Value,
-        /// How long the value stays.
+        /// The key's TTL or lease.
         lifetime: Lifetime,
     },
     /// Grants a lease.
     Grant {
-        /// How long the lease lasts unless it is renewed, in milliseconds.
+        /// The lease's TTL in milliseconds.
         ttl_ms: u64,
     },
-    /// Renews a lease for its whole TTL.
+    /// Renews a lease for its full TTL.
     KeepAlive {
-        /// Id of the lease.
+        /// ID of the lease.
         lease: u64,
     },
-    /// Ends a lease, and removes its keys.
+    /// Revokes a lease and deletes its keys.
     Revoke {
-        /// Id of the lease.
+        /// ID of the lease.
         lease: u64,
     },
-    /// Ends the keys and leases that are due. Every command does that first; this one does nothing else.
+    /// Expires the keys and leases that are due. Every command does that first; the leader proposes this one when there
+    /// is no other.
     Expire,
     /// Appends an entry to a journal.
     Append {
@@ -126,44 +127,44 @@ pub enum Change {
         /// The journal's name.
         journal: Arc<str>,
     },
-    /// A change that a caller with an access token asks for.
+    /// Wraps a change from a caller that authenticated with an access token.
     By {
-        /// Who asks, and who numbered the request.
+        /// The caller's identity.
         caller: Caller,
         /// The change; never another `By`.
         change: Box<Change>,
     },
-    /// As [`Change::Merge`], if at least one of the writes was requested with an access token.
+    /// Like [`Change::Merge`], used when at least one of the writes was requested with an access token.
     MergeFor {
-        /// Node id that the member had when it accepted the writes.
+        /// Node ID that the member had when it accepted the writes.
         member: NodeId,
         /// The writes with the owners of their requests, merged in this order.
         remembered: Vec<(Owner, OfflineWrite)>,
     },
-    /// At a cache: takes in what a member of the followed group told.
+    /// On an edge cache: applies an update from the upstream group.
     Mirror(Mirrored),
-    /// Keeps old revisions readable from now on: a client uses etcd's API. From then on, changes that are made together
-    /// share a revision.
+    /// Enables MVCC history, or changes its size limit. It is first proposed when a client uses etcd's API. From then
+    /// on, the writes of one transaction share a revision.
     KeepPast {
-        /// Bytes that the changes may count together for which the past is kept.
+        /// Size limit of the MVCC history in bytes.
         bytes_max: u64,
     },
-    /// Carries out a transaction of etcd's API.
+    /// Executes a transaction of etcd's API.
     Txn(Box<Txn>),
-    /// Grants a lease with an id that the client has chosen.
+    /// Grants a lease with an ID that the client chose.
     GrantAs {
-        /// The id.
+        /// ID of the new lease.
         lease: u64,
-        /// How long the lease lasts unless it is renewed, in milliseconds.
+        /// The lease's TTL in milliseconds.
         ttl_ms: u64,
     },
-    /// Forgets the revisions before this one.
+    /// Compacts the MVCC history.
     Compact {
         /// The oldest revision that stays readable.
         revision: u64,
     },
-    /// Carries out a change only if its caller may use the leases that it names; see `KvState::may_use_leases`. Members
-    /// read this from log format 3 on.
+    /// Applies a change only if its caller may use the leases that it names; see `KvState::may_use_leases`. Requires
+    /// log format 3 or later.
     Guarded {
         /// For a revocation, the key prefixes that the caller may write; otherwise empty.
         writable: Vec<Arc<str>>,
@@ -173,7 +174,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Ids of the leases that the change renews or attaches keys to.
+    /// IDs of the leases that the change renews or attaches keys to.
     #[must_use]
     pub fn leases(&self) -> Vec<u64> {
         match self {
@@ -191,7 +192,7 @@ impl Change {
         }
     }
 
-    /// The change that stores a value.
+    /// Builds a [`Change::Set`], or a [`Change::SetFor`] if the key expires.
     #[must_use]
     pub fn set(key: Arc<str>, value: Value, lifetime: Lifetime) -> Self {
         match lifetime {
@@ -200,7 +201,7 @@ impl Change {
         }
     }
 
-    /// The change that stores `new` only if the key has the value `old`.
+    /// Builds a [`Change::Swap`], or a [`Change::SwapFor`] if the key expires.
     #[must_use]
     pub fn swap(key: Arc<str>, old: Value, new: Value, lifetime: Lifetime) -> Self {
         match lifetime {
@@ -214,7 +215,8 @@ impl Change {
         }
     }
 
-    /// The change that merges these writes, which `member` accepted without a quorum.
+    /// Builds a [`Change::Merge`] for the offline writes of `member`, or a [`Change::MergeFor`] if any of them has an
+    /// owner.
     #[must_use]
     pub fn merge(member: NodeId, remembered: Vec<(Owner, OfflineWrite)>) -> Self {
         if remembered.iter().any(|(owner, _)| *owner != Owner::NOBODY) {
@@ -225,111 +227,111 @@ impl Change {
     }
 }
 
-/// What became of one request.
+/// The result of one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The change was made.
+    /// The change was applied.
     Done {
         /// The store's revision after the change.
         revision: u64,
     },
-    /// Nothing was changed: the key has another value than expected, or what was to be removed is absent.
+    /// Nothing changed: a swap found a different value, or the key or journal to delete does not exist.
     Differs {
-        /// The present value; none for an absent key.
+        /// The current value; `None` if the key does not exist.
         value: Option<Value>,
         /// The store's revision at which the value was written; 0 for an absent key.
         revision: u64,
     },
     /// The session was opened.
     Opened {
-        /// Id of the new session.
+        /// ID of the new session.
         session: u64,
     },
-    /// The request did not take place and never will.
+    /// The request was not applied and never will be.
     Cancelled,
-    /// The session does not exist, or not for this owner. The request was not carried out now; an earlier
-    /// copy may have been.
+    /// The session does not exist, or belongs to another owner. This attempt was not applied, but an earlier one may
+    /// have been.
     NoSession,
-    /// The request was answered long ago, and its outcome is not kept any more.
+    /// The session no longer has the outcome of this request.
     Forgotten,
-    /// The remembered writes were merged; those that lost a conflict were not stored.
+    /// The offline writes were merged. Writes that lost a conflict were dropped.
     Merged {
-        /// How many were stored.
+        /// Number of writes that were stored.
         stored: u64,
-        /// Numbers of the writes that lost a conflict.
+        /// Sequence numbers of the writes that lost a conflict.
         dropped: Vec<u64>,
     },
-    /// The new records of a server's log were handed out to the caller.
+    /// The caller has claimed the new lines of a server's log.
     Extracted {
-        /// How many lines at the start of the caller's copy were handed out before.
+        /// Number of lines at the start of the caller's copy that had already been extracted.
         start: u64,
-        /// Whether the copy does not continue what was handed out before.
+        /// Whether lines may be missing, because the copy does not continue any log that was extracted before.
         gap: bool,
-        /// How many records of the server were ever handed out, these included.
+        /// Total number of lines ever extracted for this server, including these.
         total: u64,
     },
-    /// Nothing was done: a bounded collection is full.
+    /// Nothing changed: the limit on leases, journals or server logs is reached.
     Full,
-    /// The transaction was carried out.
+    /// A transaction of the native API was executed.
     Transacted {
         /// Whether all comparisons held.
         holds: bool,
-        /// What its operations did, in their order.
+        /// The result of each step of the executed branch, in order.
         made: Vec<StepResult>,
         /// The store's revision after the transaction.
         revision: u64,
     },
-    /// The lease was granted, or kept alive.
+    /// The lease was granted or renewed.
     Leased {
-        /// Id of the lease.
+        /// ID of the lease.
         lease: u64,
-        /// How long it lasts from now on, in milliseconds.
+        /// The lease's TTL in milliseconds, counted from now.
         ttl_ms: u64,
     },
-    /// Nothing was done: there is no such lease (any more).
+    /// Nothing changed: the lease does not exist or has expired.
     NoLease,
     /// The entry was appended.
     Appended {
-        /// Number of the entry in its journal, from 1.
+        /// Number of the entry in its journal, starting at 1.
         index: u64,
     },
-    /// The transaction of etcd's API was carried out.
+    /// A transaction of etcd's API was executed.
     Txn {
-        /// What it did.
+        /// The results of its steps.
         done: TxnDone,
-        /// The store's revision after it.
+        /// The store's revision after the transaction.
         revision: u64,
     },
-    /// Nothing was done, for this reason.
+    /// The request was rejected, and nothing changed.
     Declined(Declined),
-    /// The request read more than a session keeps. The member that waits for it takes the outcome from its own state machine.
-    /// Never stored, and sent only to members that say that they understand it.
+    /// The request read more than a session can keep. The member whose client is waiting takes the full outcome from
+    /// its own state machine. This variant is never stored, and is sent only to members that advertise support for it.
     Withheld {
-        /// Index of the log entry that gave the outcome.
+        /// Index of the log entry that produced the outcome.
         index: u64,
-        /// The outcome for a member that could not gather it: without the large values, [`Outcome::Forgotten`], or
-        /// [`Outcome::Cancelled`] if nothing was changed.
+        /// The outcome to use on a member that did not collect the full one: the outcome without its large values,
+        /// [`Outcome::Forgotten`], or [`Outcome::Cancelled`] if nothing changed.
         fallback: Box<Outcome>,
     },
 }
 
-/// Why nothing was done.
+/// Why the store rejected a request. A stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Declined {
-    /// There is no such lease.
-    #[error("there is no such lease")]
+    /// The lease does not exist.
+    #[error("the lease does not exist")]
     NoLease,
-    /// A key was to keep its value or lease, and is not there.
-    #[error("there is no such key")]
+    /// A put was to keep the key's value or lease, but the key does not exist.
+    #[error("the key does not exist")]
     NoKey,
-    /// The revision is not kept any more.
-    #[error("this revision is compacted")]
+    /// The revision has been compacted.
+    #[error("the revision has been compacted")]
     Compacted,
-    /// There is no such revision yet.
-    #[error("there is no such revision yet")]
+    /// The revision is in the future.
+    #[error("the revision is in the future")]
     Future,
-    /// There is a lease of this id already.
-    #[error("there is such a lease already")]
+    /// A lease with this ID already exists.
+    #[error("a lease with this ID already exists")]
     LeaseExists,
     /// The caller may not use a lease. Only a guarded change has this outcome.
     #[error("the lease was granted to another token, or has keys that this token may not remove")]

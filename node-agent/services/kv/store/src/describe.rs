@@ -1,4 +1,4 @@
-//! Commands in words, for people who look at the log or read a refusal. Values stay out of them.
+//! Human-readable descriptions of commands, for log listings and error messages. They never include values.
 
 use replication::Words;
 
@@ -13,7 +13,8 @@ pub(crate) fn command(command: &Command) -> Words {
 }
 
 impl Change {
-    /// Which limit the change has reached if its outcome is `Full`, and what the client can do.
+    /// The error message for [`Outcome::Full`](crate::Outcome::Full): which limit the change reached, and what the
+    /// client can do.
     #[must_use]
     pub fn limit_reached(&self) -> String {
         let (count, things, advice) = match self {
@@ -26,34 +27,37 @@ impl Change {
                 (LEASES_MAX, "leases", "revoke one, or let keys share a lease")
             }
             Self::Extract { .. } => (SERVERS_MAX, "server logs", "use the name of a known server"),
-            // A client reused the number of a request that had reached a limit.
-            _ => return "the request of this number reached a limit: nothing was done".to_owned(),
+            // The client reused the ID of a different request, which had reached a limit.
+            _ => {
+                return "the earlier request with this ID reached a limit of the store: nothing was changed"
+                    .to_owned();
+            }
         };
         format!("the store has reached its limit of {count} {things}: {advice}")
     }
 }
 
-/// What a change does, and the name of the key, journal or server that it does it to.
+/// The name of the operation, and the key, journal or server that it affects.
 fn change(change: &Change) -> (&'static str, Option<&str>) {
     match change {
         Change::Set { key, .. } => ("put", Some(key)),
-        Change::SetFor { key, .. } => ("put for a time", Some(key)),
+        Change::SetFor { key, .. } => ("put with a TTL or lease", Some(key)),
         Change::Delete { key } => ("delete", Some(key)),
         Change::Swap { key, .. } | Change::SwapFor { key, .. } => ("swap", Some(key)),
         Change::Open { .. } => ("open a session", None),
         Change::Cancel => ("cancel a request", None),
-        Change::Merge { .. } | Change::MergeFor { .. } => ("merge remembered writes", None),
-        Change::Extract { server, .. } => ("hand out new records", Some(server)),
+        Change::Merge { .. } | Change::MergeFor { .. } => ("merge offline writes", None),
+        Change::Extract { server, .. } => ("extract log lines", Some(server)),
         Change::Transact(_) | Change::Txn(_) => ("transaction", None),
-        Change::KeepPast { .. } => ("keep old revisions", None),
-        Change::Compact { .. } => ("forget old revisions", None),
+        Change::KeepPast { .. } => ("enable MVCC history", None),
+        Change::Compact { .. } => ("compact", None),
         Change::Grant { .. } | Change::GrantAs { .. } => ("grant a lease", None),
         Change::KeepAlive { .. } => ("renew a lease", None),
-        Change::Revoke { .. } => ("end a lease", None),
-        Change::Expire => ("remove what has expired", None),
+        Change::Revoke { .. } => ("revoke a lease", None),
+        Change::Expire => ("expire keys and leases", None),
         Change::Append { journal, .. } => ("append to a journal", Some(journal)),
         Change::RemoveJournal { journal } => ("remove a journal", Some(journal)),
-        Change::Mirror(_) => ("copy from the group", None),
+        Change::Mirror(_) => ("mirror the upstream group", None),
         Change::By { change: inner, .. } | Change::Guarded { change: inner, .. } => self::change(inner),
     }
 }

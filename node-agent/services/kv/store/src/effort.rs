@@ -1,18 +1,18 @@
-//! Tells the commands whose work grows with the store from those that touch only the keys that they name. Pure.
+//! Predicts whether a command's cost grows with the size of the store, or only with the keys that it names.
 
 use replication::LogTime;
 
 use crate::etcd::{End, Step, Txn};
 use crate::{Change, Command, KvState};
 
-/// A store with fewer keys and events than this can drop all of them in some milliseconds.
+/// A store with fewer keys and events than this can delete all of them within milliseconds.
 const SMALL_STORE: usize = 10_000;
 
 impl KvState {
-    /// Whether applying the command may go through a good part of a large store.
+    /// Whether applying the command may touch a large part of a large store.
     pub(crate) fn is_expensive(&self, at: LogTime, Command::Batch(requests): &Command) -> bool {
         let is_large = self.keyspace.len() + self.history.events().len() >= SMALL_STORE;
-        // Any command ends what is due, and a lease may have any number of keys.
+        // Every command first expires what is due, and a lease may have any number of keys.
         let expires_keys = self.first_due().is_some_and(|due| due <= at.unix_ms);
         is_large && (expires_keys || requests.iter().any(|request| is_wide(&request.change)))
     }

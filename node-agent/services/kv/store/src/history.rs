@@ -1,7 +1,9 @@
-//! The last changes of the store, for those who watch it: none missing between the oldest and the newest. Changes that are
-//! made together share a revision. Only a cache has no events for some revisions: those of changes that it was not told.
+//! The history: the most recent events, without gaps, for watches and for reads at older revisions.
 //!
-//! Once a client has used etcd's API, each event also tells what it replaced. So old revisions can be read.
+//! At first it serves only watches. When a client first uses etcd's API, MVCC history is enabled: each event then also
+//! records the version that it replaced, and the writes of one transaction share a revision.
+//!
+//! An edge cache has events only for the keys that it mirrors, so its history may skip revisions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,51 +12,51 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Declined, Key, KvState, Outcome, Pair, Range, Record, Span, Value};
 
-/// How many events are kept for watchers alone.
+/// Maximum number of events while MVCC history is disabled.
 const EVENTS_MAX: usize = 16_384;
-/// Bytes of keys and values that these may have together.
+/// Maximum total size of the events' keys and values while MVCC history is disabled.
 const BYTES_MAX: u64 = 8 << 20;
-/// Bytes that an event counts besides keys and values once the past can be read.
+/// Overhead of an event's [`Trace`] in bytes, counted against the history's size limit.
 const TRACE_COST: u64 = 200;
 
-/// One change of one key.
+/// A put or delete of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The store's revision after the change.
     pub revision: u64,
     /// The key that changed.
     pub key: Key,
-    /// The new value; none when the key was removed.
+    /// The new value; `None` if the key was deleted.
     pub value: Option<Value>,
-    /// What etcd's API tells of the change; none for changes that were made before a client used it. Members do not send
-    /// it to caches, and snapshots hold it in a part of its own.
+    /// `None` if the event predates MVCC history. Edge caches do not receive it, and snapshots store it in a separate
+    /// section.
     #[serde(skip)]
     pub trace: Option<Arc<Trace>>,
 }
 
-/// What etcd's API tells of a change besides the new value.
+/// The MVCC metadata of an [`Event`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trace {
-    /// The revision at which the key was made; 0 when it was removed.
+    /// The revision at which the key was created; 0 for a delete.
     pub created: u64,
-    /// How often the key was written since; 0 when it was removed.
+    /// Number of writes since the key was created; 0 for a delete.
     pub version: u64,
-    /// Id of the lease with which the key ends; 0 for none.
+    /// ID of the lease that the key is attached to; 0 for none.
     pub lease: u64,
-    /// What the key held before; none if it was absent.
+    /// The version that the event replaced; `None` if the key did not exist.
     pub before: Option<Record>,
 }
 
-/// The requested events or journal entries are not kept any more.
+/// The requested events or journal entries have been compacted or evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compacted {
-    /// The oldest revision or entry number that is kept; if nothing is kept, the next one.
+    /// The oldest revision or entry number that is still available; the next one if none is.
     pub oldest: u64,
 }
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// Events up to this revision are not kept any more.
+    /// Events up to and including this revision have been dropped.
     compacted: u64,
     events: VecDeque<Event>,
     #[serde(skip)]
@@ -63,19 +65,19 @@ pub(crate) struct History {
     mvcc: Option<MvccWindow>,
 }
 
-/// How far the past can be read. A stored format.
+/// The bounds of the MVCC history. A stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MvccWindow {
-    /// Bytes that the events may count together.
+    /// Size limit of the history in bytes.
     pub(crate) bytes_max: u64,
-    /// Changes up to this revision have no trace.
+    /// The revision at which MVCC history was enabled. Events up to and including it have no [`Trace`].
     pub(crate) since: u64,
-    /// A client has declared that it does not need revisions before this one; 0 if none has.
+    /// The revision of the last explicit compaction; 0 if there was none.
     pub(crate) compacted: u64,
 }
 
 impl History {
-    /// An empty history that goes on with the revision after this one.
+    /// An empty history whose first event will come after `revision`.
     pub(crate) fn after(revision: u64) -> Self {
         Self {
             compacted: revision,
@@ -83,7 +85,7 @@ impl History {
         }
     }
 
-    /// Forgets all events, as if the store had begun with this revision.
+    /// Drops all events and restarts the history after `revision`. MVCC history stays enabled if it was.
     pub(crate) fn restart_after(&mut self, revision: u64) {
         let mvcc = self.mvcc.take().map(|mvcc| MvccWindow {
             since: revision,
@@ -106,37 +108,36 @@ impl History {
         self.events.is_empty()
     }
 
-    /// Bytes that the events count together.
+    /// Size of the events in bytes, as counted against the limit.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether events need a [`Trace`].
+    /// Whether MVCC history is enabled, so that each new event needs a [`Trace`].
     pub(crate) const fn is_mvcc(&self) -> bool {
         self.mvcc.is_some()
     }
 
-    /// How far the past can be read; none before a client has used etcd's API.
+    /// `None` until MVCC history is enabled.
     pub(crate) const fn mvcc(&self) -> Option<&MvccWindow> {
         self.mvcc.as_ref()
     }
 
-    /// Sets what [`History::mvcc`] returns, from a snapshot.
+    /// Restores the bounds of the MVCC history from a snapshot.
     pub(crate) fn set_mvcc(&mut self, mvcc: MvccWindow) {
         self.mvcc = Some(mvcc);
     }
 
-    /// The events, for the part of a snapshot that has their traces.
     pub(crate) const fn events(&self) -> &VecDeque<Event> {
         &self.events
     }
 
-    /// The events, to add their traces from a snapshot.
+    /// Lets the snapshot reader attach the traces to the events.
     pub(crate) const fn events_mut(&mut self) -> &mut VecDeque<Event> {
         &mut self.events
     }
 
-    /// Keeps the past from now on, `revision` included, in so many bytes.
+    /// Enables MVCC history from `revision` on. If it is already enabled, only the size limit changes.
     pub(crate) fn enable_mvcc(&mut self, revision: u64, bytes_max: u64) {
         match &mut self.mvcc {
             Some(mvcc) => mvcc.bytes_max = bytes_max,
@@ -159,13 +160,13 @@ impl History {
         }
     }
 
-    /// The oldest revision whose changes can be told with all that etcd's API tells.
+    /// The oldest revision from which every event is available with its [`Trace`].
     pub(crate) fn watchable_from(&self) -> u64 {
         let since = self.mvcc.as_ref().map_or(u64::MAX, |mvcc| mvcc.since);
         since.max(self.compacted).saturating_add(1)
     }
 
-    /// Forgets the events before a revision. Returns whether that revision could be read so far.
+    /// Drops the events before `revision`. Returns `false` if it is already compacted or MVCC history is disabled.
     pub(crate) fn compact(&mut self, revision: u64) -> bool {
         let from = self.readable_from();
         let Some(mvcc) = &mut self.mvcc else {
@@ -178,13 +179,13 @@ impl History {
         while self.events.front().is_some_and(|event| event.revision < revision) {
             self.drop_oldest();
         }
-        // Places for hundreds of thousands of events take tens of megabytes.
+        // The unused capacity for hundreds of thousands of events would take tens of megabytes.
         self.events.shrink_to(2 * self.events.len());
         self.compacted = self.compacted.max(revision.saturating_sub(1));
         true
     }
 
-    /// Appends an event of the last revision, or of a later one. The oldest events make room for it.
+    /// Appends an event, and evicts the oldest ones beyond the limits. Revisions must not decrease.
     pub(crate) fn push(&mut self, event: Event) {
         self.bytes += event.cost();
         self.events.push_back(event);
@@ -209,7 +210,7 @@ impl History {
         }
     }
 
-    /// The events from `revision` on; none if it lies in the future.
+    /// The events from `revision` on. The iterator is empty if `revision` is in the future.
     pub(crate) fn since(&self, revision: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {
         if revision <= self.compacted {
             return Err(Compacted {
@@ -238,7 +239,7 @@ impl History {
 }
 
 impl Event {
-    /// Size of the key and the value together.
+    /// Size of the key and the value in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, |value| value.as_ref().len())

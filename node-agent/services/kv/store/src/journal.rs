@@ -1,4 +1,4 @@
-//! Journals: named logs to which entries are only appended. The oldest make room for new ones.
+//! Journals: named, append-only logs of bounded size. New entries evict the oldest ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Compacted, KvState, Outcome, Value};
 
-/// Journals that exist at a time; a further one is refused.
+/// Maximum number of journals.
 pub(crate) const JOURNALS_MAX: usize = 1024;
-/// Entries that a journal keeps.
+/// Maximum number of entries in a journal.
 const ENTRIES_MAX: usize = 10_000;
-/// Bytes of entries that a journal keeps.
+/// Maximum total size of a journal's entries.
 const BYTES_MAX: usize = 4 << 20;
 /// Revisions from here on mean that the group was restored from a backup. Its revisions continue from the time of the
 /// restore in microseconds since the Unix epoch, which passed this value in 2005.
@@ -21,14 +21,14 @@ const RESTORED_REVISION_MIN: u64 = 1 << 50;
 /// An entry of a journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// When it was appended, by the log's time, in milliseconds since the Unix epoch.
+    /// Time of the Raft log entry that appended it, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
     /// Content of the entry.
     pub value: Value,
 }
 
-/// Where restores made a journal skip numbers: the number of a kept entry, and that of the entry after it. There is at
-/// most one gap for each entry.
+/// Jumps in a journal's numbering, caused by restores from backups. Maps the number of a retained entry to the number
+/// of the next entry, so there is at most one gap per entry.
 pub(crate) type Gaps = BTreeMap<u64, u64>;
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
@@ -42,10 +42,10 @@ pub(crate) struct Journals {
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 struct Journal {
-    /// The number before that of the first entry that is kept.
+    /// The number of the oldest retained entry, minus one.
     dropped: u64,
     entries: VecDeque<Entry>,
-    /// Snapshots hold these in a part of their own.
+    /// Snapshots store the gaps in a separate section.
     #[serde(skip)]
     gaps: Gaps,
     #[serde(skip)]
@@ -67,7 +67,7 @@ impl Journals {
         self.journals.is_empty()
     }
 
-    /// Size of all entries together.
+    /// Total size of all entries in bytes.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -108,7 +108,7 @@ impl Journals {
         }
     }
 
-    /// Appends an entry; those of a new journal are numbered from `start` + 1.
+    /// Appends an entry. If this creates the journal, its numbering starts at `start` + 1.
     pub(crate) fn append(&mut self, name: Arc<str>, entry: Entry, start: u64) -> Outcome {
         if self.journals.len() >= JOURNALS_MAX && !self.journals.contains_key(&name) {
             return Outcome::Full;
@@ -137,7 +137,7 @@ impl Journals {
         true
     }
 
-    /// The entries of a journal from a number on, with their numbers; none when there is no such journal.
+    /// See [`KvState::journal`].
     pub(crate) fn read(
         &self,
         name: &str,
@@ -176,7 +176,7 @@ impl Journal {
             .map_or(self.dropped, |index| self.number_at(index))
     }
 
-    /// The number of the entry at this place of `entries`.
+    /// The number of the entry at `index` in `entries`.
     fn number_at(&self, index: usize) -> u64 {
         let skip = |number, (&before, &after): (&u64, &u64)| match number > before {
             true => number + (after - before - 1),
@@ -322,7 +322,7 @@ mod tests {
             assert_eq!(numbers(&journals, Some(from)), Ok(expected), "from {from}");
         }
         assert_eq!(journals.tail(1)[0].1, 201);
-        // The first two entries make room, and take their gap with them.
+        // The first two entries are evicted, and their gap with them.
         for _ in 0..ENTRIES_MAX - 3 {
             append(&mut journals, "j", "x");
         }

@@ -1,4 +1,4 @@
-//! The name of a key: any bytes, in their order.
+//! Keys: arbitrary bytes, ordered lexicographically.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-/// A key. HTTP names keys in text, etcd's API in bytes. As a stored format it is the same as a string of the same bytes.
+/// A key. The native API uses UTF-8 keys, etcd's API arbitrary bytes. It serializes like a string of the same bytes.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<[u8]>);
 
 impl Key {
-    /// The key as text; none if it is no UTF-8.
+    /// The key as text; `None` if it is not valid UTF-8.
     #[must_use]
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
@@ -52,14 +52,14 @@ impl From<&str> for Key {
     }
 }
 
-/// Shares the text.
+/// Shares the allocation instead of copying it.
 impl From<Arc<str>> for Key {
     fn from(text: Arc<str>) -> Self {
         Self(text.into())
     }
 }
 
-/// For people: what is no UTF-8 is replaced.
+/// Lossy: invalid UTF-8 is replaced.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&String::from_utf8_lossy(&self.0))
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_stored_as_the_text_that_it_was_before() {
+    fn a_key_serializes_like_a_string() {
         let text: Arc<str> = "größe".into();
         let bytes = postcard::to_allocvec(&text).unwrap();
         assert_eq!(postcard::to_allocvec(&Key::from(text.clone())).unwrap(), bytes);

@@ -1,7 +1,8 @@
-//! What a change reads, and which member gathers it.
+//! Outcomes that contain more stored data than a session can keep.
 //!
-//! Every member gathers as much as a session keeps for a retry, since that is replicated state. Only the member whose client
-//! waits gathers more, and gets it through its [`OutcomeSink`]. The audience never influences the state.
+//! Every member collects as much of a request's reads as a session keeps for retries, because sessions are replicated
+//! state. Only the member whose client is waiting collects more, and receives it through its [`OutcomeSink`]. The sink
+//! never influences the replicated state.
 
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
@@ -16,23 +17,24 @@ use crate::{Change, KvState, Outcome, Owner, Request, Step, StepResult, native};
 /// Identifies a request in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId {
-    /// Id of the session.
+    /// ID of the session.
     pub session: u64,
-    /// The request's number in its session.
+    /// The request's sequence number in its session.
     pub seq: u64,
-    /// The token that made the request.
+    /// The identity of the token that sent the request.
     pub owner: Owner,
 }
 
-/// The requests whose large outcomes this member waits for. Called while the state is locked, so it must not block.
+/// Receives the large outcomes that this member's clients wait for. It is called while the state is locked, so it must
+/// not block.
 pub trait OutcomeSink: Debug + Send + Sync {
-    /// How many bytes of keys and values this member takes for a request; 0 if it does not wait for the request.
+    /// How many bytes of keys and values to collect for a request; 0 if no client of this member waits for it.
     fn bytes_wanted(&self, request: RequestId) -> usize;
-    /// Takes the whole outcome that the log entry at `index` gave a request.
+    /// Receives the full outcome of a request from the log entry at `index`.
     fn deliver(&self, request: RequestId, index: u64, outcome: &Outcome);
 }
 
-/// The part of the state that differs between members. Snapshots do not hold it.
+/// The only part of the state that differs between members. It is not included in snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct LargeReads {
     sink: OnceLock<Arc<dyn OutcomeSink>>,
@@ -41,13 +43,13 @@ pub(crate) struct LargeReads {
 }
 
 impl KvState {
-    /// Sets the audience, unless the state has one. A state that was read from a snapshot has none.
+    /// Installs the sink, unless the state already has one. A state that was read from a snapshot has none.
     pub fn attach<A: OutcomeSink + 'static>(&self, sink: &Arc<A>) {
         self.large_reads.sink.get_or_init(|| sink.clone());
     }
 
-    /// Carries a request out. An outcome that is larger than a session keeps goes to the audience, and
-    /// [`Outcome::Withheld`] takes its place.
+    /// Runs `apply` for the request `id`. If the outcome is too large for a session, the sink receives it, and the
+    /// result is [`Outcome::Withheld`] instead.
     pub(crate) fn with_large_reads(
         &mut self,
         at: LogTime,
@@ -67,7 +69,7 @@ impl KvState {
         outcome.withheld(at.index)
     }
 
-    /// How much the transaction that is being applied may gather.
+    /// The read budget of the transaction that is being applied.
     pub(crate) fn read_budget(&self) -> ReadBudget {
         let bytes = self.large_reads.bytes_wanted.max(VALUE_BYTES_KEPT_MAX);
         ReadBudget::new(bytes, self.pairs_max())
@@ -75,7 +77,7 @@ impl KvState {
 }
 
 impl Request {
-    /// The session, number and owner of the request.
+    /// The request's session, sequence number and owner.
     #[must_use]
     pub fn id(&self) -> RequestId {
         RequestId {
@@ -135,7 +137,8 @@ impl Outcome {
         }
     }
 
-    /// What stands for the outcome, which is too large for a session, in the log entry at `index`.
+    /// The [`Outcome::Withheld`] that replaces this outcome, which is too large for a session. `index` is its log
+    /// entry.
     pub(crate) fn withheld(&self, index: u64) -> Self {
         let fallback = match self {
             Self::Transacted {

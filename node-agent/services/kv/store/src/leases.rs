@@ -1,7 +1,7 @@
-//! What expires: keys with a lifetime of their own, and leases with the keys that are attached to them.
+//! Expiry: keys with their own TTL, and leases with their attached keys.
 //!
-//! Time is that of the replicated log. What is due ends before the next command is carried out, whatever that
-//! is. When there is no other command, the leader orders `Change::Expire`.
+//! Time comes from the Raft log. Everything that is due expires before the next command is applied. If there is no
+//! other command, the leader proposes `Change::Expire`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Key, KvState, Outcome, Owner};
 
-/// Leases that exist at a time; a further one is refused.
+/// Maximum number of leases.
 pub(crate) const LEASES_MAX: usize = 65_536;
 
 /// All leases, and all keys that expire.
@@ -20,10 +20,10 @@ pub(crate) struct Leases {
     last: u64,
     open: BTreeMap<u64, Lease>,
     keys: BTreeMap<Key, KeyExpiry>,
-    /// Lease id and owner, for leases of callers with a token. Snapshots hold them in a part of their own.
+    /// Owners by lease ID, for leases granted to a token. Snapshots store them in a separate section.
     #[serde(skip)]
     owners: BTreeMap<u64, Owner>,
-    /// The end of each lease and key, in milliseconds since the Unix epoch, the earliest first.
+    /// Index of leases and keys by expiry time, in milliseconds since the Unix epoch.
     #[serde(skip)]
     due: BTreeSet<(u64, Expiring)>,
 }
@@ -37,9 +37,9 @@ struct Lease {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum KeyExpiry {
-    /// Ends at this time, in milliseconds since the Unix epoch.
+    /// The key expires at this time, in milliseconds since the Unix epoch.
     At(u64),
-    /// Ends with the lease of this id.
+    /// The key expires with the lease of this ID.
     Lease(u64),
 }
 
@@ -68,7 +68,7 @@ impl Leases {
         self.due = leases.chain(keys).collect();
     }
 
-    /// Makes the ids of all later leases greater than `number`.
+    /// Makes the IDs of all later leases greater than `number`.
     pub(crate) fn count_from(&mut self, number: u64) {
         self.last = self.last.max(number);
     }
@@ -81,23 +81,23 @@ impl Leases {
         self.open.keys().copied()
     }
 
-    /// When the first lease ends, in milliseconds since the Unix epoch.
+    /// When the next lease expires, in milliseconds since the Unix epoch.
     pub(crate) fn first_end(&self) -> Option<u64> {
         self.open.values().map(|lease| lease.ends_ms).min()
     }
 
-    /// The owner of a lease; none when there is no such lease.
+    /// The owner of a lease; `None` if the lease does not exist.
     pub(crate) fn owner(&self, id: u64) -> Option<Owner> {
         self.has(id)
             .then(|| self.owners.get(&id).copied().unwrap_or_default())
     }
 
-    /// Lease id and owner, for leases of callers with a token.
+    /// Owners by lease ID, for leases granted to a token.
     pub(crate) const fn owners(&self) -> &BTreeMap<u64, Owner> {
         &self.owners
     }
 
-    /// The inverse of [`Leases::owners`].
+    /// Restores the owners from a snapshot.
     pub(crate) fn set_owners(&mut self, owners: BTreeMap<u64, Owner>) {
         self.owners = owners;
     }
@@ -106,12 +106,12 @@ impl Leases {
         self.open.contains_key(&id)
     }
 
-    /// When the next key or lease ends, in milliseconds since the Unix epoch; none when nothing ends.
+    /// When the next key or lease expires, in milliseconds since the Unix epoch.
     pub(crate) fn first_due(&self) -> Option<u64> {
         self.due.first().map(|(ends_ms, _)| *ends_ms)
     }
 
-    /// When a key expires, in milliseconds since the Unix epoch; none if it does not.
+    /// When a key expires, in milliseconds since the Unix epoch; `None` if it never does.
     pub(crate) fn ends(&self, key: &[u8]) -> Option<u64> {
         match self.keys.get(key)? {
             KeyExpiry::At(ends_ms) => Some(*ends_ms),
@@ -119,7 +119,7 @@ impl Leases {
         }
     }
 
-    /// Id of the lease with which a key ends; 0 for none.
+    /// ID of the lease that a key is attached to; 0 for none.
     pub(crate) fn lease_of(&self, key: &[u8]) -> u64 {
         match self.keys.get(key) {
             Some(KeyExpiry::Lease(id)) => *id,
@@ -127,19 +127,19 @@ impl Leases {
         }
     }
 
-    /// A lease's TTL in milliseconds, its end in milliseconds since the Unix epoch, and its keys.
+    /// A lease's TTL in milliseconds, its expiry in milliseconds since the Unix epoch, and its keys.
     pub(crate) fn get(&self, id: u64) -> Option<(u64, u64, impl Iterator<Item = &Key>)> {
         let lease = self.open.get(&id)?;
         Some((lease.ttl_ms, lease.ends_ms, lease.keys.iter()))
     }
 
-    /// Grants a lease and returns its id; none when there are too many.
+    /// Grants a lease and returns its ID; `None` if [`LEASES_MAX`] is reached.
     pub(crate) fn grant(&mut self, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<u64> {
         if self.open.len() >= LEASES_MAX {
             return None;
         }
         self.last += 1;
-        // A client may have chosen this id.
+        // Skip IDs that clients have chosen.
         while self.has(self.last) {
             self.last += 1;
         }
@@ -147,7 +147,8 @@ impl Leases {
         Some(self.last)
     }
 
-    /// Grants a lease with this id. Returns `false` when there is one already, and none when there are too many.
+    /// Grants a lease with the given ID. Returns `Some(false)` if the ID is in use, and `None` if [`LEASES_MAX`] is
+    /// reached.
     pub(crate) fn grant_as(&mut self, id: u64, owner: Owner, ttl_ms: u64, now_ms: u64) -> Option<bool> {
         if self.has(id) {
             return Some(false);
@@ -172,8 +173,7 @@ impl Leases {
         }
     }
 
-    /// Renews a lease for its whole TTL. Returns the TTL in milliseconds, or none when there is no such
-    /// lease.
+    /// Renews a lease for its full TTL. Returns the TTL in milliseconds, or `None` if the lease does not exist.
     pub(crate) fn keep_alive(&mut self, id: u64, now_ms: u64) -> Option<u64> {
         let lease = self.open.get_mut(&id)?;
         self.due.remove(&(lease.ends_ms, Expiring::Lease(id)));
@@ -182,8 +182,8 @@ impl Leases {
         Some(lease.ttl_ms)
     }
 
-    /// Ends a lease. Returns the keys that end with it, or none when there is no such lease. The caller has to remove them.
-    /// Until then they name the lease, so that the history can tell it.
+    /// Removes a lease and returns its keys, or `None` if it does not exist. The caller must delete the keys. Until
+    /// then they still refer to the lease, so that their delete events can record its ID.
     pub(crate) fn revoke(&mut self, id: u64) -> Option<Vec<Key>> {
         let lease = self.open.remove(&id)?;
         self.due.remove(&(lease.ends_ms, Expiring::Lease(id)));
@@ -216,7 +216,7 @@ impl Leases {
         self.keys.insert(key.clone(), expiry);
     }
 
-    /// Ends a key's lifetime: it does not expire.
+    /// Removes a key's TTL or lease.
     pub(crate) fn unbind(&mut self, key: &[u8]) {
         let Some((key, expiry)) = self.keys.remove_entry(key) else {
             return;
@@ -233,7 +233,8 @@ impl Leases {
         }
     }
 
-    /// Ends what is due. Returns the keys that expired, the earliest first.
+    /// Removes the leases and TTLs that are due, and returns their keys in order of expiry. The caller must delete the
+    /// keys.
     pub(crate) fn take_expired(&mut self, now_ms: u64) -> Vec<Key> {
         let mut expired = Vec::new();
         while let Some((ends_ms, due)) = self.due.pop_first() {

@@ -1,9 +1,9 @@
-//! How much of each server's log was handed out already: every record goes to one caller.
+//! Exactly-once extraction of log lines: several callers read the same server's log, and each line goes to one of them.
 //!
-//! A caller sends its whole copy of a server's log as one digest for each line. The mark of the server finds
-//! the copy's place: a copy from the beginning by the hash of everything before the mark, one that lost its
-//! beginning by the last lines before the mark. An older copy, also one of a log that was rotated away since,
-//! holds nothing new.
+//! A caller sends its whole copy of the log as one digest per line. For each server, a *mark* records how far the log
+//! has been extracted. A copy that starts at the first line is aligned with the mark by the hash of all lines before
+//! the mark. A copy whose start was truncated is aligned by the last lines before the mark. A stale copy yields no new
+//! lines, even if its log has been rotated since.
 
 pub mod lines;
 
@@ -14,34 +14,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::{KvState, Outcome, Value};
 
-/// Servers whose logs are extracted; a log of a further one is refused.
+/// Maximum number of servers whose logs are tracked.
 pub(crate) const SERVERS_MAX: usize = 4096;
-/// Logs of one server that are remembered: the current one, and those that were rotated away last.
+/// Number of log files tracked per server: the current one and the most recently rotated ones.
 const GENERATIONS_MAX: usize = 4;
-/// How many first lines of a log are kept, to tell it from others.
+/// Number of leading lines kept to identify a log file.
 const HEAD_LINES_MAX: usize = 32;
-/// How many of the last lines before the mark are kept, to find the place of a copy that lost its beginning.
+/// Number of lines before the mark that are kept to align a copy whose start was truncated.
 const TAIL_LINES_MAX: usize = 256;
-/// A copy that ends within the last lines before the mark is taken for an older one if at least so many lines
-/// are equal; fewer where either is shorter.
+/// A copy that ends shortly before the mark counts as stale if at least this many lines match. Fewer suffice if the
+/// copy or the kept lines are shorter.
 const EVIDENCE_LINES: usize = 8;
 
-/// How much was handed out, by server.
+/// The extraction progress of each server.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Logs(BTreeMap<Arc<str>, Mark>);
+pub(crate) struct Logs(BTreeMap<Arc<str>, LogMark>);
 
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Mark {
-    /// Lines that were ever handed out, of all logs of the server.
+struct LogMark {
+    /// Total number of extracted lines, across all log files of the server.
     lines: u64,
-    /// The logs that are remembered, the newest last.
-    generations: Vec<Generation>,
+    /// The tracked log files, newest last.
+    generations: Vec<LogFile>,
 }
 
-/// One log of a server, from its beginning or from the first line that was seen, until it was rotated away.
+/// One log file of a server, from the first line that was seen until its rotation.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Generation {
-    /// How many lines were handed out: those before the mark.
+struct LogFile {
+    /// The mark: the number of lines extracted from this file.
     position: u64,
     /// Hash of all lines before the mark, in their order.
     chain: u64,
@@ -52,7 +52,7 @@ struct Generation {
 }
 
 impl Logs {
-    /// Hands out the new lines of a copy. `digests` has 8 bytes for each line, little-endian.
+    /// Claims the new lines of a copy. `digests` has 8 bytes for each line, little-endian.
     pub(crate) fn extract(&mut self, server: &Arc<str>, digests: &Value) -> Outcome {
         let (numbers, _) = digests.as_ref().as_chunks::<8>();
         let lines: Vec<u64> = numbers.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect();
@@ -66,7 +66,7 @@ impl Logs {
         self.0.entry(server.clone()).or_default().extract(&lines)
     }
 
-    /// How many servers have logs that callers extract records from.
+    /// Number of servers whose logs are tracked.
     pub(crate) fn servers(&self) -> usize {
         self.0.len()
     }
@@ -80,7 +80,7 @@ fn extracted(start: usize, gap: bool, total: u64) -> Outcome {
     }
 }
 
-impl Mark {
+impl LogMark {
     fn extract(&mut self, lines: &[u64]) -> Outcome {
         let newest_first = || self.generations.iter().enumerate().rev();
         let placed = newest_first()
@@ -95,7 +95,7 @@ impl Mark {
             }
             None => {
                 let gap = !self.generations.is_empty();
-                let mut log = Generation::default();
+                let mut log = LogFile::default();
                 log.take(lines);
                 if self.generations.len() == GENERATIONS_MAX {
                     self.generations.remove(0);
@@ -109,8 +109,8 @@ impl Mark {
     }
 }
 
-impl Generation {
-    /// Where the new lines of a copy from the beginning start; none when it is no such copy.
+impl LogFile {
+    /// For a copy that starts at the first line of this log file, the index of its first new line; otherwise `None`.
     fn continued_by(&self, lines: &[u64]) -> Option<usize> {
         let common = self.head.len().min(lines.len());
         if self.head[..common] != lines[..common] {
@@ -120,17 +120,16 @@ impl Generation {
         if let Some(before) = lines.get(..position) {
             return (chain(0, before) == self.chain).then_some(position);
         }
-        // The copy ends before the mark. Where it reaches into the last lines, it must agree with them.
+        // The copy ends before the mark. Where it overlaps `tail`, the lines must match.
         let first = position - self.tail.len();
         let seen = lines.get(first..).unwrap_or_default();
         (seen == &self.tail[..seen.len()]).then_some(lines.len())
     }
 
-    /// Where the new lines of a copy that lost its beginning start; none when it has too little in common
-    /// with the last lines before the mark.
+    /// For a copy whose start was truncated, the index of its first new line; `None` if it overlaps `tail` too little.
     fn overlapped_by(&self, lines: &[u64]) -> Option<usize> {
         let tail = &self.tail[..];
-        // The copy begins `skipped` lines after the beginning of the tail, or before it.
+        // The copy starts `skipped` lines after (`later`) or before (`earlier`) the start of the tail.
         let later = (0..tail.len()).map(|skipped| (&tail[skipped..], lines, 0));
         let earlier = (1..lines.len()).map(|skipped| (tail, &lines[skipped..], skipped));
         let mut best: Option<(usize, usize)> = None;
@@ -150,7 +149,7 @@ impl Generation {
         best.map(|(_, start)| start)
     }
 
-    /// Moves the mark behind further lines.
+    /// Advances the mark past newly extracted lines.
     fn take(&mut self, lines: &[u64]) {
         self.position += lines.len() as u64;
         self.chain = chain(self.chain, lines);
@@ -163,7 +162,7 @@ impl Generation {
     }
 }
 
-/// Goes on with the hash of a sequence of digests, which are hashes themselves: only their order is mixed in.
+/// Extends a running hash with more line digests. They are already hashes, so this only has to mix in their order.
 fn chain(from: u64, lines: &[u64]) -> u64 {
     lines.iter().fold(from, |hash, line| {
         let mixed = (hash ^ line).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -207,13 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn growing_log_is_handed_out_once() {
+    fn growing_log_is_extracted_once() {
         let mut logs = Logs::default();
         assert_eq!(extract(&mut logs, ""), new(""));
         assert_eq!(extract(&mut logs, "abc"), new("abc"));
         assert_eq!(extract(&mut logs, "abc"), new(""));
         assert_eq!(extract(&mut logs, "abcde"), new("de"));
-        // A caller whose copy is older.
+        // A caller with a stale copy.
         assert_eq!(extract(&mut logs, "abcd"), new(""));
         assert_eq!(extract(&mut logs, "a"), new(""));
         assert_eq!(extract(&mut logs, "abcdef"), new("f"));
@@ -237,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn log_that_loses_its_beginning_goes_on_where_it_was() {
+    fn truncated_log_continues_at_the_mark() {
         let mut logs = Logs::default();
         assert_eq!(extract(&mut logs, &letters(0, 500)), new(&letters(0, 500)));
         assert_eq!(
@@ -260,10 +259,10 @@ mod tests {
             new(&letters(530, 540)),
             "whole"
         );
-        // Older copies.
+        // Stale copies.
         assert_eq!(extract(&mut logs, &letters(400, 500)), new(""));
         assert_eq!(extract(&mut logs, &letters(200, 420)), new(""));
-        // A copy from the beginning that ends before the last lines.
+        // A copy that starts at the first line and ends before the tail.
         assert_eq!(extract(&mut logs, &letters(0, 100)), new(""));
         assert_eq!(
             extract(&mut logs, &letters(541, 550)),
@@ -273,17 +272,17 @@ mod tests {
     }
 
     #[test]
-    fn rotated_log_is_reported_and_the_old_one_is_not_handed_out_again() {
+    fn rotated_log_is_reported_and_the_old_one_is_not_extracted_again() {
         let mut logs = Logs::default();
         assert_eq!(extract(&mut logs, &letters(0, 40)), new(&letters(0, 40)));
         assert_eq!(extract(&mut logs, "xy"), after_a_gap("xy"));
         assert_eq!(extract(&mut logs, "xyz"), new("z"));
-        // Callers that read before the rotation: one with nothing new, one with the end that nobody had seen.
+        // Two callers read before the rotation: one has nothing new, the other has lines that were not extracted yet.
         assert_eq!(extract(&mut logs, &letters(0, 40)), new(""));
         assert_eq!(extract(&mut logs, &letters(0, 45)), new(&letters(40, 45)));
         assert_eq!(extract(&mut logs, &letters(0, 45)), new(""));
         assert_eq!(extract(&mut logs, "xyzw"), new("w"));
-        // Far too many rotations later it is forgotten.
+        // After enough rotations, the old log file is no longer tracked.
         for name in ["b", "c", "d", "e"] {
             assert_eq!(extract(&mut logs, name), after_a_gap(name));
         }

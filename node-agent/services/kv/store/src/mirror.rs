@@ -1,5 +1,6 @@
-//! What a cache's state holds of the group that it follows: copies of its items under their own revisions, and how far
-//! these copies reach. A key that they do not reach may exist: nobody is told that it does not.
+//! An edge cache's mirror of its upstream group: the items with their original revisions, and which keys are covered.
+//!
+//! A key outside the covered [`Extent`] may exist upstream, so the cache must never report it as absent.
 
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
@@ -7,67 +8,70 @@ use serde::{Deserialize, Serialize};
 use crate::history::History;
 use crate::{Event, Item, Key, KvState, Outcome};
 
-/// What a cache takes in at once. A stored format.
+/// One update of an edge cache's mirror. A stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirrored {
-    /// How far the copy reaches from now on.
+    /// The keys that the mirror covers after this update.
     pub extent: Extent,
-    /// The store's revision from now on: the copy shows all changes up to it.
+    /// The store's revision after this update. The mirror reflects all changes up to it.
     pub revision: u64,
-    /// What the group holds for these keys; in the order of their revisions, unless the cache walks through all keys.
+    /// The upstream state of these keys: in key order during a [`Walk`], otherwise in revision order.
     pub copies: Vec<(Key, Copied)>,
-    /// Which of the cache's remembered writes the copy shows now, if there are further ones.
+    /// Set if the upstream group has merged more of this cache's offline writes.
     pub merged: Option<Merged>,
 }
 
-/// How far a cache's copy of its group reaches. A stored format.
+/// The keys of the upstream group that an edge cache's mirror covers. A stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// UUID of the followed group.
+    /// UUID of the upstream group.
     pub group: u128,
-    /// How the keys begin that are held: in order, and none of them begins with another one.
+    /// The mirrored key prefixes, sorted. None of them is a prefix of another.
     pub prefixes: Vec<Key>,
-    /// From this key on nothing is held; none if there is no such border.
+    /// Exclusive upper bound of the mirrored keys; `None` if there is no bound.
     pub border: Option<Key>,
-    /// The walk through the keys of the group that is under way.
+    /// The full scan that is in progress, if any.
     pub walk: Option<Walk>,
 }
 
-/// A walk through the keys of a group, in their order. A stored format.
+/// Progress of a full scan of the upstream group, in key order, which fills or resynchronizes a mirror. A stored
+/// format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Walk {
-    /// The group's revision when the walk began; 0 before the first answer. Later changes are asked for afterwards.
+    /// The upstream revision at the start of the scan; 0 until the first response. Later changes are fetched after the
+    /// scan.
     pub begun: u64,
-    /// The keys before this one are done.
+    /// The key at which the scan continues.
     pub next: Key,
-    /// The copy had the keys before this one when the walk began; none if it had all.
+    /// The mirror's [`Extent::border`] at the start of the scan: it already had the keys before this one, or all if
+    /// `None`.
     pub known_to: Option<Key>,
 }
 
-/// What a group holds for a key. A stored format, and one between members: variants are only appended.
+/// The upstream state of one key. A stored and wire format: variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Copied {
-    /// This item.
+    /// The key has this item.
     Item(Item),
-    /// Nothing: the key was removed at this revision; 0 if it only leaves the copy.
+    /// The key was deleted at this revision. 0 means that it is only evicted from the mirror.
     Removed(u64),
-    /// The item that was written at this revision, which the cache has already. Only in answers.
+    /// The key still has the item of this revision, which the cache already holds. Sent in responses, never stored.
     Known(u64),
 }
 
-/// The writes of a cache that its group has merged. A stored format, and one between members.
+/// Which offline writes of an edge cache the upstream group has merged. A stored and wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merged {
-    /// The id under which the cache numbers its writes.
+    /// The node ID under which the cache numbers its writes.
     pub member: NodeId,
-    /// Number of the last one that was merged.
+    /// Sequence number of the last merged write.
     pub number: u64,
-    /// Numbers of those among them that lost a conflict.
+    /// Sequence numbers of the merged writes that lost a conflict.
     pub dropped: Vec<u64>,
 }
 
 impl Extent {
-    /// Whether the copy reaches a key.
+    /// Whether the mirror covers a key.
     #[must_use]
     pub fn holds(&self, key: impl AsRef<[u8]>) -> bool {
         let key = key.as_ref();
@@ -76,7 +80,7 @@ impl Extent {
             && self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// Whether the copy reaches all keys that begin so.
+    /// Whether the mirror covers all keys with the prefix `wanted`.
     #[must_use]
     pub fn holds_all(&self, wanted: impl AsRef<[u8]>) -> bool {
         let wanted = wanted.as_ref();
@@ -85,7 +89,7 @@ impl Extent {
             && self.prefixes.iter().any(|prefix| wanted.starts_with(prefix))
     }
 
-    /// Whether keys may leave the copy when `later` follows this one.
+    /// Whether changing to the extent `later` lowers the upper bound, and so may evict keys.
     fn shrinks_to(&self, later: &Self) -> bool {
         match (&self.border, &later.border) {
             (_, None) => false,
@@ -96,13 +100,13 @@ impl Extent {
 }
 
 impl KvState {
-    /// How far the copy reaches that a cache has of its group; none for members, and before the cache has heard of it.
+    /// The keys that this edge cache's mirror covers. `None` on members, and on a cache before its first update.
     #[must_use]
     pub fn extent(&self) -> Option<&Extent> {
         self.extent.as_ref()
     }
 
-    /// Takes in a part of the copy. A part that comes twice changes nothing more.
+    /// Applies an update from the upstream group. Applying it twice has no further effect.
     pub(crate) fn apply_mirrored(&mut self, update: Mirrored) -> Outcome {
         let Mirrored {
             extent,
@@ -128,7 +132,7 @@ impl KvState {
                 }
                 None => self.keyspace.remove(&key).is_some(),
             };
-            // A walk comes in the order of keys, and watchers are told changes in that of revisions.
+            // A full scan produces no events: it arrives in key order, but watchers need revision order.
             if is_change && !walks && at > before {
                 self.history.push(Event {
                     revision: at,
@@ -139,7 +143,7 @@ impl KvState {
             }
         }
         self.revision = revision;
-        // Whoever watches has missed what the walk brought, or will miss what is not held any more.
+        // Watchers have missed the changes from the scan, or would miss those of evicted keys. Make them read again.
         if shrinks || (walks && extent.walk.is_none() && revision != before) {
             self.history = History::after(revision);
         }

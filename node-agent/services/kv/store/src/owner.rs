@@ -1,6 +1,7 @@
-//! The owner of numbered requests and of leases. A session belongs to the token that opened it. For callers with another
-//! token it does not exist, so that nobody learns or is given a stranger's answer. A lease belongs to the token that
-//! it was granted to.
+//! Ownership of sessions and leases.
+//!
+//! A session belongs to the token that opened it. To callers with another token it appears not to exist, so no caller
+//! can read another's outcomes. A lease belongs to the token that it was granted to.
 
 use std::sync::Arc;
 
@@ -9,13 +10,13 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Change, Key, KvState};
 
-/// A digest of the name of a caller's token. The token itself may be renewed under its name: a repeated
-/// request then still counts as the same one. [`Owner::NOBODY`] where the store asks for no tokens.
+/// A caller's identity: a digest of its token's name. It survives a rotation of the token, so retries are still
+/// deduplicated. It is [`Owner::NOBODY`] if the store does not require tokens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner(u64);
 
 impl Owner {
-    /// The callers of a store that asks for no tokens, and the members themselves.
+    /// The identity of the members themselves, and of all callers if the store does not require tokens.
     pub const NOBODY: Self = Self(0);
 
     /// Marks the offline writes that an edge cache accepted without a token. No token has the empty name.
@@ -24,7 +25,7 @@ impl Owner {
         Self::of("")
     }
 
-    /// [`Owner::NOBODY`] for [`Owner::anonymous`], which never enters the log.
+    /// Maps [`Owner::anonymous`], which must not enter the log, to [`Owner::NOBODY`]. Other owners are unchanged.
     #[must_use]
     pub fn unmarked(self) -> Self {
         if self == Self::anonymous() {
@@ -34,7 +35,7 @@ impl Owner {
         }
     }
 
-    /// The owner that stands for all callers whose token has this name.
+    /// The identity of all callers whose token has this name.
     #[must_use]
     pub fn of(name: &str) -> Self {
         let digest = Sha256::digest(name.as_bytes());
@@ -46,13 +47,13 @@ impl Owner {
     }
 }
 
-/// Who asks for a change.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// The owner of the request.
     pub owner: Owner,
-    /// Whether the caller numbered the request. Otherwise the member that was asked numbered it, in its own
-    /// session.
+    /// Whether the caller supplied the request ID. Otherwise the member that received the request assigned one from its
+    /// own session.
     pub has_numbered: bool,
 }
 
@@ -69,7 +70,7 @@ impl Change {
         }
     }
 
-    /// Splits the change into its caller and what the caller asks for.
+    /// Unwraps a [`Change::By`]. Any other change gets the default caller.
     pub(crate) fn split_caller(self) -> (Caller, Self) {
         match self {
             Self::By { caller, change } => (caller, *change),
@@ -86,8 +87,8 @@ impl KvState {
         owner.is_some_and(|owner| owner != Owner::NOBODY && owner != caller)
     }
 
-    /// Whether a caller may use the leases that a change renews, attaches keys to or revokes. None may be another token's,
-    /// and each key of a revoked lease must have one of the prefixes in `writable`.
+    /// Whether a caller may use the leases that a change renews, attaches keys to or revokes. No lease may belong to
+    /// another token, and each key of a revoked lease must have one of the prefixes in `writable`.
     #[must_use]
     pub fn may_use_leases(&self, caller: Owner, writable: &[Arc<str>], change: &Change) -> bool {
         let Change::Revoke { lease } = change else {

@@ -1,25 +1,25 @@
-//! Bugs of the state that can be planted, to see that the simulation finds them. Compiled with
-//! `--cfg simulation` only.
+//! Deliberate bugs that the simulation can enable, to prove that its checkers find them. Compiled only with
+//! `--cfg simulation`.
 
 use replication::LogTime;
 use replication::simulation::{Bug, is_planted};
 
 use crate::{Change, Command, Key, KvState, OfflineWrite};
 
-/// Bugs of the state that can be planted.
+/// The name and description of each bug that can be planted in the store.
 pub const BUGS: &[Bug] = &[
-    ("no-deduplication", "A repeated request is carried out again."),
+    ("no-deduplication", "A retried request is applied again."),
     (
         "outbox-replayed-twice",
-        "Writes that a member remembered without a quorum are merged again when they arrive again.",
+        "Offline writes are merged again when they are resent.",
     ),
     (
         "lease-leaves-key",
-        "A lease that ends leaves one of its keys behind.",
+        "An expired lease leaves one of its keys behind.",
     ),
     (
         "marks-not-in-snapshot",
-        "Snapshots lack the marks of how much of each server's log was handed out.",
+        "Snapshots lack the extraction progress of server logs.",
     ),
     ("leases-not-in-snapshot", "Snapshots lack the leases."),
     ("journals-not-in-snapshot", "Snapshots lack the journals."),
@@ -37,7 +37,7 @@ pub const BUGS: &[Bug] = &[
 pub(crate) fn before(state: &mut KvState, at: LogTime, command: Command) -> Command {
     let Command::Batch(mut requests) = command;
     for request in &mut requests {
-        // A request without a session acts each time it is ordered.
+        // A request without a session is not deduplicated.
         if request.session != 0 && is_planted("no-deduplication") {
             request.session = 0;
         }
@@ -80,18 +80,18 @@ pub(crate) fn before_revision(state: &mut KvState) {
     }
 }
 
-/// Makes a remembered write one whose original request was never ordered.
+/// Detaches an offline write from its original request, so that the session cannot deduplicate it.
 fn forget_request(remembered: &mut OfflineWrite) {
     remembered.session = 0;
 }
 
-/// The first key of a lease that is over at this time.
+/// The first key of a lease, if the lease has expired at `at`.
 fn first_expired_key(state: &KvState, lease: u64, at: LogTime) -> Option<Key> {
     let (_, ends_ms, mut keys) = state.leases.get(lease)?;
     (ends_ms <= at.unix_ms).then(|| keys.next().cloned()).flatten()
 }
 
-/// Called with the state that was read from a snapshot; returns it as if the snapshot had lacked a part.
+/// Called with a state that was read from a snapshot. Clears the section that a planted bug omits.
 pub(crate) fn restored(mut state: KvState) -> KvState {
     if is_planted("marks-not-in-snapshot") {
         state.logs = Default::default();

@@ -1,8 +1,8 @@
-//! Which requests were carried out already: a request carries a session and a number, and acts once.
+//! Request deduplication. A request carries a session ID and a sequence number, and is applied at most once. A retry
+//! gets the recorded outcome.
 //!
-//! A client's session belongs to its owner: to others it does not exist. A member's session carries the
-//! requests of all its callers. Answers are kept by owner there, so that nobody gets the answer of somebody
-//! else.
+//! A client session belongs to its owner; to other callers it appears not to exist. A member session carries the
+//! requests of all callers of that member. Its outcomes are keyed by owner, so no caller gets another's outcome.
 
 mod stored;
 
@@ -13,20 +13,19 @@ use replication::NodeId;
 use crate::{Caller, KvState, Outcome, Owner, native};
 pub(crate) use stored::{OwnedSessions, StoredSessions};
 
-/// Sessions of clients that exist at a time. At the limit, a new one replaces the one that was unused for the
-/// longest time.
+/// Maximum number of client sessions. At the limit, a new one evicts the least recently used.
 const CLIENT_SESSIONS_MAX: usize = 4096;
-/// Sessions of members that exist at a time; each start of a member opens one. At the limit, a new one
-/// replaces the one that was unused for the longest time.
+/// Maximum number of member sessions; a member opens one each time it starts. At the limit, a new one evicts the least
+/// recently used.
 const MEMBER_SESSIONS_MAX: usize = 1024;
-/// A client's session ends when it is not used for so long, by the log's time.
+/// A client session expires after this much idle time, measured in log time.
 const IDLE_MS_MAX: u64 = 24 * 3600 * 1000;
-/// Answers that a client's session keeps; older ones are forgotten.
+/// Number of outcomes that a client session keeps. Older ones are evicted.
 const CLIENT_OUTCOMES_MAX: usize = 1024;
-/// Answers that a member's session keeps: more than it has requests under way.
+/// Number of outcomes that a member session keeps. It exceeds the number of requests that a member can have in flight.
 const MEMBER_OUTCOMES_MAX: usize = 32_768;
-/// Bytes of values that are kept with an answer. If a refused swap found a larger value, its answer is not
-/// kept: it changed nothing, and is evaluated anew when it is repeated.
+/// Maximum size of the values in a recorded outcome. A failed swap that found a larger value is not recorded: it
+/// changed nothing, so a retry can evaluate it again.
 pub(crate) const VALUE_BYTES_KEPT_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -41,26 +40,26 @@ struct Session {
     /// `NOBODY` for a member's session.
     owner: Owner,
     used_ms: u64,
-    /// Requests with a lower number are not carried out any more.
+    /// Requests with a lower sequence number are no longer applied.
     floor: u64,
-    /// The answers by request number and owner.
+    /// Outcomes by sequence number and owner.
     outcomes: BTreeMap<(u64, Owner), Outcome>,
 }
 
-/// The request to look up.
+/// One attempt to apply a request: the original or a retry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attempt {
     pub(crate) session: u64,
     pub(crate) seq: u64,
-    /// The client never repeats requests with a lower number.
+    /// The client will not retry requests with a lower sequence number.
     pub(crate) floor: u64,
     pub(crate) caller: Caller,
-    /// Whether this only cancels the request of the same number.
+    /// Whether this attempt cancels the request instead of applying it.
     pub(crate) cancels: bool,
 }
 
 impl Attempt {
-    /// The original request of a remembered write; it may have been ordered already.
+    /// The original request of an offline write, which may already have been committed.
     pub(crate) fn offline(owner: Owner, session: u64, seq: u64) -> Self {
         Self {
             session,
@@ -75,21 +74,21 @@ impl Attempt {
     }
 }
 
-/// Whether a request is carried out.
+/// Whether an attempt is applied.
 pub(crate) enum Admission {
-    /// The request is to be carried out.
+    /// The request has not been seen before and must be applied.
     New,
-    /// The request is not carried out; this is its answer.
+    /// The request must not be applied. The caller gets this outcome.
     Settled(Outcome),
 }
 
 impl Sessions {
-    /// Makes the ids of all later sessions greater than `number`.
+    /// Makes the IDs of all later sessions greater than `number`.
     pub(crate) fn count_from(&mut self, number: u64) {
         self.last = self.last.max(number);
     }
 
-    /// Opens a session and returns its id. At the limit, another session ends.
+    /// Opens a session and returns its ID. At the limit, this evicts the least recently used session of the same kind.
     pub(crate) fn open(&mut self, member: Option<NodeId>, owner: Owner, now_ms: u64) -> u64 {
         self.open.retain(|_, session| !session.is_expired(now_ms));
         let alike = || {
@@ -121,7 +120,7 @@ impl Sessions {
         self.last
     }
 
-    /// Looks a request up before it is carried out.
+    /// Decides whether an attempt is applied, and marks its session as used.
     pub(crate) fn admit(&mut self, attempt: Attempt, now_ms: u64) -> Admission {
         let (seq, owner) = (attempt.seq, attempt.caller.owner);
         let session = self.open.get_mut(&attempt.session);
@@ -130,8 +129,8 @@ impl Sessions {
             return Admission::Settled(Outcome::NoSession);
         };
         session.used_ms = now_ms;
-        // In a member's session only that member raises the floor and begins requests. Others come with a
-        // ticket, to ask for an answer or to cancel.
+        // In a member session, only that member may raise the floor or start requests. A client that presents a ticket
+        // for one of its requests may only fetch the outcome or cancel it.
         let is_ticket_holder = attempt.caller.has_numbered && session.member.is_some();
         if !is_ticket_holder {
             session.forget_below(attempt.floor.min(seq));
@@ -144,7 +143,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps the answer of a request that was carried out.
+    /// Records the outcome of an applied request for its retries.
     pub(crate) fn record(&mut self, id: u64, seq: u64, owner: Owner, outcome: &Outcome) {
         let session = self.open.get_mut(&id);
         let Some(session) = session.filter(|session| session.accepts(owner) && seq >= session.floor) else {
@@ -167,10 +166,10 @@ impl Sessions {
                 made: native::without_large_values(made, VALUE_BYTES_KEPT_MAX),
                 revision: *revision,
             },
-            // A transaction that changed nothing is answered anew.
+            // A transaction that changed nothing can be executed again on a retry.
             Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX && !done.changes() => return,
             Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX => Outcome::Forgotten,
-            // The same two cases on a member that has not gathered the reads.
+            // The same two cases, on a member that did not collect the reads.
             Outcome::Withheld { fallback, .. } if **fallback == Outcome::Cancelled => return,
             Outcome::Withheld { .. } => Outcome::Forgotten,
             other => other.clone(),
@@ -188,8 +187,8 @@ impl Sessions {
         }
     }
 
-    /// What became of a request: its answer; [`Outcome::NoSession`] or [`Outcome::Forgotten`] where that is
-    /// not known; none when it has not been carried out.
+    /// The recorded outcome of a request, or `None` if it has not been applied. Returns [`Outcome::NoSession`] or
+    /// [`Outcome::Forgotten`] if that is no longer known.
     pub(crate) fn answer(&self, owner: Owner, id: u64, seq: u64) -> Option<Outcome> {
         match self.open.get(&id).filter(|session| session.accepts(owner)) {
             None => Some(Outcome::NoSession),
@@ -211,8 +210,8 @@ impl Session {
         self.member.is_some() || self.owner == owner
     }
 
-    /// Whether the session was idle for too long. Members' sessions never end by time: a member that was cut
-    /// off for long still merges its remembered writes under them.
+    /// Whether the session was idle for too long. Member sessions never expire: after a long partition, a member still
+    /// merges its offline writes under its session.
     fn is_expired(&self, now_ms: u64) -> bool {
         self.member.is_none() && now_ms.saturating_sub(self.used_ms) > IDLE_MS_MAX
     }

@@ -1,7 +1,7 @@
-//! The snapshot: a version, the store itself, then the parts that are not empty, each behind its tag.
+//! The snapshot format: a version byte, the base section, then each non-empty optional section behind its tag.
 //!
-//! A stored format: the fields of `BaseSection` never change, and tags are only added. New fields of a part come in
-//! a new part, under a new tag. Equal states give equal bytes.
+//! The fields of `BaseSection` never change, and tags are only added. New fields go into a new section with a new tag.
+//! Equal states produce equal bytes.
 
 mod mvcc;
 mod stream;
@@ -24,7 +24,7 @@ use crate::{Item, Key, KvState};
 
 const SNAPSHOT_VERSION: u8 = 2;
 
-/// The part that every snapshot has. Its fields never change.
+/// The section that every snapshot has. Its fields never change.
 #[derive(Serialize, Deserialize)]
 struct BaseSection {
     revision: u64,
@@ -43,15 +43,16 @@ const OWNED_SESSIONS: u8 = 6;
 const OWNED_LEASES: u8 = 7;
 const EXTENT: u8 = 8;
 const MVCC: u8 = 9;
-/// Only a group that this version or a later one restored has this part, so it has no older members.
+/// Older versions cannot read this section. That is safe: it exists only in groups that were restored by a version that
+/// can.
 const JOURNAL_GAPS: u8 = 10;
 
-/// A state as it was at one moment. It shares keys and values with the state, which goes on.
+/// A point-in-time copy of the state. It shares keys and values with the live state, which can continue to change.
 pub(crate) struct FrozenState {
     store: BaseSection,
     history: History,
     journals: Journals,
-    /// The small parts, already written: those that come before the history, and those that come after the journals.
+    /// The small sections, already encoded. `before` precedes the history, and `after` follows the journals.
     before: Vec<u8>,
     after: Vec<u8>,
 }
@@ -124,12 +125,12 @@ impl FrozenState {
     }
 }
 
-/// The inverse of [`FrozenState::write`]. Reads one part after the other.
+/// The inverse of [`FrozenState::write`].
 pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
-    let version = next_byte(from)?.ok_or_else(|| error("a snapshot of no bytes"))?;
+    let version = next_byte(from)?.ok_or_else(|| error("the snapshot is empty"))?;
     if version != SNAPSHOT_VERSION {
         return Err(error(format!(
-            "a snapshot of version {version}, expected {SNAPSHOT_VERSION}"
+            "the snapshot has format version {version}, expected {SNAPSHOT_VERSION}"
         )));
     }
     let store: BaseSection = decode(from)?;
@@ -141,7 +142,7 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             dropped: store.dropped,
             dropped_last: BTreeMap::new(),
         },
-        // A snapshot without a history part holds no events: the history begins after this revision.
+        // Without a history section there are no events, and the history starts after this revision.
         history: History::after(store.revision),
         ..KvState::default()
     };
@@ -157,11 +158,11 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
             OWNED_LEASES => read_into(from, &mut lease_owners)?,
             EXTENT => state.extent = Some(decode(from)?),
             JOURNAL_GAPS => state.journals.set_gaps(decode(from)?),
-            // It is the last one: what it adds to is there.
+            // This section is written last, so the items and events that it annotates are already loaded.
             MVCC => decode::<StoredMvcc>(from)?.add_to(&mut state),
             other => {
                 return Err(error(format!(
-                    "part {other} of the snapshot is of a later version of this program"
+                    "the snapshot has the unknown section {other}: a newer version of Quorate wrote it"
                 )));
             }
         }
@@ -174,7 +175,7 @@ pub(crate) fn read(from: &mut dyn io::Read) -> Result<KvState, RestoreError> {
     Ok(state)
 }
 
-/// The next byte; none at the end.
+/// Reads one byte; `None` at the end of the stream.
 fn next_byte(from: &mut dyn io::Read) -> Result<Option<u8>, RestoreError> {
     let mut byte = [0];
     match from.read_exact(&mut byte) {
@@ -184,21 +185,20 @@ fn next_byte(from: &mut dyn io::Read) -> Result<Option<u8>, RestoreError> {
     }
 }
 
-/// Reads a part.
-fn read_into<T: DeserializeOwned>(from: &mut dyn io::Read, place: &mut T) -> Result<(), RestoreError> {
-    *place = decode(from)?;
+fn read_into<T: DeserializeOwned>(from: &mut dyn io::Read, target: &mut T) -> Result<(), RestoreError> {
+    *target = decode(from)?;
     Ok(())
 }
 
-/// Writes a part behind its tag.
-fn append_section<T: Serialize>(bytes: &mut Vec<u8>, tag: u8, part: &T) {
+/// Encodes a section behind its tag.
+fn append_section<T: Serialize>(bytes: &mut Vec<u8>, tag: u8, section: &T) {
     bytes.push(tag);
-    encode(part, bytes).expect("a vector takes everything");
+    encode(section, bytes).expect("writing to a vector cannot fail");
 }
 
-/// Writes a part. Values in memory always serialise, so an error always comes from `to`.
-fn encode<T: Serialize>(part: &T, to: &mut dyn io::Write) -> io::Result<()> {
-    postcard::to_io(part, to).map(drop).map_err(io::Error::other)
+/// Serializing these types cannot fail, so any error comes from `to`.
+fn encode<T: Serialize>(section: &T, to: &mut dyn io::Write) -> io::Result<()> {
+    postcard::to_io(section, to).map(drop).map_err(io::Error::other)
 }
 
 fn error(reason: impl Into<String>) -> RestoreError {

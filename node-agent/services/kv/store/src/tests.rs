@@ -37,7 +37,7 @@ fn swap(key: &str, old: &str, new: &str) -> Change {
     }
 }
 
-fn remembered(number: u64, key: &str, value: Option<&str>, policy: Policy) -> OfflineWrite {
+fn offline_write(number: u64, key: &str, value: Option<&str>, policy: Policy) -> OfflineWrite {
     OfflineWrite {
         number,
         session: 0,
@@ -83,7 +83,7 @@ fn is(value: &str, revision: u64) -> Outcome {
 #[test]
 fn swap_changes_only_what_it_expects() {
     let mut state = KvState::default();
-    assert_eq!(apply(&mut state, swap("k", "x", "y")), differs(None));
+    assert_eq!(apply(&mut state, swap("k", "x", "y")), Outcome::differs(None));
     // An absent key and an empty value are the same to a swap.
     assert_eq!(apply(&mut state, swap("k", "", "a")), done(1));
     assert_eq!(apply(&mut state, swap("k", "b", "c")), is("a", 1));
@@ -96,7 +96,7 @@ fn swap_changes_only_what_it_expects() {
 fn delete_of_an_absent_key_changes_nothing() {
     let mut state = KvState::default();
     let delete = Change::Delete { key: "k".into() };
-    assert_eq!(apply(&mut state, delete.clone()), differs(None));
+    assert_eq!(apply(&mut state, delete.clone()), Outcome::differs(None));
     assert_eq!(apply(&mut state, set("k", "value")), done(1));
     assert_eq!(state.bytes(), 6);
     assert_eq!(apply(&mut state, set("k", "v")), done(2));
@@ -138,7 +138,7 @@ fn golden_bytes() {
     assert_eq!(bytes(Change::Cancel), b"\x04");
     let merge = Change::Merge {
         member: 5,
-        remembered: vec![remembered(1, "k", Some("v"), Policy::Latest)],
+        remembered: vec![offline_write(1, "k", Some("v"), Policy::Latest)],
     };
     assert_eq!(bytes(merge), b"\x05\x05\x01\x01\0\0\x01k\x01\x01v\0\0\x0a\x02");
     let mut state = KvState::default();
@@ -168,7 +168,7 @@ fn golden_bytes_of_parts() {
     apply(&mut state, set("k", "v"));
     merge(
         &mut state,
-        vec![remembered(1, "k", Some("w"), Policy::KeepQuorum)],
+        vec![offline_write(1, "k", Some("w"), Policy::KeepQuorum)],
     );
     assert_eq!(
         state.snapshot(),
@@ -194,7 +194,7 @@ fn golden_bytes_of_parts() {
         KvState::restore(&later)
             .unwrap_err()
             .reason
-            .contains("later version")
+            .contains("a newer version")
     );
 }
 
@@ -263,7 +263,7 @@ fn golden_bytes_of_restored_journals() {
 }
 
 #[test]
-fn group_of_a_backup_uses_no_number_again() {
+fn restored_group_reuses_no_number() {
     const BEGIN: u64 = 1_800_000_000_000_000;
     let append = |journal: &str| Change::Append {
         journal: journal.into(),
@@ -275,7 +275,7 @@ fn group_of_a_backup_uses_no_number_again() {
     }
     state.count_from(BEGIN);
     let mut state = KvState::restore(&state.snapshot()).unwrap();
-    // Whoever goes on from a number of the old group learns that something is missing.
+    // A client that resumes from a revision of the old group learns that events are missing.
     assert_eq!(state.changes(7).err(), Some(Compacted { oldest: BEGIN + 1 }));
     assert_eq!(apply(&mut state, set("a", "2")), done(BEGIN + 1));
     assert_eq!(
@@ -303,12 +303,12 @@ fn group_of_a_backup_uses_no_number_again() {
 }
 
 #[test]
-fn remembered_write_that_was_dropped_is_told_apart() {
+fn dropped_offline_write_is_reported() {
     let mut state = KvState::default();
     apply(&mut state, set("k", "theirs"));
     let all = vec![
-        remembered(1, "k", Some("mine"), Policy::KeepQuorum),
-        remembered(2, "l", Some("mine"), Policy::KeepQuorum),
+        offline_write(1, "k", Some("mine"), Policy::KeepQuorum),
+        offline_write(2, "l", Some("mine"), Policy::KeepQuorum),
     ];
     assert_eq!(merge(&mut state, all), (1, vec![1]));
     let state = KvState::restore(&state.snapshot()).unwrap();
@@ -326,7 +326,7 @@ fn request_sent_twice_acts_once() {
     assert_eq!(request(&mut state, session, 1, swap("k", "", "a")), done(1));
     assert_eq!(request(&mut state, session, 2, swap("k", "", "b")), is("a", 1));
     assert_eq!(apply(&mut state, set("k", "c")), done(2));
-    // Snapshots keep the answers as they were first given.
+    // Snapshots preserve the original outcomes.
     let mut state = KvState::restore(&state.snapshot()).unwrap();
     assert_eq!(request(&mut state, session, 1, swap("k", "", "a")), done(1));
     assert_eq!(request(&mut state, session, 2, swap("k", "", "b")), is("a", 1));
@@ -353,7 +353,7 @@ fn cancelled_request_never_acts_and_a_late_cancellation_changes_nothing() {
 }
 
 #[test]
-fn answers_below_the_floor_are_forgotten_and_never_given_anew() {
+fn requests_below_the_floor_are_forgotten_and_never_applied_again() {
     let mut state = KvState::default();
     apply(&mut state, Change::Open { member: Some(3) });
     for seq in 1..=3 {
@@ -391,17 +391,17 @@ fn sessions_of_clients_are_bounded_and_end_by_the_logs_time() {
     assert_eq!(state.answer(Owner::NOBODY, 2, 1), Some(Outcome::NoSession));
     open(&mut state, 48 * 3600 * 1000);
     assert_eq!(state.sessions(), 2);
-    // A member's session does not end by time: the member may come back.
+    // A member session never expires, because the member may return.
     assert_eq!(state.answer(Owner::NOBODY, 1, 1), None);
 }
 
 #[test]
-fn remembered_writes_are_merged_once_and_in_order() {
+fn offline_writes_are_merged_once_and_in_order() {
     let mut state = KvState::default();
     let all = vec![
-        remembered(1, "a", Some("1"), Policy::Arrival),
-        remembered(2, "a", Some("2"), Policy::Arrival),
-        remembered(3, "b", None, Policy::Arrival),
+        offline_write(1, "a", Some("1"), Policy::Arrival),
+        offline_write(2, "a", Some("2"), Policy::Arrival),
+        offline_write(3, "b", None, Policy::Arrival),
     ];
     assert_eq!(merge(&mut state, all.clone()), (3, vec![]));
     assert_eq!(value(&state, "a").unwrap(), "2");
@@ -413,12 +413,12 @@ fn remembered_writes_are_merged_once_and_in_order() {
 }
 
 #[test]
-fn remembered_write_that_was_ordered_already_is_not_stored_over_a_newer_one() {
+fn offline_write_that_was_committed_does_not_overwrite_a_newer_value() {
     let mut state = KvState::default();
     apply(&mut state, Change::Open { member: Some(5) });
     request(&mut state, 1, 1, set("a", "old"));
     apply(&mut state, set("a", "new"));
-    let mut late = remembered(1, "a", Some("old"), Policy::Arrival);
+    let mut late = offline_write(1, "a", Some("old"), Policy::Arrival);
     (late.session, late.seq) = (1, 1);
     assert_eq!(merge(&mut state, vec![late.clone()]), (1, vec![]));
     assert_eq!(value(&state, "a").unwrap(), "new");
@@ -451,8 +451,8 @@ fn conflicts_are_settled_by_the_policy() {
         };
         state.apply(at, Command::Batch(vec![write]));
         let both = vec![
-            remembered(1, "k", Some("mine"), policy),
-            remembered(2, "l", Some("mine"), policy),
+            offline_write(1, "k", Some("mine"), policy),
+            offline_write(2, "l", Some("mine"), policy),
         ];
         let (stored, dropped) = merge(&mut state, both);
         assert_eq!(value(&state, "k").unwrap(), with_conflict, "{policy:?}");
@@ -466,9 +466,9 @@ fn conflicts_are_settled_by_the_policy() {
 fn own_earlier_write_is_no_conflict() {
     for policy in [Policy::Base, Policy::Latest, Policy::KeepQuorum] {
         let mut state = KvState::default();
-        let mut second = remembered(2, "k", Some("2"), policy);
+        let mut second = offline_write(2, "k", Some("2"), policy);
         (second.after, second.unix_ms) = (1, 11);
-        let both = vec![remembered(1, "k", Some("1"), policy), second];
+        let both = vec![offline_write(1, "k", Some("1"), policy), second];
         assert_eq!(merge(&mut state, both), (2, vec![]), "{policy:?}");
         assert_eq!(value(&state, "k").unwrap(), "2");
     }

@@ -1,4 +1,4 @@
-//! A state made of what an etcd held, for a group that begins with its snapshot.
+//! Builds a state from the contents of an etcd snapshot, so that a group can be restored from it.
 
 use kv_api::KEY_BYTES_MAX;
 use replication::RestoreError;
@@ -7,18 +7,18 @@ use super::Pair;
 use crate::history::History;
 use crate::{Item, KvState, Lifetime, Lineage, Owner};
 
-/// Bytes that old revisions may take until the first leader says what its quota allows.
+/// Size limit of the MVCC history in bytes, until the first leader derives one from its quota.
 const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
 impl KvState {
-    /// A state that holds these keys, each once and with its record, as after the revision `revision`. Old revisions can be
-    /// read from this one on.
+    /// Builds a state at `revision` that holds `pairs`, whose keys must be unique. MVCC history starts at that
+    /// revision.
     ///
-    /// A lease is its id and its TTL in milliseconds. All begin at `unix_ms`, which also counts as the time at which the
-    /// values were written. A key whose lease is not there stays for good, as in etcd.
+    /// Each lease is an ID and a TTL in milliseconds. All TTLs count from `unix_ms`, which also becomes the write time
+    /// of the values. As in etcd, a key whose lease is missing never expires.
     ///
     /// # Errors
-    /// When there are more leases than a state can have, or two of the same id, or a key is longer than [`KEY_BYTES_MAX`].
+    /// If there are too many leases, two leases have the same ID, or a key is longer than [`KEY_BYTES_MAX`].
     pub fn import(
         revision: u64,
         unix_ms: u64,
@@ -34,8 +34,11 @@ impl KvState {
         for (id, ttl_ms) in leases {
             let reason = match state.leases.grant_as(id, Owner::NOBODY, ttl_ms, unix_ms) {
                 Some(true) => continue,
-                Some(false) => format!("two leases have the id {id:x}"),
-                None => format!("it has more leases than {}, which is the most", state.leases()),
+                Some(false) => format!("two leases have the ID {id:x}"),
+                None => format!(
+                    "the snapshot has more leases than {}, the store's limit",
+                    state.leases()
+                ),
             };
             return Err(RestoreError { reason });
         }
@@ -105,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_goes_on_where_an_etcd_was() {
+    fn imported_state_continues_from_the_etcd_revision() {
         let pairs = [
             pair("a", 2, 7, 3, 0),
             pair("b", 5, 5, 1, 9),
@@ -124,7 +127,7 @@ mod tests {
         expected[2].record.lease = 0;
         assert_eq!(state.find(&everything(0)).unwrap().pairs, expected);
 
-        // A group that is founded counts on from the time of the restore.
+        // A restored group continues its revisions from the time of the restore.
         state.count_from(1 << 50);
         assert_eq!(state.find(&everything(0)).unwrap().pairs, expected);
         assert_eq!(state.find(&everything(8)), Err(Declined::Compacted));
@@ -138,7 +141,7 @@ mod tests {
         let record = state.record(b"a").unwrap();
         assert_eq!((record.created, record.modified, record.version), (2, next, 4));
 
-        // The lease has its whole time from the restore on.
+        // The lease gets its full TTL, counted from the restore.
         apply(&mut state, 60_999, set("d"));
         assert!(state.get("b").is_some());
         apply(&mut state, 61_000, set("d"));

@@ -24,7 +24,7 @@ fn apply_at(state: &mut KvState, unix_ms: u64, change: Change) -> Outcome {
     state.apply(at, Command::Batch(vec![request])).remove(0)
 }
 
-/// A store whose past is kept.
+/// A store with MVCC history enabled.
 fn store() -> KvState {
     let mut state = KvState::default();
     apply(&mut state, Change::KeepPast { bytes_max: 1 << 20 });
@@ -115,7 +115,7 @@ fn changes_of_a_transaction_share_a_revision() {
     assert_eq!(state.revision(), 2);
     let revisions: Vec<_> = state.changes(1).unwrap().map(|event| event.revision).collect();
     assert_eq!(revisions, [2, 2]);
-    // What HTTP asks for at once is one revision, too.
+    // A native transaction also takes a single revision.
     let step = |key: &str| kv_api::Step::Set {
         key: key.into(),
         value: "3".into(),
@@ -127,7 +127,7 @@ fn changes_of_a_transaction_share_a_revision() {
     };
     apply(&mut state, Change::Transact(transaction));
     assert_eq!(state.revision(), 3);
-    // A transaction that changes nothing has none.
+    // A transaction that changes nothing takes no revision.
     run(
         &mut state,
         vec![delete("x", End::Here), Step::Range(everything(0))],
@@ -137,7 +137,7 @@ fn changes_of_a_transaction_share_a_revision() {
 }
 
 #[test]
-fn the_past_can_be_read_until_it_is_compacted() {
+fn old_revisions_are_readable_until_compacted() {
     let mut state = store();
     for (key, value) in [("a", "1"), ("b", "1"), ("a", "2")] {
         run(&mut state, vec![put(key, value)]);
@@ -173,7 +173,7 @@ fn the_past_can_be_read_until_it_is_compacted() {
 }
 
 #[test]
-fn past_begins_with_the_changes_of_its_first_revision() {
+fn mvcc_history_starts_with_the_events_of_its_first_revision() {
     let set = |key: &str, value: &str| Change::set(key.into(), value.into(), Lifetime::Forever);
     let first = [set("a", "1"), set("a", "2")];
     let last = [
@@ -321,11 +321,11 @@ fn comparisons_hold_of_every_key_of_their_span() {
     run(&mut state, vec![put("a", "1"), put("b", "1")]);
     run(&mut state, vec![put("b", "2")]);
     let holds = |key: &str, end: End, relation, target| {
-        state.compares(&Compare {
+        state.all_hold(&[Compare {
             span: Span { key: key.into(), end },
             relation,
             target,
-        })
+        }])
     };
     assert!(holds("a", End::Nowhere, Relation::Equal, Target::Created(2)));
     assert!(!holds("a", End::Nowhere, Relation::Equal, Target::Modified(2)));
@@ -336,7 +336,7 @@ fn comparisons_hold_of_every_key_of_their_span() {
         Relation::Greater,
         Target::Value("1".into())
     ));
-    // A key that is not there has zeros, and no value.
+    // An absent key compares as zeros, and has no value.
     assert!(holds("x", End::Here, Relation::Equal, Target::Version(0)));
     assert!(holds("x", End::Here, Relation::Equal, Target::Lease(0)));
     assert!(!holds(
@@ -389,7 +389,7 @@ fn leases_have_the_ids_that_clients_choose_and_end_at_once() {
         }
     );
     assert_eq!(grant(&mut state, 1), Outcome::Declined(Declined::LeaseExists));
-    // Others are numbered around it.
+    // Generated lease IDs skip the one that the client chose.
     let other = apply(&mut state, Change::Grant { ttl_ms: 5000 });
     assert_eq!(
         other,
@@ -419,7 +419,7 @@ fn leases_have_the_ids_that_clients_choose_and_end_at_once() {
         ((2, 3, 2, 1), (2, 3, 2, 2))
     );
     run(&mut state, vec![leased("c", Some("1"), Some(1))]);
-    // The keys of a lease end in one revision.
+    // All keys of a lease expire in one revision.
     apply_at(&mut state, 1000, Change::Expire);
     assert_eq!((read(&state, 0).unwrap().as_str(), state.revision()), ("b=1", 5));
     let removed: Vec<_> = state.changes(5).unwrap().map(|event| event.key.clone()).collect();
@@ -444,7 +444,7 @@ fn old_revisions_name_the_lease_that_has_ended() {
     apply_at(&mut state, 1000, Change::Expire);
     assert_eq!((read(&state, 0).unwrap().as_str(), state.revision()), ("", 3));
     assert_eq!(state.hash(2), before);
-    // A member that was restarted says the same.
+    // A restarted member computes the same hash.
     assert_eq!(KvState::restore(&state.snapshot()).unwrap().hash(2), before);
 }
 
@@ -498,7 +498,7 @@ fn act() -> impl Strategy<Value = Act> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Each revision that can be read holds what the store held then, also after a restart.
+    /// Every readable revision returns what the store held at that revision, also after a restart.
     #[test]
     fn old_revisions_are_what_they_were(acts in prop::collection::vec(act(), 1..40)) {
         let name = |key: u8| format!("k{key}");

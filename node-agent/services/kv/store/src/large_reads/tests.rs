@@ -7,7 +7,7 @@ use super::*;
 use crate::etcd::{Delete, Field, Order, Put, Range, Span, StepDone};
 use crate::{Command, Value};
 
-/// Waits for every request.
+/// A sink that waits for every request and collects the outcomes.
 #[derive(Debug, Default)]
 struct Everything(Mutex<Vec<Outcome>>);
 
@@ -83,7 +83,7 @@ fn only_the_member_that_waits_gathers_large_reads() {
     }
     assert_eq!(asked.snapshot(), other.snapshot());
     let Some(Outcome::Txn { done, .. }) = sink.0.lock().unwrap().pop() else {
-        panic!("the audience got no transaction");
+        panic!("the sink got no transaction");
     };
     assert_eq!(done.steps[1], StepDone::Range(asked.find(&list()).unwrap()));
 }
@@ -121,9 +121,9 @@ fn step() -> impl Strategy<Value = EtcdStep> {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-    /// The member with an audience gathers everything, as all members of earlier versions do.
+    /// A member with a sink collects all reads, as every member of earlier versions does.
     #[test]
-    fn sessions_keep_the_same_whoever_gathers(
+    fn sessions_are_equal_on_members_with_and_without_a_sink(
         sizes in prop::collection::vec(0..700_usize, 5..20),
         steps in prop::collection::vec(step(), 1..4),
     ) {

@@ -1,15 +1,14 @@
-//! Splits copies of logs into lines: the digests that are sent to the leader, and the new lines that are
-//! answered.
+//! Splits a caller's copy of a server log into lines: digests for the Raft log, and the new lines for the response.
 
 use sha2::{Digest, Sha256};
 
 use hyper::StatusCode;
 use kv_api::{Refusal, Value};
 
-/// Lines that a copy of a log may have.
+/// Maximum number of lines in a copy of a log.
 pub(crate) const LINES_MAX: usize = 131_072;
 
-/// The part of a copy that counts: all of it, or what ends with a line end if `whole` lines are wanted.
+/// The part of a copy to extract from. If `whole` is set, an unterminated last line is left out.
 #[must_use]
 pub fn considered(copy: &[u8], whole: bool) -> &[u8] {
     let end = match copy.iter().rposition(|byte| *byte == b'\n') {
@@ -20,11 +19,11 @@ pub fn considered(copy: &[u8], whole: bool) -> &[u8] {
     &copy[..end]
 }
 
-/// The digests of the lines, 8 bytes each. Line ends are left out of them, so that an unfinished last line
-/// has the same digest once it is complete.
+/// The digests of the lines, 8 bytes each. They exclude the newline, so an unterminated last line keeps its digest once
+/// it is terminated.
 ///
 /// # Errors
-/// When there are too many lines.
+/// If the copy has too many lines.
 pub fn digests(copy: &[u8]) -> Result<Value, Refusal> {
     let mut digests = Vec::new();
     for line in copy.split_inclusive(|byte| *byte == b'\n') {
@@ -32,8 +31,8 @@ pub fn digests(copy: &[u8]) -> Result<Value, Refusal> {
             return Err(Refusal::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!(
-                    "the log has more than {LINES_MAX} lines: send its end only, from some lines before the last \
-                     extraction"
+                    "the log has more than {LINES_MAX} lines: send only its end, starting a few lines before the \
+                     end of the last extraction"
                 ),
             ));
         }
@@ -64,7 +63,7 @@ mod tests {
         assert_eq!(digests(b"").unwrap().as_ref(), b"");
         assert_eq!(digests(b"a").unwrap(), digests(b"a\n").unwrap());
         assert_eq!(digests(b"a\n\nb").unwrap().as_ref().len(), 24);
-        // SHA-256 of "abc" (FIPS 180-4, example), cut.
+        // The first 8 bytes of the SHA-256 of "abc" (the example in FIPS 180-4).
         let abc = [0xba, 0x78, 0x16, 0xbf, 0x8f, 0x01, 0xcf, 0xea];
         assert_eq!(digests(b"abc\n").unwrap().as_ref(), abc);
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Sessions as snapshots hold them. A stored format: `StoredSessions` never changes and has no place for owners. What
-//! has an owner is in a part of its own, `OwnedSessions`.
+//! The snapshot format of sessions. `StoredSessions` never changes and has no field for owners, so everything that has
+//! an owner is in a separate section, `OwnedSessions`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Session, Sessions};
 use crate::{Outcome, Owner};
 
-/// The sessions, with the answers to callers without a token.
+/// The sessions, with the outcomes for callers without a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StoredSessions {
     last: u64,
@@ -24,12 +24,12 @@ struct StoredSession {
     outcomes: BTreeMap<u64, Outcome>,
 }
 
-/// The owners of sessions, and the answers to callers with a token.
+/// The owners of sessions, and the outcomes for callers with a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct OwnedSessions {
-    /// Session id and owner, for clients' sessions.
+    /// Owners by session ID, for client sessions.
     sessions: BTreeMap<u64, Owner>,
-    /// Session id, request number, owner and answer.
+    /// Session ID, sequence number, owner and outcome.
     outcomes: Vec<(u64, u64, Owner, Outcome)>,
 }
 

@@ -1,7 +1,6 @@
-//! The part of a snapshot that makes old revisions readable. A stored format.
+//! The snapshot section with the MVCC metadata. A stored format.
 //!
-//! What an event replaced is stored only for the first event of a key: for later ones it is what the event before them
-//! wrote.
+//! The replaced version is stored only for a key's first event. For later events it is rebuilt from the preceding one.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +13,9 @@ use crate::{Event, Item, Key, KvState, Lineage, Trace};
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredMvcc {
     mvcc: MvccWindow,
-    /// Those of all items, in the order of their keys.
+    /// The lineage of every item, in key order.
     lineages: Vec<Lineage>,
-    /// Those of the last events, in their order.
+    /// The traces of the newest events, in event order. Older events have none.
     traces: Vec<StoredTrace>,
 }
 
@@ -29,7 +28,7 @@ struct StoredTrace {
 }
 
 impl StoredMvcc {
-    /// The part for these items and events; none before a client has used etcd's API.
+    /// Builds the section; `None` if MVCC history is disabled.
     pub(super) fn of<'a>(items: impl Iterator<Item = &'a Item>, history: &History) -> Option<Self> {
         let mvcc = history.mvcc()?.clone();
         let mut seen = BTreeMap::new();
@@ -51,7 +50,7 @@ impl StoredMvcc {
         })
     }
 
-    /// The inverse of [`StoredMvcc::of`]: adds the part to a state that has all others.
+    /// The inverse of [`StoredMvcc::of`]. The state must already have its items and events.
     pub(super) fn add_to(self, state: &mut KvState) {
         state.keyspace.set_lineages(self.lineages);
         let events = state.history.events_mut();
@@ -75,7 +74,7 @@ impl StoredMvcc {
     }
 }
 
-/// What the key held after an event.
+/// The key's record after an event; `None` for a delete.
 fn record_after(event: &Event, trace: &Trace) -> Option<Record> {
     event.value.as_ref().map(|value| Record {
         value: value.clone(),

@@ -1,4 +1,4 @@
-//! Reads postcard's format from a stream. A snapshot may have gigabytes, and only the value that is being read needs memory.
+//! Decodes postcard from a stream. A snapshot can be gigabytes long, so only the current string or value is buffered.
 
 use std::io::{self, Read as _};
 
@@ -7,7 +7,7 @@ use postcard::{Deserializer, Error};
 use replication::RestoreError;
 use serde::de::DeserializeOwned;
 
-/// Reads one value, and nothing that follows it.
+/// Decodes one value, without reading past its end.
 pub(super) fn decode<T: DeserializeOwned>(from: &mut dyn io::Read) -> Result<T, RestoreError> {
     let (mut buffer, mut io_error) = (Vec::new(), None);
     let stream = ReadFlavor {
@@ -23,9 +23,9 @@ pub(super) fn decode<T: DeserializeOwned>(from: &mut dyn io::Read) -> Result<T, 
 
 struct ReadFlavor<'a> {
     from: &'a mut dyn io::Read,
-    /// The bytes of the last text or value.
+    /// Holds the last string or byte sequence that was read.
     buffer: &'a mut Vec<u8>,
-    /// Why the stream failed: postcard's errors have no room for it.
+    /// The I/O error that stopped the stream. postcard's error type cannot carry it.
     io_error: &'a mut Option<io::Error>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Flavor<'a> for ReadFlavor<'a> {
         read.map_err(|error| self.failed(error)).map(|()| byte[0])
     }
 
-    /// Nothing that a snapshot holds borrows from its bytes.
+    /// Unsupported: no type in a snapshot borrows from the input.
     fn try_take_n(&mut self, _: usize) -> postcard::Result<&'a [u8]> {
         Err(Error::WontImplement)
     }
@@ -56,7 +56,7 @@ impl<'a> Flavor<'a> for ReadFlavor<'a> {
         'a: 'b,
     {
         self.buffer.clear();
-        // This asks for no more memory than there are bytes, whatever the count says.
+        // The buffer grows only with the bytes actually read, so a corrupt length cannot cause a huge allocation.
         let read = (&mut *self.from).take(count as u64).read_to_end(self.buffer);
         match read {
             Ok(read) if read == count => Ok(self.buffer),

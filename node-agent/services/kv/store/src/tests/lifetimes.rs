@@ -1,4 +1,4 @@
-//! Transactions, lifetimes, leases.
+//! Native transactions, TTLs and leases.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn transaction_does_one_list_or_the_other() {
 }
 
 #[test]
-fn repeated_transaction_acts_once_and_forgets_large_values_only() {
+fn retried_transaction_applies_once_and_forgets_only_large_values() {
     let mut state = KvState::default();
     apply(&mut state, set("large", &"x".repeat(5000)));
     apply(&mut state, Change::Open { member: None });
@@ -101,7 +101,7 @@ fn repeated_transaction_acts_once_and_forgets_large_values_only() {
 }
 
 #[test]
-fn values_end_by_the_logs_time_whatever_comes_then() {
+fn keys_expire_by_log_time_before_any_command() {
     let mut state = KvState::default();
     at(&mut state, 1000, set_for("k", "v", Lifetime::Millis(500)));
     assert_eq!(state.ends("k"), Some(1500));
@@ -113,14 +113,14 @@ fn values_end_by_the_logs_time_whatever_comes_then() {
     assert_eq!(at(&mut state, 1500, swap("k", "", "new")), done(4));
     assert_eq!((state.ends("k"), state.first_due()), (None, None));
     at(&mut state, 1600, set_for("k", "v", Lifetime::Millis(100)));
-    // The value is stored anew without a lifetime, so it stays.
+    // The key is written again without a TTL, so it does not expire.
     at(&mut state, 1650, set("k", "stays"));
     at(&mut state, 9999, Change::Expire);
     assert_eq!(value(&state, "k").unwrap(), "stays");
 }
 
 #[test]
-fn keys_end_with_their_lease() {
+fn keys_expire_with_their_lease() {
     let mut state = KvState::default();
     let granted = at(&mut state, 0, Change::Grant { ttl_ms: 100 });
     assert_eq!(
@@ -264,7 +264,7 @@ fn golden_bytes_of_lifetimes() {
 }
 
 #[test]
-fn changes_are_told_one_for_each_revision() {
+fn each_revision_has_one_event() {
     let mut state = KvState::default();
     at(&mut state, 0, set_for("a", "1", Lifetime::Millis(5)));
     let transaction = Transaction {
@@ -272,7 +272,7 @@ fn changes_are_told_one_for_each_revision() {
         ..Transaction::default()
     };
     at(&mut state, 1, Change::Transact(transaction));
-    merge(&mut state, vec![remembered(1, "b", None, Policy::Arrival)]);
+    merge(&mut state, vec![offline_write(1, "b", None, Policy::Arrival)]);
     at(&mut state, 5, Change::Expire);
     at(&mut state, 5, swap("c", "wrong", "4"));
     let told = |state: &KvState, from| -> Vec<(u64, String, bool)> {

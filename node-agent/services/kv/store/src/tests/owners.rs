@@ -1,4 +1,4 @@
-//! Sessions and answers belong to their owners.
+//! Sessions, outcomes and leases belong to their owners.
 
 use super::*;
 
@@ -15,12 +15,12 @@ fn ask(state: &mut KvState, owner: Owner, has_numbered: bool, ids: (u64, u64), c
     request(state, ids.0, ids.1, change.asked_by(caller))
 }
 
-/// Sends a request that the caller has numbered.
+/// Sends a request whose ID the caller supplied.
 fn by(state: &mut KvState, owner: Owner, ids: (u64, u64), change: Change) -> Outcome {
     ask(state, owner, true, ids, change)
 }
 
-/// Sends a request that the asked member has numbered for the caller.
+/// Sends a request whose ID the receiving member assigned.
 fn through_member(state: &mut KvState, owner: Owner, ids: (u64, u64), change: Change) -> Outcome {
     ask(state, owner, false, ids, change)
 }
@@ -69,7 +69,7 @@ fn stranger_neither_learns_an_answer_nor_uses_a_number_up() {
 }
 
 #[test]
-fn session_from_before_the_tokens_is_nobodys() {
+fn session_opened_without_a_token_has_no_owner() {
     let mut state = with_session_of(Owner::NOBODY);
     assert_eq!(by(&mut state, Owner::NOBODY, (1, 1), set("k", "v")), done(1));
     assert_eq!(by(&mut state, app(), (1, 1), set("k", "w")), Outcome::NoSession);
@@ -81,7 +81,7 @@ fn session_from_before_the_tokens_is_nobodys() {
 fn in_a_members_session_each_settles_its_own_requests_only() {
     let mut state = KvState::default();
     apply(&mut state, Change::Open { member: Some(3) });
-    // Cancelling before the request arrives: a stranger stops nothing, the owner does.
+    // Cancelling before the request arrives works only for its owner.
     assert_eq!(
         by(&mut state, other(), (1, 1), Change::Cancel),
         Outcome::Cancelled
@@ -92,7 +92,7 @@ fn in_a_members_session_each_settles_its_own_requests_only() {
         through_member(&mut state, app(), (1, 2), set("k", "b")),
         Outcome::Cancelled
     );
-    // Cancelling after the request: its owner learns what became of it, a stranger does not.
+    // Cancelling after the request returns its outcome only to its owner.
     let mut state = KvState::restore(&state.snapshot()).unwrap();
     assert_eq!(by(&mut state, app(), (1, 1), Change::Cancel), done(1));
     assert_eq!(
@@ -105,12 +105,12 @@ fn in_a_members_session_each_settles_its_own_requests_only() {
 }
 
 #[test]
-fn callers_begin_nothing_in_a_members_session_and_say_nothing_of_what_it_waits_for() {
+fn callers_neither_start_requests_nor_raise_the_floor_in_a_member_session() {
     let mut state = KvState::default();
     apply(&mut state, Change::Open { member: Some(3) });
     assert_eq!(by(&mut state, app(), (1, 7), set("k", "a")), Outcome::NoSession);
     assert_eq!(through_member(&mut state, app(), (1, 7), set("k", "b")), done(1));
-    // The owner gets the answer to a request that was carried out.
+    // The owner gets the recorded outcome of an applied request.
     assert_eq!(by(&mut state, app(), (1, 7), set("k", "b")), done(1));
     let caller = Caller {
         owner: app(),
@@ -128,22 +128,21 @@ fn callers_begin_nothing_in_a_members_session_and_say_nothing_of_what_it_waits_f
 }
 
 #[test]
-fn remembered_write_is_looked_up_as_its_owners() {
+fn offline_write_is_deduplicated_under_its_owner() {
     let mut state = with_session_of(app());
     assert_eq!(by(&mut state, app(), (1, 1), set("k", "old")), done(1));
     apply(&mut state, set("k", "new"));
-    let mut write = remembered(1, "k", Some("old"), Policy::Arrival);
+    let mut write = offline_write(1, "k", Some("old"), Policy::Arrival);
     (write.session, write.seq) = (1, 1);
     let merge = |state: &mut KvState, owner, write| apply(state, Change::merge(5, vec![(owner, write)]));
     let stored = Outcome::Merged {
         stored: 1,
         dropped: vec![],
     };
-    // The request was ordered before the member remembered its write.
+    // The request was committed before the member queued it as an offline write.
     assert_eq!(merge(&mut state, app(), write.clone()), stored);
     assert_eq!(value(&state, "k").unwrap(), "new");
-    // A stranger's write is merged, too. It names a session that is not its own, so it uses up no number
-    // there.
+    // Another owner's write is merged too. The session is not theirs, so the write consumes no sequence number in it.
     (write.number, write.seq, write.value) = (2, 2, Some("theirs".into()));
     assert_eq!(merge(&mut state, other(), write.clone()), stored);
     assert_eq!(value(&state, "k").unwrap(), "theirs");
@@ -166,7 +165,7 @@ fn golden_bytes_of_owners() {
     let cancel = Change::Cancel.asked_by(caller);
     assert_eq!(bytes(&cancel), [&b"\x10"[..], APP, b"\x01\x04"].concat());
     assert_eq!(Change::Cancel.asked_by(Caller::default()), Change::Cancel);
-    let write = remembered(1, "k", Some("v"), Policy::Latest);
+    let write = offline_write(1, "k", Some("v"), Policy::Latest);
     let merge = Change::merge(5, vec![(app(), write.clone())]);
     let expected = [&b"\x11\x05\x01"[..], APP, b"\x01\0\0\x01k\x01\x01v\0\0\x0a\x02"].concat();
     assert_eq!(bytes(&merge), expected);
