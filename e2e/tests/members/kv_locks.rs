@@ -121,7 +121,7 @@ fn command_ends_with_the_lock_and_is_told_to_stop() {
         .succeed(&["kv", "delete", "--recurse", "work/", "--blocking"])
         .unwrap();
     assert_eq!(robbed.wait(PATIENCE).unwrap().code(), Some(124));
-    prints(&robbed, "somebody removed its key");
+    prints(&robbed, "another client deleted its key");
     prints(&robbed, "told");
 
     // No quorum is left.

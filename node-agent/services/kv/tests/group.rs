@@ -197,7 +197,7 @@ async fn bad_requests_are_refused_in_words_and_cost_nothing() {
     for (method, path, body, status, words) in [
         ("GET", "/nowhere", "", 404, "no such path"),
         ("PATCH", "/v1/kv/k", "", 405, "GET, PUT, DELETE"),
-        ("GET", "/v1/kv/%ff", "", 400, "no UTF-8"),
+        ("GET", "/v1/kv/%ff", "", 400, "not valid UTF-8"),
         ("GET", "/v1/kv/k?loud=1", "", 400, "`loud`"),
         ("POST", "/v1/kv/k/swap", "{", 400, "the body of a swap"),
         (

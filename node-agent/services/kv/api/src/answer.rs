@@ -1,4 +1,4 @@
-//! What the store answers, and how JSON writes it.
+//! The store's responses and their JSON form.
 
 use std::sync::Arc;
 
@@ -7,19 +7,20 @@ use serde::{Deserialize, Serialize};
 use crate::http::Encoding;
 use crate::{Refusal, Ticket, Token, Value, value};
 
-/// What every operation answers, but for [`Operation::Outbox`](crate::Operation::Outbox) and those that send
-/// events.
-// The comments describe the fields in `docs/openapi.json`. Tests write that file, and would write the defaults into it.
+/// The response to every operation except [`Operation::Outbox`](crate::Operation::Outbox) and the event streams.
+// The field comments become descriptions in `docs/openapi.json`. `serde(default)` is off in tests, which generate that
+// file, to keep the defaults out of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(not(test), serde(default))]
 #[serde(rename_all = "camelCase")]
 pub struct Answer {
-    /// Whether the operation did, or found, what was asked.
+    /// Whether the operation succeeded or found what was requested.
     pub valid: bool,
-    /// Whether it ended without a quorum's answer. Then it never takes place, unless it is `remembered`.
+    /// Whether the request timed out without a quorum. It was not applied and never will be, unless `remembered` is
+    /// set.
     pub timeout: bool,
-    /// The value that was read, or is there after the operation; empty where there is none.
+    /// The value that was read, or the key's value after the operation; empty if there is none.
     #[serde(
         flatten,
         serialize_with = "value::in_json",
@@ -27,73 +28,73 @@ pub struct Answer {
     )]
     #[cfg_attr(test, schemars(with = "value::InJson"))]
     pub value: Value,
-    /// The revision that wrote the value, or at which the change was made.
+    /// The revision at which the value was written or the change was applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Whether the value is, or was, remembered by this member, and no quorum has stored it yet.
+    /// Whether the value comes from an offline write that this member queued and no quorum has committed yet.
     #[serde(skip_serializing_if = "is_false")]
     pub remembered: bool,
-    /// Whether nobody knows yet what became of the request; `ticket` settles it.
+    /// Whether the outcome of the request is not known yet. Use `ticket` to look it up or to cancel the request.
     #[serde(skip_serializing_if = "is_false")]
     pub unknown: bool,
-    /// `SESSION.SEQ` of a request whose outcome is not known, for `GET /v1/outcome` and `POST /v1/cancel`.
+    /// The ID (`SESSION.SEQ`) of a request whose outcome is unknown, for `GET /v1/outcome` and `POST /v1/cancel`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Ticket>,
-    /// Id of the session that was opened.
+    /// ID of the session that was opened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
-    /// What became of a request that was asked about.
+    /// The outcome of the request that was looked up or cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Fate>,
-    /// Whether a log does not continue what was extracted before.
+    /// Whether log lines may be missing, because the copy does not continue what was extracted before.
     #[serde(skip_serializing_if = "is_false")]
     pub gap: bool,
-    /// How many lines of the caller's copy of a log came before those that were extracted.
+    /// Number of lines in the caller's copy of the log that precede the extracted ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
-    /// How many lines of a server's log were ever extracted.
+    /// Total number of lines ever extracted from the server's logs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
-    /// The keys of a range, or of a lease, with their values.
+    /// The keys of a range or a lease, with their values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub items: Option<Vec<Row>>,
-    /// What the operations of a transaction did.
+    /// The result of each operation of a transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub results: Option<Vec<Row>>,
     /// The entries of a journal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entries: Option<Vec<Row>>,
-    /// The number of the entry that was appended, or of the journal's last one.
+    /// The number of the appended entry, or of the journal's last entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
-    /// How many keys were removed.
+    /// Number of deleted keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<u64>,
-    /// How many subscribers were given a message.
+    /// Number of subscribers that received the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivered: Option<u64>,
-    /// The members whose subscribers may not have been given the message.
+    /// The members whose subscribers may not have received the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreached: Option<Vec<String>>,
-    /// The oldest revision or journal entry that is still kept, if an older one was asked for.
+    /// The oldest available revision or journal entry, if the request named an older one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest: Option<u64>,
-    /// Whether there are further ones: ask again with `after` as the last key.
+    /// Whether more results remain. To list the next page of keys, set `after` to the last key.
     #[serde(skip_serializing_if = "is_false")]
     pub more: bool,
-    /// Id of the lease.
+    /// ID of the lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease: Option<u64>,
-    /// How long the lease lasts, in milliseconds, by this member's clock.
+    /// The lease's remaining TTL in milliseconds, by this member's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// Why the request was refused.
+    /// Why the request was rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl Answer {
-    /// The answer as JSON.
+    /// Serializes the response as JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings and numbers always serialise")
@@ -116,28 +117,28 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// What became of a request.
+/// The outcome of an earlier request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Fate {
-    /// A remembered write lost a conflict.
+    /// The request was queued as an offline write and lost a conflict.
     Dropped,
-    /// The request took place.
+    /// The request was applied.
     Done,
-    /// The request changed nothing: something else was there.
+    /// The request changed nothing, because its condition did not hold.
     Differs,
-    /// The request never takes place.
+    /// The request was cancelled and will never be applied.
     Cancelled,
-    /// The request has not taken place so far.
+    /// The request has not been applied yet.
     None,
-    /// The outcome is not kept any more, or there is no such session.
+    /// The outcome is no longer kept, or the session does not exist.
     Forgotten,
 }
 
 impl Fate {
-    /// The name that answers use.
+    /// The name that responses use.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -151,26 +152,27 @@ impl Fate {
     }
 }
 
-/// One row of an answer's list: a key, what an operation of a transaction did, or an entry of a journal. Also
-/// the data of an event: a change of a key, or a message.
+/// One element of a list in a response: a key, the result of a transaction's operation, or a journal entry. It is also
+/// the payload of watch and message events.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[cfg_attr(not(test), serde(default))]
 #[serde(rename_all = "camelCase")]
 pub struct Row {
-    /// The key that the row is about.
+    /// The key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<Arc<str>>,
-    /// There when the key is in base64, because it is no UTF-8. Only clients of etcd's API make such keys.
+    /// Present if the key is base64-encoded because it is not valid UTF-8. Only clients of etcd's API can create such
+    /// keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_encoding: Option<Encoding>,
     /// The number of an entry in its journal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
-    /// Whether an operation did, or found, what was asked.
+    /// Whether the operation succeeded or found what was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid: Option<bool>,
-    /// The value; empty where there is none.
+    /// The value; empty if there is none.
     #[serde(
         flatten,
         serialize_with = "value::in_json",
@@ -178,16 +180,16 @@ pub struct Row {
     )]
     #[cfg_attr(test, schemars(with = "value::InJson"))]
     pub value: Value,
-    /// The revision that wrote the value, or at which the change was made.
+    /// The revision at which the value was written or the change was applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Whether this member remembers the value, and no quorum has stored it yet.
+    /// Whether the value comes from an offline write that this member queued and no quorum has committed yet.
     #[serde(skip_serializing_if = "is_false")]
     pub remembered: bool,
-    /// Whether a value was too large to be kept for a repetition of the request.
+    /// Whether the value is omitted because it was too large to keep for a retry of the request.
     #[serde(skip_serializing_if = "is_false")]
     pub forgotten: bool,
-    /// The token for a reply to a message.
+    /// The token to use when replying to the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Token>,
     /// When the entry was appended, in milliseconds since the Unix epoch.
@@ -195,47 +197,47 @@ pub struct Row {
     pub unix_ms: Option<u64>,
 }
 
-/// The writes that a member remembers and no quorum has stored yet. Fields are in the order of their names.
+/// The offline writes that a member has queued and no quorum has committed yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Outbox {
-    /// Bytes that the writes count together.
+    /// Total size of the queued writes in bytes.
     pub bytes: usize,
-    /// Whether the outbox was damaged on the disk, so that acknowledged writes may be missing.
+    /// Whether the outbox file was corrupted, so that acknowledged writes may be missing.
     pub damaged: bool,
-    /// Why this member remembers nothing any more until it is restarted.
+    /// The error that stops this member from queueing offline writes until it is restarted.
     pub failed: Option<String>,
-    /// Number of the last write that was ever remembered.
+    /// Sequence number of the last write that was ever queued.
     pub last: u64,
-    /// How many writes there are.
+    /// Number of queued writes.
     pub pending: usize,
     /// The first 200 writes.
     pub writes: Vec<OutboxWrite>,
 }
 
 impl Outbox {
-    /// The writes as JSON.
+    /// Serializes the outbox as JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings and numbers always serialise")
     }
 }
 
-/// A write that a member remembers.
+/// A queued offline write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct OutboxWrite {
-    /// Size of the value.
+    /// Size of the value in bytes.
     pub bytes: usize,
-    /// Whether the key is removed.
+    /// Whether the write deletes the key.
     pub deletes: bool,
     /// The key.
     pub key: Arc<str>,
-    /// Number of the write.
+    /// Sequence number of the write.
     pub number: u64,
-    /// What happens if a quorum writes the key before: see `conflicts` in the configuration.
+    /// The conflict policy that applies if a quorum writes the key first; see `conflicts` in the configuration.
     pub policy: &'static str,
     /// When the write was accepted, in milliseconds since the Unix epoch.
     pub unix_ms: u64,

@@ -1,5 +1,5 @@
-//! How HTTP writes operations, in both directions: [`head`] and [`read_body`] turn a request into an operation,
-//! [`Call::new`] turns an operation into a request.
+//! The mapping between operations and HTTP requests. [`head`] and [`read_body`] parse a request into an operation, and
+//! [`Call::new`] builds the request for an operation.
 
 mod body;
 mod path;
@@ -10,27 +10,26 @@ use bytes::Bytes;
 use hyper::Method;
 
 use crate::{Operation, Refusal, Terms};
-#[cfg(test)]
-pub(crate) use body::{Body, Swap};
 pub use body::{Encoding, body_bytes_max, is_json, read_body, transaction};
+#[cfg(test)]
+pub(crate) use body::{JsonTransaction, Swap};
 pub(crate) use query::Query;
 
-/// What the head of a request says.
+/// The parsed method, path and query of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
-    /// The operation. What the body tells is still empty: [`read_body`] adds it.
+    /// The operation. Fields that come from the body are empty until [`read_body`] fills them in.
     pub operation: Operation,
-    /// On which terms it is carried out.
+    /// The request's options.
     pub terms: Terms,
-    /// `raw=true`: the value alone is answered, as it was stored.
+    /// `raw=true`: respond with the stored bytes only, instead of JSON.
     pub raw: bool,
 }
 
-/// Reads the head of a request.
+/// Parses the method, path and query of a request.
 ///
 /// # Errors
-/// When there is no such path, the path does not take the method, or the key or a query parameter is not
-/// valid.
+/// If the path is unknown, does not allow the method, or has an invalid key or query parameter.
 pub fn head(method: &Method, path: &str, query: Option<&str>) -> Result<Head, Refusal> {
     let mut operation = path::read(method, path)?;
     let mut query = Query::read(query.unwrap_or_default())?;
@@ -44,19 +43,19 @@ pub fn head(method: &Method, path: &str, query: Option<&str>) -> Result<Head, Re
     })
 }
 
-/// An operation as a request.
+/// The HTTP request for an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// The method.
+    /// The HTTP method.
     pub method: Method,
-    /// The path with its query, escaped.
+    /// The percent-encoded path and query.
     pub path: String,
-    /// The body; empty where the operation has none.
+    /// The body; empty if the operation has none.
     pub body: Bytes,
 }
 
 impl Call {
-    /// The request for an operation on these terms.
+    /// Builds the request for an operation with these options.
     #[must_use]
     pub fn new(operation: &Operation, terms: &Terms) -> Self {
         let (method, mut path) = path::write(operation);

@@ -1,14 +1,12 @@
-//! What the key-value store can be asked for, and what it answers. The store and its clients share these
-//! types. Pure.
+//! The requests and responses of the key-value store's native API. The server and its clients share these types. Pure.
 //!
-//! - `operation`: an [`Operation`] and the [`Terms`] on which it is carried out
-//! - `transaction`: several keys in one operation
-//! - `answer`: an [`Answer`], or a [`Refusal`]
-//! - `value`: the bytes that are stored
-//! - `http`: how HTTP writes operations
+//! - `operation`: an [`Operation`] and its [`Terms`]
+//! - `transaction`: atomic operations on several keys
+//! - `response`, `refusal`: an [`Answer`] or a [`Refusal`]
+//! - `value`: the stored bytes
+//! - `http`: the mapping between operations and HTTP requests
 //!
-//! `docs/openapi.json` is generated from these types, and from what `http` reads. A test does that, so nothing
-//! of it is in the programs.
+//! A test generates `docs/openapi.json` from these types and the HTTP parser, so the generator is not in any binary.
 
 mod answer;
 pub mod http;
@@ -28,5 +26,5 @@ pub use refusal::Refusal;
 pub use transaction::{Comparison, Condition, STEPS_MAX, Step, Transaction};
 pub use value::Value;
 
-/// The longest key, in bytes of UTF-8.
+/// Maximum length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;

@@ -11,7 +11,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize as _;
 use serde_json::{Map, Value, json};
 
-use crate::http::{self, Body, Query, Swap};
+use crate::http::{self, JsonTransaction, Query, Swap};
 use crate::{Answer, KEY_BYTES_MAX, Operation, Outbox, Repeats};
 
 /// The method and the path of every operation.
@@ -42,73 +42,71 @@ const ROUTES: [(&str, &str); 24] = [
     ("post", "/v1/logs/{server}/extract"),
 ];
 
-/// The parameters in paths: name in the description's list, name in the path, what it is.
+/// Path parameters: the component name, the name in the path, and the description.
 const IN_PATHS: [(&str, &str, &str); 6] = [
     (
         "key",
         "key",
-        "UTF-8 of 1 to 1024 bytes; `/` may stand for itself.",
+        "The key: 1 to 1024 bytes of UTF-8. `/` need not be escaped.",
     ),
-    ("id", "id", "Id of the lease."),
-    (
-        "prefixPath",
-        "prefix",
-        "How the keys begin; `/` may stand for itself.",
-    ),
+    ("id", "id", "ID of the lease."),
+    ("prefixPath", "prefix", "The key prefix. `/` need not be escaped."),
     ("name", "name", "The journal's name."),
-    ("address", "address", "The address of the event bus."),
-    ("server", "server", "Name of the server whose log it is."),
+    ("address", "address", "The address on the event bus."),
+    ("server", "server", "Name of the server that wrote the log."),
 ];
 
-/// Query parameters that must be given, and mean something else than where they may be left out.
+/// Query parameters that some operations require, with a different meaning than where they are optional.
 const REQUIRED: [(&str, &str, &str); 5] = [
     (
         "ticketSession",
         "session",
-        "The session of the request that is asked about.",
-    ),
-    ("ticketSeq", "seq", "The number of that request in its session."),
-    (
-        "ttl",
-        "ttlSeconds",
-        "How many seconds the lease lasts unless it is renewed.",
+        "The session of the request to look up or cancel.",
     ),
     (
-        "deletedPrefix",
-        "prefix",
-        "How the keys begin; empty for all keys.",
+        "ticketSeq",
+        "seq",
+        "The sequence number of that request in its session.",
     ),
+    ("ttl", "ttlSeconds", "The lease's TTL in seconds."),
+    ("deletedPrefix", "prefix", "The key prefix; empty for all keys."),
     ("replyToken", "token", "The token that came with the message."),
 ];
 
-/// Answers that are no success.
+/// The shared responses with a status other than 200.
 const RESPONSES: [(&str, &str); 14] = [
     (
         "Remembered",
-        "The member has the write on its disk. A quorum stores it later, once and in order.",
+        "The member queued the write on its disk as an offline write. A quorum commits it later, once and in order.",
     ),
-    ("Bad", "No repetition makes the request right; `error` says why."),
-    ("Unauthorized", "A token is missing, or unknown."),
-    ("Forbidden", "The token does not allow it."),
+    (
+        "Bad",
+        "The request is invalid, and a retry cannot help. `error` says why.",
+    ),
+    ("Unauthorized", "The token is missing or unknown."),
+    ("Forbidden", "The token does not permit this operation."),
     ("Slow", "The body did not arrive within 30 s."),
     (
         "Gone",
-        "What the request names is not kept any more, or its session belongs to another token: nothing was done now.",
+        "The revision, journal entry or session is no longer available, or the session belongs to another token. This attempt changed nothing.",
     ),
     (
         "NoLength",
-        "There is no body; an empty value needs `Content-Length: 0`.",
+        "The request has no body. An empty value needs `Content-Length: 0`.",
     ),
     ("TooLarge", "The body, or a value in it, is too large."),
-    ("Busy", "This member cannot take it at the moment."),
+    ("Busy", "This member is temporarily unavailable."),
     (
         "TimedOut",
-        "`timeout`: it did not take place, and never will. `unknown`: nobody knows yet; `ticket` settles it.",
+        "With `timeout`, the request was not applied and never will be. With `unknown`, its outcome is not known yet: use `ticket` to look it up or to cancel it.",
     ),
-    ("Full", "There is no room for it."),
+    ("Full", "The quota or another limit of the store is reached."),
     ("NoValue", "With `raw=true`: there is no value."),
-    ("NoLease", "There is no such lease (any more): nothing was done."),
-    ("NobodyWaits", "Nobody waits for the reply (any more)."),
+    (
+        "NoLease",
+        "The lease does not exist or has expired. Nothing was changed.",
+    ),
+    ("NobodyWaits", "The sender is no longer waiting for the reply."),
 ];
 
 #[test]
@@ -157,13 +155,13 @@ fn document() -> Value {
         "info": {
             "title": "Quorate key-value store",
             "version": "1",
-            "summary": "Answers with and without a quorum, and never leaves a caller guessing.",
-            "description": "Each path that takes GET takes HEAD, too. A method that a path does not take is answered with 405 and the field `Allow`.",
+            "summary": "A replicated key-value store with linearizable reads and writes, offline writes without a quorum, and idempotent retries.",
+            "description": "Every path that allows GET also allows HEAD. Other methods get status 405 with an `Allow` header.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{
             "url": "http://127.0.0.1:2390",
-            "description": "The leader of a local group; 2391 and on are the members.",
+            "description": "The leader of a local group; its members listen on 2391 and up.",
         }],
         "security": [{"token": []}, {}],
         "paths": paths,
@@ -182,7 +180,7 @@ fn document() -> Value {
     })
 }
 
-/// A query without which the operation would be refused.
+/// The query parameters that the route requires.
 fn required_query(path: &str, method: &str) -> &'static str {
     match (method, path) {
         ("delete", "/v1/kv") => "prefix=p",
@@ -193,7 +191,7 @@ fn required_query(path: &str, method: &str) -> &'static str {
     }
 }
 
-/// The name of the operation's variant, as clients that are generated call it.
+/// The `operationId`: the variant's name in camel case.
 fn id(operation: &Operation) -> String {
     let shown = format!("{operation:?}");
     let name = shown.split(|letter: char| !letter.is_alphanumeric()).next();
@@ -201,7 +199,7 @@ fn id(operation: &Operation) -> String {
     first.to_lowercase() + rest
 }
 
-/// The first line of each operation's comment, by its id.
+/// The doc comment of each operation, by `operationId`.
 fn summaries() -> BTreeMap<String, String> {
     let schema = SchemaGenerator::default().into_root_schema_for::<Operation>();
     let mut summaries = BTreeMap::new();
@@ -247,7 +245,7 @@ fn described(operation: &Operation, path: &str, id: &str, summary: &str) -> Valu
     described
 }
 
-/// The query parameters and header fields that an operation takes.
+/// The query parameters and headers that an operation accepts.
 fn taken(operation: &Operation) -> Vec<&'static str> {
     let mut taken = match operation {
         Operation::Get { .. } | Operation::Send { .. } => vec!["raw"],
@@ -327,19 +325,19 @@ fn responses(operation: &Operation, parameters: &[&str]) -> Value {
     }
     let (description, content) = match operation {
         Operation::Watch { .. } | Operation::Subscribe { .. } => (
-            "Server-sent events, without an end.",
+            "An endless stream of server-sent events.",
             json!({"text/event-stream": {"schema": {"type": "string"}}}),
         ),
         Operation::Outbox => (
-            "The writes.",
+            "The queued offline writes.",
             json!({"application/json": {"schema": {"$ref": "#/components/schemas/Outbox"}}}),
         ),
         _ if takes("raw") => {
             let mut content = answer();
             content["application/octet-stream"] = json!({"schema": binary()});
-            ("The answer; with `raw=true` the value alone.", content)
+            ("The result; with `raw=true`, only the value.", content)
         }
-        _ => ("The answer.", answer()),
+        _ => ("The result.", answer()),
     };
     let done = json!({"description": description, "content": content});
     responses.insert("200".to_owned(), done);
@@ -354,7 +352,7 @@ fn binary() -> Value {
     json!({"type": "string", "format": "binary"})
 }
 
-/// The list of parameters.
+/// The contents of `components.parameters`.
 fn parameters() -> Map<String, Value> {
     let mut listed = Map::new();
     for (name, place, description) in IN_PATHS {
@@ -389,13 +387,13 @@ fn parameters() -> Map<String, Value> {
     }
     let last_event_id = json!({
         "name": "Last-Event-ID", "in": "header", "schema": {"type": "integer", "minimum": 0},
-        "description": "The last revision that the client got on an earlier connection; counts before `from`.",
+        "description": "The last revision that the client received on an earlier connection. It takes precedence over `from`.",
     });
     listed.insert("lastEventId".to_owned(), last_event_id);
     listed
 }
 
-/// The schemas of all JSON: of answers as they are written, of bodies as they are read.
+/// The contents of `components.schemas`: responses as they are serialized, and request bodies as they are deserialized.
 fn schemas() -> Value {
     fn add<T: JsonSchema>(generator: &mut SchemaGenerator) {
         generator.subschema_for::<T>();
@@ -410,17 +408,17 @@ fn schemas() -> Value {
     add::<Outbox>(&mut written);
     let mut read = settings().for_deserialize().into_generator();
     add::<Swap>(&mut read);
-    add::<Body>(&mut read);
+    add::<JsonTransaction>(&mut read);
     let mut all = written.take_definitions(true);
     all.extend(read.take_definitions(true));
     let mut all = simplified(all.into());
-    // This field alone is there as `null`.
+    // This is the only field that is serialized as `null` instead of being omitted.
     all["Outbox"]["properties"]["failed"]["type"] = json!(["string", "null"]);
     all
 }
 
-/// The schema without what most generators of clients do not understand, or make a worse type of: `null` beside
-/// a type, formats of numbers, and a list of constants with a comment each.
+/// Removes constructs that most client generators reject or map to worse types: nullable types, integer formats, and a
+/// `oneOf` of constants.
 fn simplified(schema: Value) -> Value {
     match schema {
         Value::Array(list) => list.into_iter().map(simplified).collect(),
@@ -460,7 +458,7 @@ fn simplified(schema: Value) -> Value {
     }
 }
 
-/// Fields in the order of their names, whatever features `serde_json` was built with.
+/// Sorts object keys, so that the output does not depend on the features of `serde_json`.
 fn sorted(value: Value) -> Value {
     match value {
         Value::Array(list) => list.into_iter().map(sorted).collect(),

@@ -1,4 +1,4 @@
-//! What a caller can ask of the store, and on which terms.
+//! The operations of the store, and the options of a request.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,19 +11,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{KEY_BYTES_MAX, Refusal, Transaction, Value};
 
-/// An hour, in milliseconds: the longest timeout. Clients that want to wait longer use `blocking`.
+/// The longest timeout in milliseconds: one hour. Clients that want to wait longer use `blocking`.
 pub const TIMEOUT_MS_MAX: u64 = 3_600_000;
-/// Ten years. A value that must stay longer needs no lifetime.
+/// The longest TTL in seconds: ten years. A key that must live longer needs no TTL.
 pub const TTL_SECONDS_MAX: u64 = 315_360_000;
-/// Keys or entries in one answer, if the request names no limit.
+/// Default number of keys or journal entries in one response.
 pub const LIMIT: usize = 100;
-/// The most keys or entries that a request may ask for.
+/// Maximum number of keys or journal entries in one response.
 pub const LIMIT_MAX: u64 = 1000;
-/// A transaction's keys and values together may be so many times as large as the largest value.
+/// The keys and values of a transaction may total this multiple of the maximum value size.
 const TRANSACTION_FACTOR: usize = 2;
 
-/// What a caller asks of the store. HTTP, gRPC and the Rust client all speak this type.
-// The first line of each variant is its summary in `docs/openapi.json`.
+/// A request to the store. The HTTP API, the gRPC API and the Rust client all use this type.
+// The doc comment of each variant is its summary in `docs/openapi.json`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename_all = "camelCase"))]
 pub enum Operation {
@@ -38,82 +38,84 @@ pub enum Operation {
         key: Arc<str>,
         /// The new value.
         value: Value,
-        /// How long the value stays.
+        /// The key's TTL or lease.
         lifetime: Lifetime,
     },
-    /// Removes a key.
+    /// Deletes a key.
     Delete {
-        /// The key to remove.
+        /// The key to delete.
         key: Arc<str>,
     },
-    /// Stores a new value if the old one is there; an empty old value also stands for an absent key.
+    /// Compare-and-swap: stores a new value if the key has the expected one. An empty expected value also matches an
+    /// absent key.
     Swap {
         /// The key to compare and write.
         key: Arc<str>,
         /// The expected value.
         old: Value,
-        /// The value to store if the expected one is there.
+        /// The value to store if the comparison succeeds.
         new: Value,
-        /// How long the new value stays.
+        /// The key's TTL or lease after the swap.
         lifetime: Lifetime,
     },
-    /// Lists the keys that begin with a prefix, in order, with their values.
+    /// Lists the keys with a prefix in key order, with their values.
     Range {
-        /// How the keys begin; empty for all keys.
+        /// The key prefix; empty for all keys.
         prefix: Arc<str>,
         /// Only keys that sort after this one are listed.
         after: Option<Arc<str>>,
-        /// How many keys are listed at most.
+        /// Maximum number of keys to list.
         limit: usize,
     },
-    /// Removes keys that begin with a prefix, the first 128 in one step; `more` says that there are further ones.
+    /// Atomically deletes the first 128 keys with a prefix. `more` reports whether others remain.
     DeleteRange {
-        /// How the keys begin; empty for all keys.
+        /// The key prefix; empty for all keys.
         prefix: Arc<str>,
     },
-    /// Carries out `then` if all comparisons hold, otherwise `else`, in one step.
+    /// Atomically executes `then` if all comparisons hold, otherwise `else`.
     Transact(Transaction),
     /// Grants a lease.
     GrantLease {
-        /// How long the lease lasts unless it is renewed, in milliseconds.
+        /// The lease's TTL in milliseconds.
         ttl_ms: u64,
     },
-    /// Lists the keys of a lease, and says how much of its time is left.
+    /// Returns the keys and the remaining TTL of a lease.
     Lease {
-        /// Id of the lease.
+        /// ID of the lease.
         lease: u64,
     },
-    /// Renews a lease for its whole time.
+    /// Renews a lease for its full TTL.
     KeepAlive {
-        /// Id of the lease.
+        /// ID of the lease.
         lease: u64,
     },
-    /// Ends a lease and removes its keys.
+    /// Revokes a lease and deletes its keys.
     Revoke {
-        /// Id of the lease.
+        /// ID of the lease.
         lease: u64,
     },
-    /// Opens a session. A request that is repeated with the same number of a session acts once.
+    /// Opens a session for idempotent requests. Retries with the same session and sequence number are applied only
+    /// once.
     OpenSession,
-    /// Says what became of a request.
+    /// Returns the outcome of an earlier request.
     Outcome {
-        /// The request that is asked about.
+        /// The request to look up.
         ticket: Ticket,
     },
-    /// Cancels a request: unless it took place already, it never will.
+    /// Cancels a request. If it has not been applied yet, it never will be.
     Cancel {
         /// The request to cancel.
         ticket: Ticket,
     },
-    /// Lists the writes that this member remembers and no quorum has stored yet.
+    /// Lists the offline writes that this member has queued and no quorum has committed yet.
     Outbox,
-    /// Sends the changes of the keys that begin with a prefix, in the order of revisions, none left out.
+    /// Streams every change of the keys with a prefix, in revision order.
     Watch {
-        /// How the keys begin; empty for all keys.
+        /// The key prefix; empty for all keys.
         prefix: Arc<str>,
-        /// Whether only the key of exactly this name is watched.
+        /// Whether to watch only the key that equals `prefix`.
         exact: bool,
-        /// The first revision to send; none for the changes from now on.
+        /// The first revision to send; `None` for future changes only.
         from: Option<u64>,
     },
     /// Appends an entry to a journal.
@@ -127,9 +129,9 @@ pub enum Operation {
     Entries {
         /// The journal's name.
         journal: Arc<str>,
-        /// Number of the first entry to list; none for the oldest that is kept.
+        /// Number of the first entry to list; `None` for the oldest available one.
         from: Option<u64>,
-        /// How many entries are listed at most.
+        /// Maximum number of entries to list.
         limit: usize,
     },
     /// Removes a journal.
@@ -137,57 +139,57 @@ pub enum Operation {
         /// The journal's name.
         journal: Arc<str>,
     },
-    /// Gives a message to all subscribers of an address.
+    /// Publishes a message to all subscribers of an address.
     Publish {
-        /// The address that they subscribed to.
+        /// The address on the event bus.
         address: Arc<str>,
         /// The message.
         message: Value,
     },
-    /// Gives a message to one subscriber of an address, each in turn, and returns its reply.
+    /// Sends a message to one subscriber of an address, chosen round-robin, and returns its reply.
     Send {
-        /// The address that it subscribed to.
+        /// The address on the event bus.
         address: Arc<str>,
         /// The message.
         message: Value,
     },
-    /// Sends the messages to an address.
+    /// Streams the messages that are published or sent to an address.
     Subscribe {
-        /// The address.
+        /// The address on the event bus.
         address: Arc<str>,
     },
-    /// Replies to a message that was sent.
+    /// Replies to a message whose sender is waiting.
     Reply {
         /// The token that came with the message.
         token: Token,
         /// The reply.
         reply: Value,
     },
-    /// Takes a copy of a server's log, and returns the lines that nobody was handed before. A timeout means that
-    /// nothing was handed out.
+    /// Takes a copy of a server's log and returns the lines that no caller has extracted yet. After a timeout, no lines
+    /// have been consumed.
     Extract {
         /// Name of the server.
         server: Arc<str>,
         /// The copy of the log.
         log: Value,
-        /// Whether a last line without a line end is left for later.
+        /// Whether to leave an unterminated last line for a later call.
         whole_lines: bool,
     },
 }
 
-/// How a request may be sent again when its answer is lost.
+/// Whether a request may be retried when its response is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repeats {
-    /// As often as one likes: it changes nothing, or two copies do what one does.
+    /// Always: the operation is read-only or idempotent.
     Freely,
-    /// With the same session and number: then it acts once.
+    /// Only with the same session and sequence number, which the store deduplicates.
     ByNumber,
-    /// Not at all: messages are outside the log.
+    /// Never: messages bypass the Raft log and cannot be deduplicated.
     Never,
 }
 
 impl Operation {
-    /// How the operation's request may be sent again.
+    /// Whether a request for this operation may be retried.
     #[must_use]
     pub const fn repeats(&self) -> Repeats {
         match self {
@@ -216,7 +218,7 @@ impl Operation {
         }
     }
 
-    /// Whether only a quorum can carry the operation out.
+    /// Whether the operation cannot be served without a quorum.
     const fn needs_quorum(&self) -> bool {
         match self {
             Self::Set { .. } | Self::Delete { .. } => false,
@@ -225,40 +227,42 @@ impl Operation {
         }
     }
 
-    /// Refuses terms that do not fit the operation, or each other.
+    /// Validates the request options for this operation.
     ///
     /// # Errors
-    /// When there are such terms.
+    /// If an option does not apply to the operation, or conflicts with another option.
     pub fn check(&self, terms: &Terms) -> Result<(), Refusal> {
         let refuse = |sentence: &str| Err(Refusal::bad(sentence));
         if terms.blocking && terms.timeout.is_some() {
             return refuse("`timeoutMs` has no meaning with `blocking=true`: leave one of them out");
         }
         match self {
-            Self::GrantLease { ttl_ms: 0 } => refuse("say how long the lease lasts: `ttlSeconds`"),
+            Self::GrantLease { ttl_ms: 0 } => refuse("`ttlSeconds` is required: the lease's TTL in seconds"),
             Self::Set { lifetime, .. } | Self::Swap { lifetime, .. }
                 if terms.local && *lifetime != Lifetime::Forever =>
             {
-                refuse("a value that ends by itself needs a quorum: leave `consistent=false` out")
+                refuse("a key with a TTL or lease needs a quorum: leave `consistent=false` out")
             }
             _ if terms.local && self.needs_quorum() => {
-                refuse("this is always consistent: leave `consistent=false` out")
+                refuse("this operation is always consistent: leave `consistent=false` out")
             }
             _ if terms.request.is_none() => Ok(()),
             _ => match self.repeats() {
                 Repeats::ByNumber => Ok(()),
-                Repeats::Freely => refuse("this can always be repeated: leave `session` and `seq` out"),
-                Repeats::Never => {
-                    refuse("messages are outside the log and have no numbers: leave `session` and `seq` out")
+                Repeats::Freely => {
+                    refuse("this operation is always safe to retry: leave `session` and `seq` out")
                 }
+                Repeats::Never => refuse(
+                    "messages bypass the Raft log and cannot be deduplicated: leave `session` and `seq` out",
+                ),
             },
         }
     }
 
-    /// Refuses values that are larger than allowed.
+    /// Validates the size of the operation's values.
     ///
     /// # Errors
-    /// When there are such values.
+    /// If a value or a transaction is too large.
     pub fn check_size(&self, value_bytes_max: usize) -> Result<(), Refusal> {
         let (bytes, bytes_max) = match self {
             Self::Set { value, .. } | Self::Append { value, .. } => (value.len(), value_bytes_max),
@@ -276,32 +280,32 @@ impl Operation {
     }
 }
 
-/// On which terms an operation is carried out.
+/// The consistency, timeout and idempotency options of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// The answer of the member that is asked is enough.
+    /// `consistent=false`: the receiving member may respond without a quorum.
     pub local: bool,
     /// The request has no timeout.
     pub blocking: bool,
-    /// How long the request waits, an hour at most.
+    /// The request's timeout; at most one hour.
     pub timeout: Option<Duration>,
-    /// The number that the client gave the request.
+    /// The request ID that the client supplied, which makes retries idempotent.
     pub request: Option<Ticket>,
-    /// The client still waits for this one of its requests, and for later ones only.
+    /// The lowest sequence number that the client is still waiting for. The store may drop the outcomes of lower ones.
     pub floor: u64,
-    /// The client has not sent this request before; then a timeout needs no quorum to be certain.
+    /// This is the first attempt, so the member can report a definite timeout without consulting a quorum.
     pub first: bool,
 }
 
 impl Terms {
-    /// Adds the number of the request, once `floor` and `first` are there.
+    /// Sets the request ID. `floor` and `first` must already be set.
     ///
     /// # Errors
-    /// When only one of the two numbers is given, or none, though `floor` or `first` is.
+    /// If only one of `session` and `seq` is given, or if `floor` or `first` is set without them.
     pub fn numbered(mut self, session: Option<u64>, seq: Option<u64>) -> Result<Self, Refusal> {
         self.request = match (session, seq) {
             (Some(session), Some(seq)) => Some(Ticket { session, seq }),
-            // Clients that are generated from a description send the defaults, too.
+            // Generated clients also send parameters that have their default value.
             (None, None) if self.floor == 0 && !self.first => None,
             _ => {
                 return Err(Refusal::bad(
@@ -313,21 +317,21 @@ impl Terms {
     }
 }
 
-/// How long a value stays. A stored format: variants are only appended.
+/// When a key expires. A stored format: variants are only appended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum Lifetime {
-    /// Until it is replaced or removed.
+    /// The key never expires.
     #[default]
     Forever,
-    /// At most so many milliseconds.
+    /// The key expires after this TTL in milliseconds.
     Millis(u64),
-    /// At most as long as the lease with this id.
+    /// The key expires with the lease of this ID.
     Lease(u64),
 }
 
 impl Lifetime {
-    /// Id of the lease that the value is attached to, if any.
+    /// ID of the lease that the key is attached to, if any.
     #[must_use]
     pub const fn lease(self) -> Option<u64> {
         match self {
@@ -336,30 +340,30 @@ impl Lifetime {
         }
     }
 
-    /// The lifetime of a value for which a client named a time or a lease.
+    /// Builds the lifetime from a request's `ttlSeconds` and `lease` parameters.
     ///
     /// # Errors
-    /// When both are named.
+    /// If both are given.
     pub fn new(ttl_seconds: Option<u64>, lease: Option<u64>) -> Result<Self, Refusal> {
         match (ttl_seconds, lease) {
             (None, None) => Ok(Self::Forever),
             (Some(seconds), None) => Ok(Self::Millis(seconds * 1000)),
             (None, Some(lease)) => Ok(Self::Lease(lease)),
             (Some(_), Some(_)) => Err(Refusal::bad(
-                "`ttlSeconds` and `lease` both say when a value ends: leave one of them out",
+                "`ttlSeconds` and `lease` both set the key's expiry: leave one of them out",
             )),
         }
     }
 }
 
-/// Names one request: its session and its number in it. Written as `SESSION.SEQ`.
+/// A request ID: a session and a sequence number in it. Written as `SESSION.SEQ`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(with = "String", inline))]
 #[serde(try_from = "String", into = "String")]
 pub struct Ticket {
-    /// Id of the session.
+    /// ID of the session.
     pub session: u64,
-    /// Number of the request in the session.
+    /// Sequence number of the request in the session.
     pub seq: u64,
 }
 
@@ -375,7 +379,12 @@ impl FromStr for Ticket {
     fn from_str(text: &str) -> Result<Self, String> {
         let parts = text.split_once('.');
         let numbers = parts.and_then(|(session, seq)| Some((session.parse().ok()?, seq.parse().ok()?)));
-        let (session, seq) = numbers.ok_or_else(|| format!("`{}` is no SESSION.SEQ", text.escape_debug()))?;
+        let (session, seq) = numbers.ok_or_else(|| {
+            format!(
+                "`{}` is not a ticket of the form SESSION.SEQ",
+                text.escape_debug()
+            )
+        })?;
         Ok(Self { session, seq })
     }
 }
@@ -394,16 +403,16 @@ impl TryFrom<String> for Ticket {
     }
 }
 
-/// The token that comes with a message, and with which its receiver replies. Written as
-/// `MEMBER.NUMBER.SECRET`; whoever knows it may reply.
+/// The token that a subscriber needs to reply to a message. Written as `MEMBER.NUMBER.SECRET`. Any client that knows it
+/// may reply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(with = "String", inline))]
 pub struct Token {
-    /// Node id of the member at which the sender waits.
+    /// Node ID of the member that the sender is connected to.
     pub member: u64,
-    /// Number under which the sender waits there.
+    /// Identifies the waiting sender on that member.
     pub number: u64,
-    /// Random number, so that nobody can guess the token.
+    /// A random number that makes the token unguessable.
     pub secret: u64,
 }
 
@@ -428,7 +437,9 @@ impl FromStr for Token {
             parts.next().is_none().then_some(token)
         };
         read().ok_or_else(|| {
-            Refusal::bad("`token` is not one that came with a message: `MEMBER.NUMBER.SECRET`")
+            Refusal::bad(
+                "`token` is malformed: use the one that came with the message, `MEMBER.NUMBER.SECRET`",
+            )
         })
     }
 }
@@ -446,10 +457,10 @@ impl<'de> Deserialize<'de> for Token {
     }
 }
 
-/// A key, or the name of something else; `what` says what of, for people.
+/// Validates a key, or the name of a journal, address or server. `what` names it in the error message.
 ///
 /// # Errors
-/// When it is empty or too long.
+/// If it is empty or too long.
 pub fn name(text: &str, what: &str) -> Result<Arc<str>, Refusal> {
     if text.is_empty() {
         return Err(Refusal::bad(format!("the {what} is empty: name one in the path")));
@@ -457,10 +468,10 @@ pub fn name(text: &str, what: &str) -> Result<Arc<str>, Refusal> {
     prefix(text, format_args!("the {what}"))
 }
 
-/// The beginning of keys, or a key to go on after: it may be empty.
+/// Validates a key prefix or a pagination key, which may be empty. `what` names it in the error message.
 ///
 /// # Errors
-/// When it is too long.
+/// If it is too long.
 pub fn prefix(text: &str, what: impl fmt::Display) -> Result<Arc<str>, Refusal> {
     if text.len() > KEY_BYTES_MAX {
         return Err(Refusal::bad(format!(
@@ -471,10 +482,10 @@ pub fn prefix(text: &str, what: impl fmt::Display) -> Result<Arc<str>, Refusal> 
     Ok(text.into())
 }
 
-/// A number that must be in a range; `name` is what clients call it.
+/// Validates that the parameter `name` is within a range.
 ///
 /// # Errors
-/// When it is outside.
+/// If it is out of range.
 pub fn within(name: &str, number: u64, range: &RangeInclusive<u64>) -> Result<u64, Refusal> {
     if !range.contains(&number) {
         return Err(out_of_range(name, number, range));

@@ -1,25 +1,25 @@
-//! Why a request is not carried out.
+//! The error for a rejected request.
 
 use hyper::StatusCode;
 
-/// Why a request is not carried out: a sentence for people, and the HTTP status code.
+/// Why a request was rejected: a human-readable message and an HTTP status code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{sentence}")]
 pub struct Refusal {
-    /// The status code of the HTTP answer.
+    /// The status code of the HTTP response.
     pub status: StatusCode,
-    /// What is wrong, and what is expected.
+    /// The message: what is wrong, and what is expected.
     pub sentence: String,
-    /// Whether the request timed out without a quorum. It did not take place, and never will.
+    /// Whether the request timed out without a quorum. It was not applied and never will be.
     pub timeout: bool,
-    /// The oldest revision or journal entry that is still kept, if an older one was asked for.
+    /// The oldest available revision or journal entry, if the request named an older one.
     pub oldest: Option<u64>,
-    /// The methods that the path takes, where it does not take the request's.
+    /// For status 405, the value of the `Allow` header.
     pub allow: Option<&'static str>,
 }
 
 impl Refusal {
-    /// A refusal with this status and sentence alone.
+    /// A refusal with only a status and a message.
     pub fn new(status: StatusCode, sentence: impl Into<String>) -> Self {
         Self {
             status,
@@ -30,12 +30,12 @@ impl Refusal {
         }
     }
 
-    /// The refusal of a request that stays wrong however often it is repeated.
+    /// A refusal with status 400: the request is invalid, and a retry cannot help.
     pub fn bad(sentence: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, sentence)
     }
 
-    /// The refusal of a body, or of a value in it, that is larger than allowed.
+    /// A refusal with status 413: the body or a value in it is too large.
     #[must_use]
     pub fn too_large(bytes_max: usize) -> Self {
         Self::new(

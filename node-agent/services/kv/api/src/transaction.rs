@@ -1,4 +1,4 @@
-//! Several keys at once: if all comparisons hold, one list of steps is carried out, else the other.
+//! Transactions: a list of comparisons chooses one of two lists of steps, which is executed atomically.
 
 use std::sync::Arc;
 
@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Lifetime, Value};
 
-/// Comparisons, and steps of each list, in one transaction.
+/// Maximum number of comparisons in a transaction, and of steps in each branch.
 pub const STEPS_MAX: usize = 128;
 
 /// A transaction. A stored format: variants and fields are only appended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Transaction {
-    /// The comparisons that decide which steps are carried out.
+    /// The comparisons that choose the branch.
     pub compare: Vec<Comparison>,
-    /// Steps for when all comparisons hold.
+    /// The steps to execute if all comparisons hold.
     pub then: Vec<Step>,
-    /// Steps for when a comparison does not hold.
+    /// The steps to execute if a comparison fails.
     pub otherwise: Vec<Step>,
 }
 
@@ -25,13 +25,13 @@ pub struct Transaction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Comparison {
-    /// The key to look at.
+    /// The key to test.
     pub key: Arc<str>,
-    /// What must hold of the key.
+    /// The condition that must hold.
     pub condition: Condition,
 }
 
-/// A condition on what the store holds for a key.
+/// A condition on the current state of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum Condition {
@@ -53,15 +53,15 @@ pub enum Step {
         key: Arc<str>,
         /// The new value.
         value: Value,
-        /// How long the value stays.
+        /// The key's TTL or lease.
         lifetime: Lifetime,
     },
-    /// Removes a key.
+    /// Deletes a key.
     Delete {
-        /// The key to remove.
+        /// The key to delete.
         key: Arc<str>,
     },
-    /// Reads a key, after the steps before it.
+    /// Reads a key. It sees the writes of earlier steps.
     Get {
         /// The key to read.
         key: Arc<str>,
@@ -69,7 +69,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// Id of the lease that the step attaches a key to.
+    /// ID of the lease that the step attaches a key to.
     #[must_use]
     pub fn lease(&self) -> Option<u64> {
         match self {
@@ -80,12 +80,12 @@ impl Step {
 }
 
 impl Transaction {
-    /// Ids of the leases that the steps attach keys to.
+    /// IDs of the leases that the steps of both branches attach keys to.
     pub fn leases(&self) -> impl Iterator<Item = u64> {
         self.then.iter().chain(&self.otherwise).filter_map(Step::lease)
     }
 
-    /// Size of all keys and values together, also of those in comparisons.
+    /// Total size of all keys and values in bytes, including those of the comparisons.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let compared = self.compare.iter().map(|one| {

@@ -1,4 +1,4 @@
-//! A value: bytes that are shared, never copied, once they are in memory.
+//! Values: reference-counted bytes, so that cloning one never copies it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-/// A value of the store. Its own bytes are a stored format; JSON has it as text, or in base64 when it is no UTF-8.
+/// A value of the store. Its bytes are stored as they are. JSON carries it as text, or as base64 if it is not valid
+/// UTF-8.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Value(Arc<[u8]>);
@@ -21,7 +22,7 @@ impl Value {
         Self::default()
     }
 
-    /// How many bytes the value has.
+    /// Length of the value in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -46,7 +47,7 @@ impl From<&str> for Value {
     }
 }
 
-/// Shares the bytes.
+/// Shares the allocation instead of copying it.
 impl From<Value> for Bytes {
     fn from(value: Value) -> Self {
         if value.is_empty() {
@@ -91,7 +92,7 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-/// Writes a value into a JSON object: as `value`, and with `encoding` where that is base64.
+/// Serializes a value as the JSON field `value`, plus `encoding` if it is base64-encoded.
 pub(crate) fn in_json<S: Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Error> {
     let mut fields = serializer.serialize_map(None)?;
     match std::str::from_utf8(value.as_ref()) {
@@ -123,15 +124,15 @@ pub(crate) fn of_json<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Valu
     }
 }
 
-/// What [`in_json`] writes.
+/// The fields that [`in_json`] writes.
 #[cfg(test)]
 #[derive(schemars::JsonSchema)]
 #[schemars(inline)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct InJson {
-    /// The value; in base64 when it is no UTF-8.
+    /// The value; base64-encoded if it is not valid UTF-8.
     value: String,
-    /// There when the value is in base64.
+    /// Present if the value is base64-encoded.
     #[schemars(skip_serializing_if = "Option::is_none")]
     encoding: Option<crate::http::Encoding>,
 }

@@ -6,38 +6,38 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::Method;
 use kv_api::http::{Encoding, Head, head};
-use kv_api::{Answer, Fate, Operation as Asked, Refusal, Row, Ticket};
+use kv_api::{Answer, Fate, Operation as ApiOperation, Refusal, Row, Ticket};
 use serde_json::Value;
 
 const DESCRIPTION: &str = include_str!("../../../../../docs/openapi.json");
 
-/// The `operationId` of what a request asks for. A new operation needs a line here, and one in the list below.
-fn operation_id(operation: &Asked) -> &'static str {
+/// The `operationId` of an operation. A new operation needs a line here, and one in the list below.
+fn operation_id(operation: &ApiOperation) -> &'static str {
     match operation {
-        Asked::Get { .. } => "get",
-        Asked::Set { .. } => "set",
-        Asked::Delete { .. } => "delete",
-        Asked::Swap { .. } => "swap",
-        Asked::OpenSession => "openSession",
-        Asked::Outcome { .. } => "outcome",
-        Asked::Cancel { .. } => "cancel",
-        Asked::Outbox => "outbox",
-        Asked::Extract { .. } => "extract",
-        Asked::Range { .. } => "range",
-        Asked::DeleteRange { .. } => "deleteRange",
-        Asked::Watch { .. } => "watch",
-        Asked::Publish { .. } => "publish",
-        Asked::Send { .. } => "send",
-        Asked::Subscribe { .. } => "subscribe",
-        Asked::Reply { .. } => "reply",
-        Asked::Append { .. } => "append",
-        Asked::Entries { .. } => "entries",
-        Asked::RemoveJournal { .. } => "removeJournal",
-        Asked::Transact(_) => "transact",
-        Asked::GrantLease { .. } => "grantLease",
-        Asked::Lease { .. } => "lease",
-        Asked::KeepAlive { .. } => "keepAlive",
-        Asked::Revoke { .. } => "revoke",
+        ApiOperation::Get { .. } => "get",
+        ApiOperation::Set { .. } => "set",
+        ApiOperation::Delete { .. } => "delete",
+        ApiOperation::Swap { .. } => "swap",
+        ApiOperation::OpenSession => "openSession",
+        ApiOperation::Outcome { .. } => "outcome",
+        ApiOperation::Cancel { .. } => "cancel",
+        ApiOperation::Outbox => "outbox",
+        ApiOperation::Extract { .. } => "extract",
+        ApiOperation::Range { .. } => "range",
+        ApiOperation::DeleteRange { .. } => "deleteRange",
+        ApiOperation::Watch { .. } => "watch",
+        ApiOperation::Publish { .. } => "publish",
+        ApiOperation::Send { .. } => "send",
+        ApiOperation::Subscribe { .. } => "subscribe",
+        ApiOperation::Reply { .. } => "reply",
+        ApiOperation::Append { .. } => "append",
+        ApiOperation::Entries { .. } => "entries",
+        ApiOperation::RemoveJournal { .. } => "removeJournal",
+        ApiOperation::Transact(_) => "transact",
+        ApiOperation::GrantLease { .. } => "grantLease",
+        ApiOperation::Lease { .. } => "lease",
+        ApiOperation::KeepAlive { .. } => "keepAlive",
+        ApiOperation::Revoke { .. } => "revoke",
     }
 }
 
@@ -77,7 +77,7 @@ fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
     found.unwrap_or_else(|| panic!("{reference} leads nowhere"))
 }
 
-/// One operation of the description.
+/// One operation of the OpenAPI document.
 struct Operation {
     id: String,
     method: Method,
@@ -88,8 +88,7 @@ struct Operation {
 }
 
 impl Operation {
-    /// What the server reads from the operation's request, with this query and the required parameters that
-    /// it lacks.
+    /// Parses a request for this operation with `query`, plus any required parameters that `query` lacks.
     fn head(&self, query: &str) -> Result<Head, Refusal> {
         let given: Vec<_> = query.split('&').filter(|part| !part.is_empty()).collect();
         let is_given = |name: &str| given.iter().any(|part| part.split('=').next() == Some(name));
@@ -102,7 +101,7 @@ impl Operation {
     }
 }
 
-/// All operations of the description, but for the one that returns the description itself.
+/// All operations of the document, except the one that returns the document itself.
 fn operations(document: &Value) -> Vec<Operation> {
     let mut operations = Vec::new();
     for (path, item) in document["paths"].as_object().unwrap() {
@@ -170,7 +169,7 @@ const PARAMETERS: [(&str, &str); 17] = [
     ("lease", "lease=1"),
 ];
 
-/// Whether an operation takes a parameter but ignores it, because it asks no quorum or waits for nothing.
+/// Whether an operation accepts a parameter but ignores it, because it needs no quorum or never waits.
 fn is_taken_in_vain(operation: &str, parameter: &str) -> bool {
     match parameter {
         "consistent" => matches!(
@@ -178,7 +177,7 @@ fn is_taken_in_vain(operation: &str, parameter: &str) -> bool {
             "outbox" | "publish" | "send" | "subscribe" | "reply" | "watch"
         ),
         "blocking" | "timeoutMs" => matches!(operation, "outbox" | "publish" | "subscribe" | "reply"),
-        // In these operations the numbers name another request, to which `first` and `floor` do not apply.
+        // Here `session` and `seq` identify another request, to which `first` and `floor` do not apply.
         "first" | "floor" => matches!(operation, "outcome" | "cancel"),
         _ => false,
     }
@@ -194,7 +193,7 @@ fn every_operation_takes_the_parameters_that_are_described_and_no_others() {
             assert_eq!(is_taken, is_described, "`{name}` of {}: {taken:?}", operation.id);
         }
     }
-    // The list above is complete: the server names all parameters when it is asked with an unknown one.
+    // Check that the list above is complete: the error for an unknown parameter names all known ones.
     let unknown = head(&Method::GET, "/v1/kv/k", Some("x=")).unwrap_err().sentence;
     let words = unknown.split(|letter: char| !letter.is_ascii_alphabetic());
     let known = words.filter(|word| {
@@ -218,7 +217,7 @@ fn a_client_may_send_every_default() {
     }
 }
 
-/// Generators of clients leave out bodies without a schema.
+/// Client generators omit bodies that have no schema.
 #[test]
 fn every_body_has_a_schema() {
     fn check(document: &Value, at: &str, value: &Value) {

@@ -1,4 +1,4 @@
-//! What the store answers.
+//! The store's responses, as the client exposes them.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -7,67 +7,69 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 
-/// What every operation answers.
+/// The response to an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Answer {
-    /// Whether the operation did, or found, what was asked.
+    /// Whether the operation succeeded or found what was requested.
     pub valid: bool,
-    /// Whether it ended without a quorum's answer. Then it never takes place, unless it is `remembered`.
+    /// Whether the request timed out without a quorum. It was not applied and never will be, unless `remembered` is
+    /// set.
     pub timeout: bool,
-    /// The value, in base64 when `encoding` says so; see [`Answer::bytes`].
+    /// The value; base64-encoded if `encoding` is set. See [`Answer::bytes`].
     #[serde(default)]
     pub value: String,
-    /// `base64` when the value is no UTF-8.
+    /// `base64` if the value is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
-    /// The revision that wrote the value, or at which the change was made.
+    /// The revision at which the value was written or the change was applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Whether the value is remembered by the member asked, and no quorum has stored it yet.
+    /// Whether the value comes from an offline write that the member queued and no quorum has committed yet.
     #[serde(default, skip_serializing_if = "is_false")]
     pub remembered: bool,
-    /// Whether nobody knows yet what became of the request.
+    /// Whether the outcome of the request is not known yet.
     #[serde(default, skip_serializing_if = "is_false")]
     pub unknown: bool,
-    /// Names a request whose outcome is not known, to settle it later.
+    /// The ID of a request whose outcome is unknown, for [`Client::outcome`](crate::Client::outcome) and
+    /// [`Client::cancel`](crate::Client::cancel).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Ticket>,
-    /// What became of a request that was asked about.
+    /// The outcome of the request that was looked up or cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Fate>,
     /// The keys of a range, or of a lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<Row>,
-    /// What each operation of a transaction did.
+    /// The result of each operation of a transaction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<Row>,
-    /// Whether there are further keys: ask again with `after` as the last one.
+    /// Whether more results remain. To list the next page of keys, pass the last key as `after`.
     #[serde(default, skip_serializing_if = "is_false")]
     pub more: bool,
-    /// Id of the lease.
+    /// ID of the lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<u64>,
-    /// How long the lease lasts, in milliseconds.
+    /// The lease's remaining TTL in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// Whether a log does not continue what was extracted before.
+    /// Whether log lines may be missing, because the copy does not continue what was extracted before.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gap: bool,
-    /// The number of the entry that was appended, or of the journal's last one.
+    /// The number of the appended entry, or of the journal's last entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
     /// The entries of a journal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<Entry>,
-    /// How many keys of a range were removed.
+    /// Number of deleted keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<u64>,
-    /// How many subscribers were given a message.
+    /// Number of subscribers that received the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delivered: Option<u64>,
-    /// The members whose subscribers may not have been given the message.
+    /// The members whose subscribers may not have received the message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<String>,
     #[serde(default, skip_serializing)]
@@ -84,17 +86,19 @@ const fn is_false(value: &bool) -> bool {
 }
 
 impl Answer {
-    /// The value as it was stored, decoded from base64 where it must be.
+    /// The stored bytes, decoded from base64 if necessary.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         bytes(&self.value, self.encoding.as_deref())
     }
 
-    /// The answer, unless no quorum gave it.
+    /// Converts a timeout or an unknown outcome into an error.
     pub(crate) fn settled(self) -> Result<Self, Error> {
         match self {
-            Self { unknown: true, .. } => Err(Error::InDoubt("the quorum was lost meanwhile".to_owned())),
-            Self { timeout: true, .. } => Err(Error::Unreachable("it has no quorum".to_owned())),
+            Self { unknown: true, .. } => Err(Error::InDoubt(
+                "the quorum was lost while it was in flight".to_owned(),
+            )),
+            Self { timeout: true, .. } => Err(Error::Unreachable("the member has no quorum".to_owned())),
             answer => Ok(answer),
         }
     }
@@ -123,33 +127,33 @@ pub(crate) fn bytes(value: &str, encoding: Option<&str>) -> Vec<u8> {
     }
 }
 
-/// A key of a range, or what an operation of a transaction did.
+/// A key of a range, or the result of one operation of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Row {
-    /// The key; none for what an operation of a transaction did.
+    /// The key; `None` in the results of a transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Whether the operation did, or found, what was asked.
+    /// Whether the operation succeeded or found what was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid: Option<bool>,
-    /// The value, in base64 when `encoding` says so; see [`Row::bytes`].
+    /// The value; base64-encoded if `encoding` is set. See [`Row::bytes`].
     #[serde(default)]
     pub value: String,
-    /// `base64` when the value is no UTF-8.
+    /// `base64` if the value is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
-    /// The revision that wrote the value, or at which the change was made.
+    /// The revision at which the value was written or the change was applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Whether no quorum has stored the value yet.
+    /// Whether the value comes from an offline write that no quorum has committed yet.
     #[serde(default, skip_serializing_if = "is_false")]
     pub remembered: bool,
 }
 
 impl Row {
-    /// The value as it was stored, decoded from base64 where it must be.
+    /// The stored bytes, decoded from base64 if necessary.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         bytes(&self.value, self.encoding.as_deref())
@@ -161,20 +165,20 @@ impl Row {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Entry {
-    /// Number of the entry in its journal, from 1.
+    /// Number of the entry in its journal, starting at 1.
     pub index: u64,
     /// When it was appended, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
-    /// Content of the entry, in base64 when `encoding` says so; see [`Entry::bytes`].
+    /// Content of the entry; base64-encoded if `encoding` is set. See [`Entry::bytes`].
     #[serde(default)]
     pub value: String,
-    /// `base64` when the value is no UTF-8.
+    /// `base64` if the value is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
 
 impl Entry {
-    /// The value as it was stored, decoded from base64 where it must be.
+    /// The stored bytes, decoded from base64 if necessary.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         bytes(&self.value, self.encoding.as_deref())

@@ -1,4 +1,4 @@
-//! Leases that renew themselves as long as their holder lives.
+//! Leases that a background task keeps alive.
 
 use std::time::Duration;
 
@@ -6,43 +6,43 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::requests::PAUSE;
+use crate::requests::RETRY_DELAY;
 use crate::{Client, Error, Terms};
 
-/// A lease is renewed when this part of its time has passed. So two renewals may fail.
+/// A lease is renewed after its TTL divided by this number, so two renewals can fail before it expires.
 const RENEWED_AFTER: u32 = 3;
-/// How long ending a lease may take. Within this time another member leads when one is lost.
+/// Timeout for revoking a lease. It is long enough for a leader failover.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A lease that is renewed until this is dropped, or no quorum renews it in time. Keys that are stored with
-/// [`Lifetime::Lease`](crate::Lifetime::Lease) end with it.
+/// A lease that is renewed in the background until this handle is dropped, or until no quorum renews it in time. Keys
+/// stored with [`Lifetime::Lease`](crate::Lifetime::Lease) expire with it.
 #[derive(Debug)]
 pub struct KeptLease {
     pub(crate) client: Client,
     id: u64,
     ttl: Duration,
-    /// Closed when the lease has ended.
+    /// The channel closes when the lease has expired or may have.
     renewed: watch::Receiver<()>,
-    /// The one task that renews it.
+    /// Holds the renewal task, which is aborted on drop.
     renewals: JoinSet<()>,
 }
 
 impl Client {
-    /// Grants a lease, and renews it from then on. Whoever dies without [`KeptLease::end`] has it for `ttl` more: in whole
-    /// seconds, at least one.
+    /// Grants a lease and keeps renewing it. If the process exits without calling [`KeptLease::end`], the lease expires
+    /// within `ttl`. The TTL is rounded down to whole seconds, and is at least one second.
     ///
     /// # Errors
-    /// When no quorum grants it in time, or a member refuses.
+    /// If no quorum grants the lease in time, or a member rejects the request.
     pub async fn keep_lease(&self, ttl: Duration, terms: Terms) -> Result<KeptLease, Error> {
         let ttl = Duration::from_secs(ttl.as_secs().max(1));
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         let id = self.grant_lease(ttl, terms).await?.settled()?.lease;
-        let id = id.ok_or_else(|| Error::InDoubt("the answer names no lease".to_owned()))?;
+        let id = id.ok_or_else(|| Error::InDoubt("the response has no lease ID".to_owned()))?;
         let (renewing, renewed) = watch::channel(());
         let client = self.clone();
         let mut renewals = JoinSet::new();
         renewals.spawn(async move {
-            client.renew(id, ttl, asked + ttl).await;
+            client.renew(id, ttl, sent_at + ttl).await;
             drop(renewing);
         });
         Ok(KeptLease {
@@ -54,41 +54,41 @@ impl Client {
         })
     }
 
-    /// Renews a lease until it has ended. Until `sure`, it cannot have ended.
-    async fn renew(&self, id: u64, ttl: Duration, mut sure: Instant) {
+    /// Renews a lease until it has expired or may have. It is known to be valid until `valid_until`.
+    async fn renew(&self, id: u64, ttl: Duration, mut valid_until: Instant) {
         let pause = ttl / RENEWED_AFTER;
         loop {
-            sleep_until(sure - ttl + pause).await;
+            sleep_until(valid_until - ttl + pause).await;
             loop {
-                let asked = Instant::now();
-                let patience = match sure.saturating_duration_since(asked) {
-                    // This process was paused. If the group still knows the lease, it has not ended meanwhile.
+                let sent_at = Instant::now();
+                let attempt_timeout = match valid_until.saturating_duration_since(sent_at) {
+                    // This process was paused past the deadline. If the group still has the lease, it never expired.
                     Duration::ZERO => pause,
                     left => left.min(pause),
                 };
-                match self.is_renewed(id, patience).await {
+                match self.is_renewed(id, attempt_timeout).await {
                     Some(true) => {
-                        sure = asked + ttl;
+                        valid_until = sent_at + ttl;
                         break;
                     }
                     Some(false) => return,
-                    None if Instant::now() >= sure => return,
-                    None => sleep(PAUSE).await,
+                    None if Instant::now() >= valid_until => return,
+                    None => sleep(RETRY_DELAY).await,
                 }
             }
         }
     }
 
-    /// Whether a lease has its whole time again; none when nobody says so in time.
-    async fn is_renewed(&self, id: u64, patience: Duration) -> Option<bool> {
+    /// Renews a lease once. Returns whether it still exists, or `None` if no quorum responds in time.
+    async fn is_renewed(&self, id: u64, attempt_timeout: Duration) -> Option<bool> {
         let member = self.0.transport.preferred();
-        let terms = Terms::DEFAULT.within(patience);
-        match timeout(patience, self.keep_alive(id, terms)).await {
+        let terms = Terms::DEFAULT.within(attempt_timeout);
+        match timeout(attempt_timeout, self.keep_alive(id, terms)).await {
             Ok(Ok(answer)) if answer.valid => Some(true),
             Ok(Err(Error::Refused { status: 404, .. })) => Some(false),
             Ok(_) => None,
             Err(_) => {
-                // A paused member takes requests, and is silent.
+                // A paused member accepts connections but never responds, so try another.
                 self.0.transport.prefer_another(member);
                 None
             }
@@ -97,36 +97,36 @@ impl Client {
 }
 
 impl KeptLease {
-    /// The number of the lease.
+    /// ID of the lease.
     #[must_use]
     pub const fn id(&self) -> u64 {
         self.id
     }
 
-    /// How long the lease lasts without being renewed.
+    /// The lease's TTL.
     #[must_use]
     pub const fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// Returns when the lease has ended, or may have: no quorum renewed it for its whole time.
+    /// Completes when the lease has expired, or may have because no quorum renewed it for a full TTL.
     pub async fn ended(&self) {
         let mut renewed = self.renewed.clone();
         while renewed.changed().await.is_ok() {}
     }
 
-    /// Ends the lease, and removes its keys.
+    /// Revokes the lease and deletes its keys.
     ///
     /// # Errors
-    /// When no quorum does so within 3 s, or a member refuses. Then the lease ends by itself.
+    /// If no quorum commits the revocation within 3 s, or a member rejects it. The lease then expires after its TTL.
     pub async fn end(mut self) -> Result<(), Error> {
         self.renewals.shutdown().await;
         let terms = Terms::DEFAULT.within(END_TIMEOUT);
         match timeout(END_TIMEOUT, self.client.revoke_lease(self.id, terms)).await {
-            // It has ended already.
+            // The lease has already expired.
             Ok(Err(Error::Refused { status: 404, .. })) => Ok(()),
             Ok(answer) => answer?.settled().map(drop),
-            Err(_) => Err(Error::Unreachable("it is silent".to_owned())),
+            Err(_) => Err(Error::Unreachable("timed out revoking the lease".to_owned())),
         }
     }
 }

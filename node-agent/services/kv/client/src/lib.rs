@@ -12,9 +12,9 @@
 //! # }
 //! ```
 //!
-//! A change carries a session and a number. When a member does not answer, the same request goes to the next
-//! one, and acts once, whatever became of the first copy. What timed out never takes place; where nobody can
-//! know, the answer is `unknown`, with a ticket that [`Client::outcome`] and [`Client::cancel`] settle later.
+//! Writes are idempotent: each carries a session and a sequence number. If a member does not respond, the client retries
+//! on the next one, and the store applies the write only once. A request that timed out is never applied. If the outcome
+//! cannot be determined, the response has `unknown` set, and a ticket for [`Client::outcome`] and [`Client::cancel`].
 
 mod answer;
 mod lease;
@@ -39,26 +39,25 @@ use session::Session;
 pub use streams::{Change, Message, Subscription, Watch};
 use transport::Transport;
 
-/// Changes of one client that are under way at a time; further ones wait. The store keeps more answers than
-/// these, so that each change can be repeated.
+/// Maximum number of writes that one client has in flight; further ones wait. A session keeps more outcomes than this,
+/// so every write in flight can be retried.
 const CHANGES_MAX: usize = 512;
 
-/// How a client reaches the store.
+/// Connection settings of a [`Client`].
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// `http://` or `https://` addresses of members, those to ask first at the front. One member that is
-    /// alive is enough.
+    /// `http://` or `https://` URLs of members, in order of preference. One reachable member is enough.
     pub endpoints: Vec<String>,
-    /// The token that each request carries.
+    /// The bearer token to send with each request.
     pub token: Option<String>,
-    /// Certificates to trust, PEM; those of the system without it.
+    /// PEM file with the CA certificates to trust. Defaults to the system's trust store.
     pub ca_file: Option<PathBuf>,
-    /// The name that the members' certificates carry, where it is not the host of the endpoint.
+    /// The name to verify in the members' certificates, if it differs from the endpoint's host.
     pub server_name: Option<String>,
 }
 
 impl Options {
-    /// Members at these addresses, without a token.
+    /// Settings for these endpoints, without a token.
     pub fn at<E: Into<String>>(endpoints: impl IntoIterator<Item = E>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -67,7 +66,7 @@ impl Options {
     }
 }
 
-/// How a request is made: its consistency and its timeout.
+/// The consistency and timeout of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Terms {
     is_local: bool,
@@ -76,30 +75,29 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Consistent, and given up after a second.
+    /// Linearizable, with a timeout of one second.
     pub const DEFAULT: Self = Self {
         is_local: false,
         is_blocking: false,
         timeout: None,
     };
 
-    /// The answer of the member asked is enough (`consistent=false`): without a quorum it reads what it
-    /// knows, and remembers what is written.
+    /// Lets the member respond without a quorum (`consistent=false`). Reads may then be stale, and writes may be queued
+    /// as offline writes.
     #[must_use]
     pub const fn local(mut self) -> Self {
         self.is_local = true;
         self
     }
 
-    /// The request has no timeout: only an answer ends it.
+    /// Disables the timeout: the request waits until it gets a response.
     #[must_use]
     pub const fn blocking(mut self) -> Self {
         self.is_blocking = true;
         self
     }
 
-    /// How long the request waits before it is given up for certain. By default a second, and 50 ms for local
-    /// writes.
+    /// Sets the timeout. The default is one second, or 50 ms for local writes.
     #[must_use]
     pub const fn within(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
@@ -107,60 +105,60 @@ impl Terms {
     }
 }
 
-/// How long a value stays.
+/// When a key expires.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Lifetime {
-    /// Until it is replaced or removed.
+    /// The key never expires.
     #[default]
     Forever,
-    /// For this long, in whole seconds; at least one.
+    /// The key expires after this TTL, rounded down to whole seconds and at least one second.
     For(Duration),
-    /// As long as the lease with this id.
+    /// The key expires with the lease of this ID.
     Lease(u64),
 }
 
-/// Why there is no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The options, or what a function was given, cannot be used.
+    /// The options or an argument are invalid.
     #[error("{0}")]
     Options(String),
-    /// No member could be reached in time. Nothing was done.
-    #[error("no member answered in time; the last one: {0}")]
+    /// No member could be reached in time. Nothing was changed.
+    #[error("no member responded in time; last error: {0}")]
     Unreachable(String),
-    /// The connection broke after the request was sent, and it has no number under which it could be settled:
-    /// it may have been carried out.
-    #[error("the request may have been carried out: {0}")]
+    /// The connection broke after the request was sent, and the request has no ID by which to look it up. It may have
+    /// been applied.
+    #[error("the request may have been applied: {0}")]
     InDoubt(String),
-    /// The requested changes or journal entries are not kept any more.
+    /// The requested events or journal entries have been compacted.
     #[error("{sentence}")]
     Compacted {
-        /// The oldest revision, or number of an entry, that is kept.
+        /// The oldest revision or entry number that is still available.
         oldest: u64,
-        /// The reason, in a sentence for people.
+        /// The error message.
         sentence: String,
     },
     /// A subscription was interrupted: messages may have been missed.
     #[error("messages may have been missed: {0}")]
     Missed(String),
-    /// A lease has ended, or the key is gone that held a place with it: whoever waited, had a lock or led does so no more.
+    /// A lock, a leadership or the wait for one has ended, because its lease expired or its key was deleted.
     #[error("{0}")]
     Lost(String),
-    /// A member refused the request.
+    /// A member rejected the request.
     #[error("{sentence}")]
     Refused {
-        /// Status code of the HTTP answer.
+        /// Status code of the HTTP response.
         status: u16,
-        /// The reason, in a sentence for people.
+        /// The error message.
         sentence: String,
     },
 }
 
-/// A client. Clones share connections and session.
+/// A client of the key-value store. Clones share the connections and the session.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<ClientInner>);
 
-struct Inner {
+struct ClientInner {
     transport: Transport,
     session: Session,
     changes: Semaphore,
@@ -168,31 +166,31 @@ struct Inner {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The token must not be shown.
+        // Omit the fields, so that the token never appears in logs.
         f.write_str("Client")
     }
 }
 
 impl Client {
-    /// A client of the members at the options' endpoints. Nothing is sent yet.
+    /// Creates a client. It does not connect until the first request.
     ///
     /// # Errors
-    /// When an endpoint is no address, or the certificates cannot be read.
+    /// If an endpoint is not a valid URL, or the CA certificates cannot be read.
     pub fn new(options: Options) -> Result<Self, Error> {
         Ok(Self::over(Transport::new(options, None)?))
     }
 
-    /// As [`Client::new`], for a store that asks clients for certificates. Both files are PEM and are read once: the chain that
-    /// this client shows, its own certificate first, and the private key.
+    /// Like [`Client::new`], for a store that requires mTLS. `cert_file` is the client's certificate chain, leaf first,
+    /// and `key_file` its private key. Both are PEM and are read only once.
     ///
     /// # Errors
-    /// Also when the files cannot be read, or do not belong together.
+    /// As for [`Client::new`], and if the files cannot be read or the key does not match the certificate.
     pub fn with_certificate(options: Options, cert_file: &Path, key_file: &Path) -> Result<Self, Error> {
         Ok(Self::over(Transport::new(options, Some((cert_file, key_file)))?))
     }
 
     fn over(transport: Transport) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(ClientInner {
             transport,
             session: Session::default(),
             changes: Semaphore::new(CHANGES_MAX),

@@ -10,10 +10,10 @@ use crate::answer::Answer;
 use crate::{Client, Error, Lifetime, Terms, Ticket};
 
 impl Client {
-    /// The value of a key; not valid when there is none.
+    /// Reads the value of a key. `valid` is false if the key does not exist.
     ///
     /// # Errors
-    /// When no member answers in time, or one refuses.
+    /// If no member responds in time, or a member rejects the request.
     pub async fn get(&self, key: &str, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::Get { key: key.into() }, terms).await
     }
@@ -21,15 +21,15 @@ impl Client {
     /// Stores a value.
     ///
     /// # Errors
-    /// When a member refuses, or a local write is in doubt.
+    /// If a member rejects the request, or the outcome of a local write is unknown.
     pub async fn set(&self, key: &str, value: impl AsRef<[u8]>, terms: Terms) -> Result<Answer, Error> {
         self.set_for(key, value, Lifetime::Forever, terms).await
     }
 
-    /// Stores a value with a lifetime.
+    /// Stores a value with a TTL or a lease.
     ///
     /// # Errors
-    /// When a member refuses, or a local write is in doubt.
+    /// If a member rejects the request, or the outcome of a local write is unknown.
     pub async fn set_for(
         &self,
         key: &str,
@@ -45,18 +45,19 @@ impl Client {
         self.perform(set, terms).await
     }
 
-    /// Removes a key; not valid when there is none.
+    /// Deletes a key. `valid` is false if the key does not exist.
     ///
     /// # Errors
-    /// When a member refuses, or a local write is in doubt.
+    /// If a member rejects the request, or the outcome of a local write is unknown.
     pub async fn delete(&self, key: &str, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::Delete { key: key.into() }, terms).await
     }
 
-    /// Stores `new` if `old` is there; an empty `old` also stands for an absent key. Always consistent.
+    /// Compare-and-swap: stores `new` if the key has the value `old`. An empty `old` also matches an absent key. Always
+    /// linearizable.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn swap(
         &self,
         key: &str,
@@ -67,10 +68,10 @@ impl Client {
         self.swap_for(key, old, new, Lifetime::Forever, terms).await
     }
 
-    /// As [`Client::swap`], with a lifetime for the new value. So a lock can end with its holder.
+    /// Like [`Client::swap`], with a TTL or lease for the new value. A lock built on it expires if its holder dies.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn swap_for(
         &self,
         key: &str,
@@ -88,27 +89,27 @@ impl Client {
         self.perform(swap, terms).await
     }
 
-    /// What became of a request.
+    /// Looks up the outcome of an earlier request.
     ///
     /// # Errors
-    /// When no member answers in time, or one refuses.
+    /// If no member responds in time, or a member rejects the request.
     pub async fn outcome(&self, ticket: Ticket, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::Outcome { ticket }, terms).await
     }
 
-    /// Makes a request never take place, unless it did already; the answer says which.
+    /// Cancels a request, unless it has already been applied. `outcome` in the response says which happened.
     ///
     /// # Errors
-    /// When no member settles it in time, or one refuses.
+    /// If no member responds in time, or a member rejects the request.
     pub async fn cancel(&self, ticket: Ticket, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::Cancel { ticket }, terms).await
     }
 
-    /// The keys that begin with a prefix, in order, with their values, as `items`; at most `limit` (100
-    /// without it, never more than 1000), and those behind `after`.
+    /// Lists the keys with a prefix that sort after `after`, in key order. `items` in the response has at most `limit`
+    /// keys with their values (default 100, maximum 1000).
     ///
     /// # Errors
-    /// When no member answers in time, or one refuses.
+    /// If no member responds in time, or a member rejects the request.
     pub async fn range(
         &self,
         prefix: &str,
@@ -124,34 +125,34 @@ impl Client {
         self.perform(range, terms).await
     }
 
-    /// Removes keys that begin with a prefix (empty for all), the first ones in one step; `deleted` counts
-    /// them, and `more` says that there are further ones: ask again.
+    /// Atomically deletes the first 128 keys with a prefix; an empty prefix matches all keys. `deleted` in the response
+    /// counts them. Call again while `more` is set.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn delete_range(&self, prefix: &str, terms: Terms) -> Result<Answer, Error> {
         let prefix = prefix.into();
         self.perform(Operation::DeleteRange { prefix }, terms).await
     }
 
-    /// If all comparisons hold, one list of operations is carried out, otherwise another one, in one step.
-    /// The JSON is that of `POST /v1/txn`; `valid` says which list, `results` what each operation did.
+    /// Executes a transaction, given as the JSON body of `POST /v1/txn`. In the response, `valid` says whether all
+    /// comparisons held, and `results` has the result of each operation.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If the JSON is invalid, or a member rejects the request.
     pub async fn transact(&self, json: &str, terms: Terms) -> Result<Answer, Error> {
         // Editors on Windows put a byte-order mark before the JSON.
         let json = json.trim_start_matches('\u{feff}');
-        // How large a value may be is for the member to say.
+        // The member enforces the size limit for values.
         let transaction = transaction(json.as_bytes(), usize::MAX).map_err(refused)?;
         self.perform(Operation::Transact(transaction), terms).await
     }
 
-    /// Sends a copy of a server's log. The value is the records that nobody was handed before. A time-out
-    /// means that nothing was handed out.
+    /// Sends a copy of a server's log. The response's value has the lines that no caller has extracted yet. After a
+    /// timeout, no lines have been consumed.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn extract(
         &self,
         server: &str,
@@ -167,43 +168,43 @@ impl Client {
         self.perform(extract, terms).await
     }
 
-    /// Grants a lease; keys that are bound to it end with it.
+    /// Grants a lease. Keys that are attached to it expire with it.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn grant_lease(&self, ttl: Duration, terms: Terms) -> Result<Answer, Error> {
         let ttl_ms = millis(ttl);
         self.perform(Operation::GrantLease { ttl_ms }, terms).await
     }
 
-    /// The keys of a lease, and what is left of its time.
+    /// Returns the keys and the remaining TTL of a lease.
     ///
     /// # Errors
-    /// When no member answers in time, or one refuses.
+    /// If no member responds in time, or a member rejects the request.
     pub async fn lease(&self, id: u64, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::Lease { lease: id }, terms).await
     }
 
-    /// Renews a lease for its whole TTL.
+    /// Renews a lease for its full TTL.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn keep_alive(&self, id: u64, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::KeepAlive { lease: id }, terms).await
     }
 
-    /// Ends a lease and removes its keys.
+    /// Revokes a lease and deletes its keys.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn revoke_lease(&self, id: u64, terms: Terms) -> Result<Answer, Error> {
         self.perform(Operation::Revoke { lease: id }, terms).await
     }
 
-    /// Stores a value that ends with a lease.
+    /// Stores a value and attaches its key to a lease.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn set_with_lease(
         &self,
         key: &str,
@@ -214,10 +215,10 @@ impl Client {
         self.set_for(key, value, Lifetime::Lease(lease), terms).await
     }
 
-    /// Appends an entry to a journal; `index` is its number.
+    /// Appends an entry to a journal. `index` in the response is its number.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn append(
         &self,
         journal: &str,
@@ -231,13 +232,13 @@ impl Client {
         self.perform(append, terms).await
     }
 
-    /// The entries of a journal, at most `limit` (100 without it, never more than 1000), from a number on or
-    /// from the oldest that is kept; `index` is the number of its last one. Not valid when there is no such
-    /// journal.
+    /// Lists at most `limit` entries of a journal (default 100, maximum 1000), starting at `from` or at the oldest one.
+    /// In the response, `index` is the number of the journal's last entry, and `valid` is false if the journal does not
+    /// exist.
     ///
     /// # Errors
-    /// [`Error::Compacted`] when the entry `from` has made room for newer ones; when no member answers in
-    /// time, or one refuses.
+    /// [`Error::Compacted`] if the entry `from` has been evicted. Also if no member responds in time, or a member
+    /// rejects the request.
     pub async fn entries(
         &self,
         journal: &str,
@@ -253,20 +254,19 @@ impl Client {
         self.perform(entries, terms).await
     }
 
-    /// Removes a journal; not valid when there is none.
+    /// Removes a journal. `valid` is false if the journal does not exist.
     ///
     /// # Errors
-    /// When a member refuses.
+    /// If a member rejects the request.
     pub async fn remove_journal(&self, journal: &str, terms: Terms) -> Result<Answer, Error> {
         let journal = journal.into();
         self.perform(Operation::RemoveJournal { journal }, terms).await
     }
 
-    /// Gives a message to all subscribers of an address, wherever they are connected; `delivered` counts
-    /// them.
+    /// Publishes a message to all subscribers of an address, on any member. `delivered` in the response counts them.
     ///
     /// # Errors
-    /// When no member is reached in time, the connection breaks, or a member refuses.
+    /// If no member is reachable in time, the connection breaks, or a member rejects the request.
     pub async fn publish(&self, address: &str, message: impl AsRef<[u8]>) -> Result<Answer, Error> {
         let publish = Operation::Publish {
             address: address.into(),
@@ -275,12 +275,13 @@ impl Client {
         self.perform(publish, Terms::DEFAULT).await
     }
 
-    /// Gives a message to one subscriber of an address in turn; the value is its reply. A time-out means that
-    /// nobody was given the message, `unknown` that somebody was, or may have been, and did not reply in
-    /// time.
+    /// Sends a message to one subscriber of an address, chosen round-robin. The response's value is its reply.
+    ///
+    /// `timeout` in the response means that no subscriber received the message. `unknown` means that one may have
+    /// received it, but did not reply in time.
     ///
     /// # Errors
-    /// When no member is reached in time, the connection breaks, or a member refuses.
+    /// If no member is reachable in time, the connection breaks, or a member rejects the request.
     pub async fn send(
         &self,
         address: &str,
@@ -294,11 +295,11 @@ impl Client {
         self.perform(send, terms).await
     }
 
-    /// Replies to a message that was sent.
+    /// Replies to a message from [`Client::send`].
     ///
     /// # Errors
-    /// When nobody waits for the reply any more, no member is reached in time, the connection breaks, or a
-    /// member refuses.
+    /// If the sender is no longer waiting, no member is reachable in time, the connection breaks, or a member rejects
+    /// the request.
     pub async fn reply(&self, token: &str, reply: impl AsRef<[u8]>) -> Result<Answer, Error> {
         let reply = Operation::Reply {
             token: token.parse().map_err(refused)?,
@@ -308,12 +309,12 @@ impl Client {
     }
 }
 
-/// How many rows to ask for.
+/// The page size to request.
 fn rows(limit: Option<u32>) -> usize {
     limit.map_or(LIMIT, |limit| usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
-/// A lifetime as the store takes it: whole seconds, at least one.
+/// A TTL in milliseconds, rounded as the store requires: whole seconds, at least one.
 fn millis(ttl: Duration) -> u64 {
     ttl.as_secs().max(1).saturating_mul(1000)
 }

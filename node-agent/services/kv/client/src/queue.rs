@@ -1,10 +1,10 @@
-//! Locks and elections: keys `NAME/LEASE` that wait for each other, as clients of etcd's API make them. Whose key was made
-//! first has the lock, or leads.
+//! Locks and elections, compatible with those of etcd's clients. Each contender creates the key `NAME/LEASE`, and the
+//! key with the lowest creation revision holds the lock or leads.
 //!
-//! HTTP tells the revision that last wrote a key, not the one that made it. That is the same for locks, and for leaders that
-//! stand here, whose keys are written once. But a client of etcd's API may write its key anew while it leads. So each place
-//! in the [`Line`] is taken from the changes, which are followed from before the own key is made: what is there at that
-//! moment came earlier, however often it is written afterwards.
+//! The HTTP API reports only a key's modification revision. For keys that this client creates, it equals the creation
+//! revision, because they are written once. An etcd client, however, may rewrite its key while it leads. [`Contenders`]
+//! therefore derives the order from a watch that starts before the client's own key is created: every key that exists
+//! at that point is ahead, however often it is rewritten later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,171 +14,176 @@ use kv_api::{Comparison, Condition, Operation, Step, Transaction, Value};
 use crate::lease::KeptLease;
 use crate::{Answer, Change, Client, Error, Row, Terms, Watch};
 
-/// The most keys that a line may have. The store has as many leases.
+/// Maximum number of contenders. It equals the store's limit on leases.
 const KEYS_MAX: usize = 1 << 16;
-/// Keys that are read in one request: as many as a member answers.
-const PAGE: u32 = 1000;
-/// How long a request waits for a quorum. Leaders may come and go meanwhile.
+/// Number of keys to read per request: the store's maximum.
+const PAGE_KEYS: u32 = 1000;
+/// The timeout for reaching a quorum, long enough for several failovers.
 const TERMS: Terms = Terms::DEFAULT.within(Duration::from_secs(30));
 
-/// Who waits, in the order of coming.
+/// The contenders for a lock or an election, and their order of arrival.
 #[derive(Debug, Default)]
-struct Line {
-    /// By key, the revision that made it; for keys that were there at the beginning, the one that wrote it last.
-    made: BTreeMap<String, u64>,
-    /// The revision at which these keys were read.
-    begun: u64,
-    /// The revision of the last change that is in here.
+struct Contenders {
+    /// The creation revision of each key. For keys from the initial listing, it is the modification revision.
+    created: BTreeMap<String, u64>,
+    /// The revision of the initial listing.
+    listed_at: u64,
+    /// The revision of the last change that was applied.
     seen: u64,
 }
 
-/// How a key stands in its line.
+/// The state of one contender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
-    /// Other keys were made before, or its own is not seen yet.
-    Waits,
-    /// Its turn has come.
-    Come,
-    /// The key was removed.
+enum ContenderState {
+    /// Other keys are ahead, or the watch has not delivered the contender's own key yet.
+    Waiting,
+    /// The contender is first.
+    First,
+    /// The contender's key was deleted.
     Lost,
 }
 
-impl Line {
-    /// Takes in a change. Returns false if the line had it from the beginning.
-    fn take(&mut self, change: &Change) -> bool {
-        if change.revision <= self.begun {
+impl Contenders {
+    /// Applies a watch event. Returns `false` if the initial listing already included it.
+    fn apply(&mut self, change: &Change) -> bool {
+        if change.revision <= self.listed_at {
             return false;
         }
         self.seen = change.revision;
         if change.removed {
-            self.made.remove(&change.key);
-        } else if !self.made.contains_key(&change.key) {
-            self.made.insert(change.key.clone(), change.revision);
+            self.created.remove(&change.key);
+        } else if !self.created.contains_key(&change.key) {
+            self.created.insert(change.key.clone(), change.revision);
         }
         true
     }
 
     fn first(&self) -> Option<&str> {
-        let first = self.made.iter().min_by_key(|(_, made)| **made);
+        let first = self.created.iter().min_by_key(|(_, created)| **created);
         first.map(|(key, _)| key.as_str())
     }
 
-    /// How the key stands that was made at this revision, after the line was begun.
-    fn turn(&self, key: &str, revision: u64) -> Turn {
+    /// The state of the contender whose key was created at `revision`, which must be after the initial listing.
+    fn state_of(&self, key: &str, revision: u64) -> ContenderState {
         if self.seen < revision {
-            Turn::Waits
-        } else if self.made.get(key) != Some(&revision) {
-            Turn::Lost
-        } else if self.made.values().any(|made| *made < revision) {
-            Turn::Waits
+            ContenderState::Waiting
+        } else if self.created.get(key) != Some(&revision) {
+            ContenderState::Lost
+        } else if self.created.values().any(|created| *created < revision) {
+            ContenderState::Waiting
         } else {
-            Turn::Come
+            ContenderState::First
         }
     }
 
-    /// Whether this line, which was read after changes were missed, has the order of the one before. Otherwise a key that
-    /// came before this revision was written since: it may have gone, and come again at the end.
+    /// Whether this listing, taken after events were missed, preserves the order of `before` for the contender created
+    /// at `revision`. It does not if a key that was ahead has been written since: that key may have left and rejoined
+    /// at the end.
     fn continues(&self, before: &Self, revision: u64) -> bool {
-        let came_before = |key| before.made.get(key).is_some_and(|made| *made < revision);
+        let came_before = |key| before.created.get(key).is_some_and(|created| *created < revision);
         before.seen >= revision
             && !self
-                .made
+                .created
                 .iter()
                 .any(|(key, written)| *written > revision && came_before(key))
     }
 }
 
-/// A line, and the changes that it goes on with.
+/// The contenders, with the watch that keeps them up to date.
 #[derive(Debug)]
-struct Queue {
+struct LockQueue {
     client: Client,
-    /// `NAME/`
+    /// The key prefix, `NAME/`.
     prefix: String,
-    line: Line,
+    contenders: Contenders,
     watch: Watch,
 }
 
-impl Queue {
+impl LockQueue {
     async fn open(client: &Client, name: &str) -> Result<Self, Error> {
         let prefix = format!("{name}/");
-        // It comes first, so that no change is missed between the two.
+        // Start the watch before the listing, so that no change falls between the two.
         let watch = client.watch(&prefix, false, None).await?;
         Ok(Self {
-            line: line(client, &prefix).await?,
+            contenders: list_contenders(client, &prefix).await?,
             client: client.clone(),
             prefix,
             watch,
         })
     }
 
-    /// Waits for the next change of the line. May be cancelled: nothing is lost.
+    /// Waits for the next change among the contenders. Cancel safe.
     async fn next(&mut self) -> Result<Change, Error> {
         loop {
             let change = self.watch.next().await?;
-            if self.line.take(&change) {
-                check_length(&self.line, &self.prefix)?;
+            if self.contenders.apply(&change) {
+                check_length(&self.contenders, &self.prefix)?;
                 return Ok(change);
             }
         }
     }
 
-    /// Reads the line anew, because changes are forgotten that it lacks. Returns the old one.
-    async fn reopen(&mut self) -> Result<Line, Error> {
+    /// Lists the contenders again after missed events were compacted. Returns the previous contenders.
+    async fn reopen(&mut self) -> Result<Contenders, Error> {
         let watch = self.client.watch(&self.prefix, false, None).await?;
-        let line = line(&self.client, &self.prefix).await?;
+        let contenders = list_contenders(&self.client, &self.prefix).await?;
         self.watch = watch;
-        Ok(std::mem::replace(&mut self.line, line))
+        Ok(std::mem::replace(&mut self.contenders, contenders))
     }
 }
 
-/// Reads the keys with a prefix. Those of later pages may be newer than the revision of the line: their changes come again,
-/// and change nothing.
-async fn line(client: &Client, prefix: &str) -> Result<Line, Error> {
-    let mut line = Line::default();
+/// Lists the keys with a prefix. Later pages may be newer than the first page's revision. That is harmless: the watch
+/// delivers those changes again, and they have no further effect.
+async fn list_contenders(client: &Client, prefix: &str) -> Result<Contenders, Error> {
+    let mut contenders = Contenders::default();
     let mut after: Option<String> = None;
     loop {
-        let page = client.range(prefix, after.as_deref(), Some(PAGE), TERMS).await?;
+        let page = client
+            .range(prefix, after.as_deref(), Some(PAGE_KEYS), TERMS)
+            .await?;
         let page = page.settled()?;
         if after.is_none() {
-            let begun = page.revision.unwrap_or_default();
-            (line.begun, line.seen) = (begun, begun);
+            let listed_at = page.revision.unwrap_or_default();
+            (contenders.listed_at, contenders.seen) = (listed_at, listed_at);
         }
         for row in page.items {
             let Some(key) = row.key else { continue };
-            line.made.insert(key.clone(), row.revision.unwrap_or_default());
+            contenders
+                .created
+                .insert(key.clone(), row.revision.unwrap_or_default());
             after = Some(key);
         }
-        check_length(&line, prefix)?;
+        check_length(&contenders, prefix)?;
         if !page.more {
-            return Ok(line);
+            return Ok(contenders);
         }
     }
 }
 
-fn check_length(line: &Line, prefix: &str) -> Result<(), Error> {
-    match line.made.len() > KEYS_MAX {
+fn check_length(contenders: &Contenders, prefix: &str) -> Result<(), Error> {
+    match contenders.created.len() > KEYS_MAX {
         true => Err(Error::Options(format!(
-            "more than {KEYS_MAX} keys begin with `{}`: choose another name",
+            "more than {KEYS_MAX} keys have the prefix `{}`: choose another name",
             prefix.escape_debug()
         ))),
         false => Ok(()),
     }
 }
 
-/// A lock that is held, or the leadership of an election. It ends with its lease.
+/// A held lock, or the leadership of an election. It ends when its lease expires.
 #[derive(Debug)]
 pub struct Place<'a> {
     lease: &'a KeptLease,
-    queue: Queue,
+    queue: LockQueue,
     key: String,
     revision: u64,
 }
 
 impl KeptLease {
-    /// Waits until nobody else has the lock `name`, and takes it. Clients of etcd's API that lock the same name wait in the
-    /// same line, in which everybody's turn comes in the order of coming.
+    /// Acquires the lock `name`, waiting in first-come, first-served order. Clients of etcd's API that lock the same name
+    /// wait in the same queue.
     ///
-    /// A lease has one place in a line. If this is cancelled, the place stays there until the lease ends.
+    /// A lease can be in a queue only once. If this future is dropped, its key stays queued until the lease expires.
     ///
     /// ```no_run
     /// # async fn example(client: kv_client::Client) -> Result<(), kv_client::Error> {
@@ -187,7 +192,7 @@ impl KeptLease {
     /// let lease = client.keep_lease(Duration::from_secs(10), kv_client::Terms::DEFAULT).await?;
     /// let mut lock = lease.lock("backup").await?;
     /// tokio::select! {
-    ///     () = async { /* what only one may do at a time */ } => {}
+    ///     () = async { /* the critical section */ } => {}
     ///     error = lock.lost() => return Err(error),
     /// }
     /// lease.end().await
@@ -195,16 +200,17 @@ impl KeptLease {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Lost`] when the lease ends before, or the key is removed; when no member answers within 30 s, or one refuses.
+    /// [`Error::Lost`] if the lease expires or the key is deleted while waiting. Also if no member responds within 30 s, or
+    /// a member rejects the request.
     pub async fn lock(&self, name: &str) -> Result<Place<'_>, Error> {
         self.campaign(name, "").await
     }
 
-    /// Waits until this client leads in the election `name`. Others see `value` meanwhile. Otherwise as
+    /// Waits until this client leads the election `name`. Observers see `value` while it leads. Otherwise like
     /// [`KeptLease::lock`].
     ///
     /// # Errors
-    /// Those of [`KeptLease::lock`].
+    /// As for [`KeptLease::lock`].
     pub async fn campaign(&self, name: &str, value: impl AsRef<[u8]>) -> Result<Place<'_>, Error> {
         let value = Value::from(value.as_ref());
         tokio::select! {
@@ -214,15 +220,16 @@ impl KeptLease {
     }
 
     async fn wait_for_turn(&self, name: &str, value: &Value) -> Result<Place<'_>, Error> {
-        let mut queue = Queue::open(&self.client, name).await?;
+        let mut queue = LockQueue::open(&self.client, name).await?;
         let key = format!("{}{:x}", queue.prefix, self.id());
         let mut revision = self.enter(&key, value).await?;
         loop {
-            match queue.line.turn(&key, revision) {
-                Turn::Waits => {}
-                Turn::Lost => return Err(key_removed()),
-                Turn::Come => {
-                    // The revision that removed the keys before this one may remove it too, in an event that is still to come.
+            match queue.contenders.state_of(&key, revision) {
+                ContenderState::Waiting => {}
+                ContenderState::Lost => return Err(key_removed()),
+                ContenderState::First => {
+                    // The revision that deleted the keys ahead may also have deleted this one, in an event that has not
+                    // arrived yet.
                     if !self.client.get(&key, TERMS).await?.settled()?.valid {
                         return Err(key_removed());
                     }
@@ -235,11 +242,11 @@ impl KeptLease {
                 }
             }
             match queue.next().await {
-                // Whether this lasts too long is for the lease to say.
+                // Keep waiting. If the outage lasts too long, the lease expires and ends the wait.
                 Ok(_) | Err(Error::Unreachable(_)) => {}
                 Err(Error::Compacted { .. }) => {
                     let before = queue.reopen().await?;
-                    if !queue.line.continues(&before, revision) {
+                    if !queue.contenders.continues(&before, revision) {
                         self.leave(&key).await?;
                         revision = self.enter(&key, value).await?;
                     }
@@ -249,7 +256,7 @@ impl KeptLease {
         }
     }
 
-    /// Makes the key of a place. Returns the revision that made it.
+    /// Creates the contender's key and returns its creation revision.
     async fn enter(&self, key: &str, value: &Value) -> Result<u64, Error> {
         let absent = Comparison {
             key: key.into(),
@@ -265,42 +272,42 @@ impl KeptLease {
             then: vec![set],
             otherwise: Vec::new(),
         };
-        let made = self.client.perform(Operation::Transact(transaction), TERMS);
-        match made.await?.settled()? {
+        let response = self.client.perform(Operation::Transact(transaction), TERMS);
+        match response.await?.settled()? {
             Answer {
                 valid: true,
                 revision: Some(revision),
                 ..
             } => Ok(revision),
             _ => Err(Error::Options(format!(
-                "the key `{}` is there already: a lease has one place in a line",
+                "the key `{}` already exists: a lease can wait for a lock or election only once",
                 key.escape_debug()
             ))),
         }
     }
 
-    /// Removes the key of a place. It has the lease's number in its name, so nobody else has it.
+    /// Deletes the contender's key. Its name contains the lease ID, so no other client uses it.
     async fn leave(&self, key: &str) -> Result<(), Error> {
         self.client.delete(key, TERMS).await?.settled().map(drop)
     }
 }
 
 impl Place<'_> {
-    /// The key that holds the place.
+    /// The key that represents the lock or the leadership.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// The revision that made the key. It is greater than that of each holder before. So a service that remembers the
-    /// greatest one can refuse a former holder who does not know yet that the lock is lost.
+    /// The key's creation revision, usable as a fencing token. It is greater than that of every earlier holder, so a
+    /// service that tracks the highest one can reject a holder that has not yet noticed that it lost the lock.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Returns when the place is lost, and why: its lease has ended or may have, or somebody removed the key. May be
-    /// cancelled.
+    /// Completes when the lock or leadership is lost, and returns the reason: the lease has expired or may have, or
+    /// another client deleted the key. Cancel safe.
     pub async fn lost(&mut self) -> Error {
         let lease = self.lease;
         tokio::select! {
@@ -309,23 +316,23 @@ impl Place<'_> {
         }
     }
 
-    /// Gives the place up. The lease stays.
+    /// Releases the lock, or resigns the leadership. The lease stays valid.
     ///
     /// # Errors
-    /// When no quorum does so within 30 s, or a member refuses.
+    /// If no quorum commits the release within 30 s, or a member rejects it.
     pub async fn leave(self) -> Result<(), Error> {
         self.lease.leave(&self.key).await
     }
 
     async fn removed(&mut self) {
-        while self.queue.line.turn(&self.key, self.revision) != Turn::Lost {
+        while self.queue.contenders.state_of(&self.key, self.revision) != ContenderState::Lost {
             let looked = match self.queue.next().await {
                 Err(Error::Compacted { .. }) => self.queue.reopen().await.map(drop),
                 looked => looked.map(drop),
             };
             match looked {
                 Ok(()) | Err(Error::Unreachable(_)) => {}
-                // No member tells it any more. The lease still says when it ends.
+                // The watch has failed for good. The expiry of the lease is still detected.
                 Err(_) => std::future::pending().await,
             }
         }
@@ -333,60 +340,60 @@ impl Place<'_> {
 }
 
 fn lease_ended() -> Error {
-    Error::Lost("the lease ended, or no quorum renewed it in time".to_owned())
+    Error::Lost("the lease expired, or no quorum renewed it in time".to_owned())
 }
 
 fn key_removed() -> Error {
-    Error::Lost("somebody removed its key".to_owned())
+    Error::Lost("another client deleted its key".to_owned())
 }
 
-/// Who leads in an election, and each change.
+/// A stream of the leaders of an election.
 #[derive(Debug)]
 pub struct Leaders {
-    queue: Queue,
-    /// Key and revision of the leader that was told last.
-    told: Option<(String, u64)>,
-    /// Whether there may be something else to tell than `told`.
+    queue: LockQueue,
+    /// Key and revision of the last leader that was reported.
+    reported: Option<(String, u64)>,
+    /// Whether the leader may differ from `reported`.
     is_new: bool,
 }
 
 impl Client {
-    /// Follows who leads in the election `name`.
+    /// Observes the election `name`.
     ///
-    /// If a client of etcd's API leads, has announced another value before this, and others wait, the first of these is
-    /// taken for the leader until the line changes: HTTP does not tell who came first.
+    /// The HTTP API does not report creation revisions. If an etcd client leads and has rewritten its key before this
+    /// call, the first waiting candidate is therefore reported as the leader until the candidates change.
     ///
     /// # Errors
-    /// When no member answers within 30 s, or one refuses.
+    /// If no member responds within 30 s, or a member rejects the request.
     pub async fn leaders(&self, name: &str) -> Result<Leaders, Error> {
         Ok(Leaders {
-            queue: Queue::open(self, name).await?,
-            told: None,
+            queue: LockQueue::open(self, name).await?,
+            reported: None,
             is_new: true,
         })
     }
 }
 
 impl Leaders {
-    /// The key and the value of whoever leads, as soon as that is another one than before, or has another value; none when
-    /// nobody leads any more. May be cancelled: nothing is lost.
+    /// Waits until the leader or its value changes, and returns the leader's key and value, or `None` if there is no
+    /// longer a leader. Cancel safe.
     ///
     /// # Errors
-    /// When no member answers within 30 s (the next call tries again), or one refuses.
+    /// If no member responds within 30 s (the next call retries), or a member rejects the request.
     pub async fn next(&mut self) -> Result<Option<Row>, Error> {
         loop {
             if self.is_new {
-                let first = self.queue.line.first().map(str::to_owned);
+                let first = self.queue.contenders.first().map(str::to_owned);
                 let leader = match first {
                     Some(key) => self.leader(key).await?,
                     None => None,
                 };
                 self.is_new = false;
-                let tells = leader.as_ref().and_then(|row| row.key.clone().zip(row.revision));
-                // A first key that was not found is gone already: that is the next change.
-                let is_known = leader.is_some() || self.queue.line.first().is_none();
-                if is_known && tells != self.told {
-                    self.told = tells;
+                let current = leader.as_ref().and_then(|row| row.key.clone().zip(row.revision));
+                // If the first key was not found, it has just been deleted, and the next event will report that.
+                let is_known = leader.is_some() || self.queue.contenders.first().is_none();
+                if is_known && current != self.reported {
+                    self.reported = current;
                     return Ok(leader);
                 }
             }
@@ -398,13 +405,13 @@ impl Leaders {
                 }
                 change => change?,
             };
-            let first = self.queue.line.first();
-            let told = self.told.as_ref().map(|(key, _)| key.as_str());
-            self.is_new = first != told || first == Some(&change.key);
+            let first = self.queue.contenders.first();
+            let reported = self.reported.as_ref().map(|(key, _)| key.as_str());
+            self.is_new = first != reported || first == Some(&change.key);
         }
     }
 
-    /// The leader with its value; none if its key is gone already.
+    /// Reads the leader's key and value; `None` if the key has already been deleted.
     async fn leader(&self, key: String) -> Result<Option<Row>, Error> {
         let found = self.queue.client.get(&key, TERMS).await?.settled()?;
         Ok(found.valid.then_some(Row {
@@ -421,16 +428,16 @@ impl Leaders {
 mod tests {
     use super::*;
 
-    /// A line that was read at a revision, and has seen these changes since: a revision, and the key that it put, or removed
-    /// behind a minus.
-    fn line(begun: u64, keys: &[(&str, u64)], changes: &[(u64, &str)]) -> Line {
-        let mut line = Line {
-            made: keys
+    /// Contenders that were listed at a revision and then saw `changes`. Each change is a revision and a key; a leading
+    /// `-` marks a delete.
+    fn contenders(listed_at: u64, keys: &[(&str, u64)], changes: &[(u64, &str)]) -> Contenders {
+        let mut contenders = Contenders {
+            created: keys
                 .iter()
-                .map(|(key, made)| ((*key).to_owned(), *made))
+                .map(|(key, created)| ((*key).to_owned(), *created))
                 .collect(),
-            begun,
-            seen: begun,
+            listed_at,
+            seen: listed_at,
         };
         for (revision, key) in changes {
             let change = serde_json::json!({
@@ -438,46 +445,53 @@ mod tests {
                 "revision": revision,
                 "removed": key.starts_with('-'),
             });
-            line.take(&serde_json::from_value(change).unwrap());
+            contenders.apply(&serde_json::from_value(change).unwrap());
         }
-        line
+        contenders
     }
 
     #[test]
-    fn turn_comes_when_all_have_gone_that_were_there_before() {
+    fn contender_is_first_once_all_earlier_keys_are_deleted() {
         let keys = [("a", 3), ("b", 8)];
         for (changes, expected) in [
-            // Its own key is not seen yet.
-            (&[][..], Turn::Waits),
-            (&[(10, "c")], Turn::Waits),
-            (&[(10, "c"), (11, "-a"), (12, "d")], Turn::Waits),
-            (&[(10, "c"), (11, "-a"), (12, "-b")], Turn::Come),
-            // The leader has written its key anew.
-            (&[(10, "c"), (11, "-b"), (12, "a")], Turn::Waits),
-            // It went, and came again behind.
-            (&[(10, "c"), (11, "-b"), (12, "-a"), (13, "a")], Turn::Come),
-            (&[(10, "c"), (11, "-c")], Turn::Lost),
-            (&[(10, "c"), (11, "-c"), (12, "c")], Turn::Lost),
+            // The contender's own key has not been seen yet.
+            (&[][..], ContenderState::Waiting),
+            (&[(10, "c")], ContenderState::Waiting),
+            (&[(10, "c"), (11, "-a"), (12, "d")], ContenderState::Waiting),
+            (&[(10, "c"), (11, "-a"), (12, "-b")], ContenderState::First),
+            // The leader has rewritten its key.
+            (&[(10, "c"), (11, "-b"), (12, "a")], ContenderState::Waiting),
+            // The leader left and rejoined at the end.
+            (
+                &[(10, "c"), (11, "-b"), (12, "-a"), (13, "a")],
+                ContenderState::First,
+            ),
+            (&[(10, "c"), (11, "-c")], ContenderState::Lost),
+            (&[(10, "c"), (11, "-c"), (12, "c")], ContenderState::Lost),
         ] {
-            assert_eq!(line(9, &keys, changes).turn("c", 10), expected, "{changes:?}");
+            assert_eq!(
+                contenders(9, &keys, changes).state_of("c", 10),
+                expected,
+                "{changes:?}"
+            );
         }
     }
 
     #[test]
-    fn changes_from_before_the_line_was_read_are_skipped() {
-        let line = line(9, &[("b", 8)], &[(7, "a"), (8, "b"), (9, "-b"), (10, "c")]);
-        assert_eq!(line.first(), Some("b"));
-        assert_eq!(line.made["c"], 10);
+    fn changes_from_before_the_listing_are_skipped() {
+        let contenders = contenders(9, &[("b", 8)], &[(7, "a"), (8, "b"), (9, "-b"), (10, "c")]);
+        assert_eq!(contenders.first(), Some("b"));
+        assert_eq!(contenders.created["c"], 10);
     }
 
     #[test]
     fn order_is_in_doubt_when_an_earlier_key_was_written_while_changes_were_missed() {
-        let before = line(9, &[("a", 3)], &[(10, "c")]);
-        let after = |keys: &[(&str, u64)]| line(50, keys, &[]);
+        let before = contenders(9, &[("a", 3)], &[(10, "c")]);
+        let after = |keys: &[(&str, u64)]| contenders(50, keys, &[]);
         assert!(after(&[("a", 3), ("c", 10), ("d", 40)]).continues(&before, 10));
         assert!(after(&[("c", 10)]).continues(&before, 10));
         assert!(!after(&[("a", 40), ("c", 10)]).continues(&before, 10));
-        // Who had come before was not known yet.
-        assert!(!after(&[("c", 10)]).continues(&line(9, &[], &[]), 10));
+        // The earlier listing had not yet seen the contender's own key, so the keys ahead of it are unknown.
+        assert!(!after(&[("c", 10)]).continues(&contenders(9, &[], &[]), 10));
     }
 }

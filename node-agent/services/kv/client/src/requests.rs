@@ -1,4 +1,4 @@
-//! How requests are repeated until it is known what became of them.
+//! Retries and failover: a request is resent until its outcome is known, as far as that is safe.
 
 use std::time::Duration;
 
@@ -7,35 +7,35 @@ use kv_api::{Fate, Operation, Repeats, Ticket};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::answer::Answer;
-use crate::session::Number;
-use crate::transport::Sent;
+use crate::session::InFlightRequest;
+use crate::transport::SendResult;
 use crate::{Client, Error, Terms};
 
-/// How long a request waits if its terms name no timeout; the store's own default.
+/// Default timeout of a request. It matches the store's default.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a local write waits for a quorum before the member remembers it; the store's own default.
+/// Default time that a local write waits for a quorum before the member queues it. It matches the store's default.
 const LOCAL_TIMEOUT: Duration = Duration::from_millis(50);
-/// How much longer than a request's timeout a member may take to answer. It answers `unknown` after 30 s.
+/// How long to wait for a member beyond the request's timeout. A member responds with `unknown` after 30 s.
 const GRACE: Duration = Duration::from_secs(40);
-/// How long to try to settle a request whose member did not answer.
+/// How long to try to resolve the outcome of a request whose member did not respond.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait after a round in which no member answered.
-pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+/// Delay after every member has been tried without success.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Client {
-    /// Has an operation carried out. Its request is sent again as far as that is safe.
+    /// Executes an operation, with the retries that are safe for it.
     pub(crate) async fn perform(&self, operation: Operation, terms: Terms) -> Result<Answer, Error> {
         match operation.repeats() {
             Repeats::Freely => self.read(&operation, terms).await,
             Repeats::ByNumber => self.change(&operation, terms).await,
-            Repeats::Never => self.once(&operation, terms, Wait::new(terms, TIMEOUT)).await,
+            Repeats::Never => self.once(&operation, terms, Deadlines::new(terms, TIMEOUT)).await,
         }
     }
 
-    /// The writes that the member asked remembers and no quorum has stored yet, as JSON.
+    /// The offline writes that the member has queued and no quorum has committed yet, as JSON.
     ///
     /// # Errors
-    /// When no member answers, or one refuses.
+    /// If no member responds, or a member rejects the request.
     pub async fn outbox(&self) -> Result<String, Error> {
         let call = Call::new(&Operation::Outbox, &kv_api::Terms::default());
         let mut problem = String::new();
@@ -43,68 +43,71 @@ impl Client {
             let number = self.0.transport.preferred();
             match self.0.transport.text(number, &call).await {
                 Ok(text) => return Ok(text),
-                Err(Sent::Refused(status, sentence)) => return Err(Error::Refused { status, sentence }),
-                Err(Sent::NotReached(words) | Sent::InDoubt(words)) => problem = words,
-                Err(Sent::Answer(_) | Sent::Forgotten(..)) => {}
+                Err(SendResult::Refused(status, sentence)) => {
+                    return Err(Error::Refused { status, sentence });
+                }
+                Err(SendResult::NotReached(reason) | SendResult::InDoubt(reason)) => problem = reason,
+                Err(SendResult::Answer(_) | SendResult::Forgotten(..)) => {}
             }
             self.0.transport.prefer_another(number);
         }
         Err(Error::Unreachable(problem))
     }
 
-    /// Sends a request that can always be repeated, to one member after the other.
+    /// Sends an idempotent request, and fails over from member to member until the timeout.
     async fn read(&self, operation: &Operation, terms: Terms) -> Result<Answer, Error> {
-        let wait = Wait::new(terms, TIMEOUT);
+        let wait = Deadlines::new(terms, TIMEOUT);
         let mut failures = 0;
         loop {
-            let sent = self.ask(operation, &wait.terms(terms), wait.hard).await;
-            let words = match sent {
-                Sent::Answer(answer) => return Ok(answer),
-                // With status 503 the member cannot answer at the moment, but another one may.
-                Sent::Refused(503, words) | Sent::NotReached(words) | Sent::InDoubt(words) => words,
-                Sent::Refused(status, sentence) => return Err(Error::Refused { status, sentence }),
-                Sent::Forgotten(oldest, sentence) => return Err(Error::Compacted { oldest, sentence }),
+            let sent = self.attempt(operation, &wait.terms(terms), wait.hard).await;
+            let reason = match sent {
+                SendResult::Answer(answer) => return Ok(answer),
+                // Status 503 means that this member is unavailable, but another one may not be.
+                SendResult::Refused(503, reason)
+                | SendResult::NotReached(reason)
+                | SendResult::InDoubt(reason) => reason,
+                SendResult::Refused(status, sentence) => return Err(Error::Refused { status, sentence }),
+                SendResult::Forgotten(oldest, sentence) => return Err(Error::Compacted { oldest, sentence }),
             };
             failures += 1;
             if wait.is_over() {
-                return Err(Error::Unreachable(words));
+                return Err(Error::Unreachable(reason));
             }
             self.pause(failures).await;
         }
     }
 
-    /// Sends a change, again and again under one number, until it is known what became of it.
+    /// Sends a write, and retries it under the same request ID until its outcome is known.
     async fn change(&self, operation: &Operation, terms: Terms) -> Result<Answer, Error> {
         let _slot = self
             .0
             .changes
             .acquire()
             .await
-            .expect("nobody closes the semaphore");
-        let wait = Wait::new(terms, if terms.is_local { LOCAL_TIMEOUT } else { TIMEOUT });
+            .expect("the semaphore is never closed");
+        let wait = Deadlines::new(terms, if terms.is_local { LOCAL_TIMEOUT } else { TIMEOUT });
         loop {
             let number = match self.number(terms, wait).await? {
-                Numbered::By(number) => number,
-                Numbered::Not => return self.once(operation, terms, wait).await,
-                Numbered::TimedOut => return Ok(Answer::timed_out()),
+                RequestIdResult::By(number) => number,
+                RequestIdResult::Not => return self.once(operation, terms, wait).await,
+                RequestIdResult::TimedOut => return Ok(Answer::timed_out()),
             };
             match self.numbered_change(operation, terms, wait, &number).await? {
                 Some(answer) => return Ok(answer),
-                // The store has forgotten the session, and this was the first copy of the request: it did
-                // nothing.
+                // The session has expired. This was the first attempt, so nothing was applied: retry in a new session.
                 None => self.0.session.lost(number.ticket.session),
             }
         }
     }
 
-    /// Sends a change under one number until it is known what became of it. None when the session is lost and
-    /// nothing was done.
+    /// Retries a write under one request ID until its outcome is known. Returns `None` if the session has expired and
+    /// nothing was applied.
     async fn numbered_change(
         &self,
         operation: &Operation,
         terms: Terms,
-        wait: Wait,
-        number: &Number<'_>,
+        wait: Deadlines,
+        number: &InFlightRequest<'_>,
     ) -> Result<Option<Answer>, Error> {
         let (mut was_sent, mut failures, mut last) = (false, 0, None);
         loop {
@@ -114,23 +117,23 @@ impl Client {
                 first: !was_sent,
                 ..wait.terms(terms)
             };
-            match self.ask(operation, &copy, wait.hard).await {
-                Sent::Answer(answer) => return Ok(Some(answer)),
-                Sent::NotReached(words) => last = Some(words),
-                Sent::InDoubt(_) => was_sent = true,
-                Sent::Refused(410, _) if !was_sent => return Ok(None),
-                Sent::Refused(410, _) => return Ok(Some(Answer::unknown(number.ticket))),
-                Sent::Refused(503, _) => {}
-                Sent::Refused(status, sentence) if !was_sent => {
+            match self.attempt(operation, &copy, wait.hard).await {
+                SendResult::Answer(answer) => return Ok(Some(answer)),
+                SendResult::NotReached(reason) => last = Some(reason),
+                SendResult::InDoubt(_) => was_sent = true,
+                SendResult::Refused(410, _) if !was_sent => return Ok(None),
+                SendResult::Refused(410, _) => return Ok(Some(Answer::unknown(number.ticket))),
+                SendResult::Refused(503, _) => {}
+                SendResult::Refused(status, sentence) if !was_sent => {
                     return Err(Error::Refused { status, sentence });
                 }
-                Sent::Refused(..) | Sent::Forgotten(..) => {}
+                SendResult::Refused(..) | SendResult::Forgotten(..) => {}
             }
             failures += 1;
             if wait.is_over() {
                 return match last {
                     _ if was_sent => Ok(Some(self.settle(number.ticket).await)),
-                    Some(words) => Err(Error::Unreachable(words)),
+                    Some(reason) => Err(Error::Unreachable(reason)),
                     None => Ok(Some(Answer::timed_out())),
                 };
             }
@@ -138,29 +141,29 @@ impl Client {
         }
     }
 
-    /// Sends a request that must not be repeated to the first member that is reached. That is a message, or a
-    /// local write while there is no session, which only a quorum opens.
-    async fn once(&self, operation: &Operation, terms: Terms, wait: Wait) -> Result<Answer, Error> {
+    /// Sends a request at most once, to the first reachable member. This is for messages, and for local writes while
+    /// there is no session, since opening one needs a quorum.
+    async fn once(&self, operation: &Operation, terms: Terms, wait: Deadlines) -> Result<Answer, Error> {
         let mut failures = 0;
         loop {
-            match self.ask(operation, &wait.terms(terms), wait.hard).await {
-                Sent::Answer(answer) => return Ok(answer),
-                Sent::Forgotten(oldest, sentence) => return Err(Error::Compacted { oldest, sentence }),
-                Sent::InDoubt(words) => return Err(Error::InDoubt(words)),
-                Sent::NotReached(words) | Sent::Refused(503, words) => {
+            match self.attempt(operation, &wait.terms(terms), wait.hard).await {
+                SendResult::Answer(answer) => return Ok(answer),
+                SendResult::Forgotten(oldest, sentence) => return Err(Error::Compacted { oldest, sentence }),
+                SendResult::InDoubt(reason) => return Err(Error::InDoubt(reason)),
+                SendResult::NotReached(reason) | SendResult::Refused(503, reason) => {
                     failures += 1;
-                    // Each member is tried once, however short the time is.
+                    // Try every member once, even if the timeout has passed.
                     if wait.is_over() && failures >= self.0.transport.members() {
-                        return Err(Error::Unreachable(words));
+                        return Err(Error::Unreachable(reason));
                     }
                 }
-                Sent::Refused(status, sentence) => return Err(Error::Refused { status, sentence }),
+                SendResult::Refused(status, sentence) => return Err(Error::Refused { status, sentence }),
             }
             self.pause(failures).await;
         }
     }
 
-    /// Makes sure that a doubtful request never takes place, or learns that it did.
+    /// Resolves an unknown outcome by cancelling the request: either it will never be applied, or it already was.
     async fn settle(&self, ticket: Ticket) -> Answer {
         let terms = Terms::default().within(SETTLE_TIMEOUT);
         let cancelled = self.read(&Operation::Cancel { ticket }, terms).await;
@@ -174,68 +177,73 @@ impl Client {
         }
     }
 
-    /// The next number of the client's session, for a change. Opens a session if there is none.
-    async fn number(&self, terms: Terms, wait: Wait) -> Result<Numbered<'_>, Error> {
+    /// Allocates the request ID for a write, and opens a session if there is none.
+    async fn number(&self, terms: Terms, wait: Deadlines) -> Result<RequestIdResult<'_>, Error> {
         let session = &self.0.session;
         loop {
             if let Some(number) = session.next() {
-                return Ok(Numbered::By(number));
+                return Ok(RequestIdResult::By(number));
             }
             if terms.is_local {
-                return Ok(Numbered::Not);
+                return Ok(RequestIdResult::Not);
             }
             let _opening = session.opening.lock().await;
             if let Some(number) = session.next() {
-                return Ok(Numbered::By(number));
+                return Ok(RequestIdResult::By(number));
             }
             let opened = self.read(&Operation::OpenSession, terms).await?;
             match opened.session {
                 Some(id) => session.opened(id),
-                None if wait.is_over() => return Ok(Numbered::TimedOut),
+                None if wait.is_over() => return Ok(RequestIdResult::TimedOut),
                 None => {}
             }
         }
     }
 
-    async fn ask(&self, operation: &Operation, terms: &kv_api::Terms, hard: Option<Instant>) -> Sent {
+    async fn attempt(
+        &self,
+        operation: &Operation,
+        terms: &kv_api::Terms,
+        hard: Option<Instant>,
+    ) -> SendResult {
         let call = Call::new(operation, terms);
         let sending = self.0.transport.send(&call);
         match hard {
             None => sending.await,
             Some(hard) => match timeout_at(hard, sending).await {
                 Ok(sent) => sent,
-                Err(_) => Sent::InDoubt("the member did not answer".to_owned()),
+                Err(_) => SendResult::InDoubt("the member did not respond".to_owned()),
             },
         }
     }
 
-    /// Waits after each round in which no member answered.
+    /// Sleeps each time that all members have been tried without success.
     pub(crate) async fn pause(&self, failures: usize) {
         if failures.is_multiple_of(self.0.transport.members()) {
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-/// The number of a change, or why it has none.
-enum Numbered<'a> {
-    By(Number<'a>),
-    /// The change is a local write, and no session is open.
+/// The request ID of a write, or the reason why it has none.
+enum RequestIdResult<'a> {
+    By(InFlightRequest<'a>),
+    /// The write is local, and no session is open.
     Not,
-    /// No quorum opened a session in time: nothing was done.
+    /// No quorum opened a session in time. Nothing was applied.
     TimedOut,
 }
 
-/// How long a request may take.
+/// The deadlines of a request.
 #[derive(Clone, Copy)]
-struct Wait {
-    /// When the request is given up; none if it is blocking.
+struct Deadlines {
+    /// When the request times out; `None` if it is blocking.
     end: Option<Instant>,
-    /// When a member that has not answered is given up.
+    /// When the client stops waiting for a member that has not responded.
     hard: Option<Instant>,
 }
 
-impl Wait {
+impl Deadlines {
     fn new(terms: Terms, default: Duration) -> Self {
         let end = (!terms.is_blocking).then(|| Instant::now() + terms.timeout.unwrap_or(default));
         Self {
@@ -252,7 +260,7 @@ impl Wait {
         self.left().is_some_and(|left| left.is_zero())
     }
 
-    /// The terms with the time that is left.
+    /// The options for one attempt, with the remaining time as its timeout.
     fn terms(self, terms: Terms) -> kv_api::Terms {
         kv_api::Terms {
             local: terms.is_local,

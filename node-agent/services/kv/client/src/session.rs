@@ -1,4 +1,4 @@
-//! The numbers under which changes are made: one session, opened with the first change.
+//! Request IDs for idempotent writes. A client has one session, which its first write opens.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,72 +8,72 @@ use kv_api::Ticket;
 /// The session of one client.
 #[derive(Default)]
 pub(crate) struct Session {
-    numbers: Mutex<Numbers>,
-    /// Held while a session is opened: one at a time.
+    numbers: Mutex<SessionState>,
+    /// Held while a session is being opened, so that concurrent writes open only one.
     pub(crate) opening: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Numbers {
+struct SessionState {
     id: Option<u64>,
     last: u64,
-    /// The numbers of requests that are not answered yet.
-    underway: BTreeSet<u64>,
+    /// Sequence numbers of the requests that have no response yet.
+    in_flight: BTreeSet<u64>,
 }
 
-/// The number of a change, which counts as unanswered until this is dropped.
-pub(crate) struct Number<'a> {
+/// The request ID of a write. The write counts as in flight until this guard is dropped.
+pub(crate) struct InFlightRequest<'a> {
     session: &'a Session,
     pub(crate) ticket: Ticket,
 }
 
-impl Drop for Number<'_> {
+impl Drop for InFlightRequest<'_> {
     fn drop(&mut self) {
         let mut numbers = self.session.numbers();
         if numbers.id == Some(self.ticket.session) {
-            numbers.underway.remove(&self.ticket.seq);
+            numbers.in_flight.remove(&self.ticket.seq);
         }
     }
 }
 
 impl Session {
-    fn numbers(&self) -> MutexGuard<'_, Numbers> {
+    fn numbers(&self) -> MutexGuard<'_, SessionState> {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The next number; none while no session is open.
-    pub(crate) fn next(&self) -> Option<Number<'_>> {
+    /// Allocates the next request ID; `None` if no session is open.
+    pub(crate) fn next(&self) -> Option<InFlightRequest<'_>> {
         let mut numbers = self.numbers();
         let session = numbers.id?;
         numbers.last += 1;
         let seq = numbers.last;
-        numbers.underway.insert(seq);
-        Some(Number {
+        numbers.in_flight.insert(seq);
+        Some(InFlightRequest {
             session: self,
             ticket: Ticket { session, seq },
         })
     }
 
-    /// The first number that is still waited for: the store may forget those before it.
-    pub(crate) fn floor(&self, number: &Number<'_>) -> u64 {
-        let first = self.numbers().underway.first().copied();
+    /// The lowest sequence number that is still in flight. The store may drop the outcomes of lower ones.
+    pub(crate) fn floor(&self, number: &InFlightRequest<'_>) -> u64 {
+        let first = self.numbers().in_flight.first().copied();
         first.map_or(number.ticket.seq, |first| first.min(number.ticket.seq))
     }
 
-    /// Goes on in a session that was just opened.
+    /// Switches to a newly opened session.
     pub(crate) fn opened(&self, id: u64) {
         let mut numbers = self.numbers();
-        *numbers = Numbers {
+        *numbers = SessionState {
             id: Some(id),
-            ..Numbers::default()
+            ..SessionState::default()
         };
     }
 
-    /// Ends the session with this id: the store has forgotten it.
+    /// Discards the session with this ID, which the store no longer has.
     pub(crate) fn lost(&self, id: u64) {
         let mut numbers = self.numbers();
         if numbers.id == Some(id) {
-            *numbers = Numbers::default();
+            *numbers = SessionState::default();
         }
     }
 }

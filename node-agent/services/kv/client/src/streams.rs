@@ -1,4 +1,4 @@
-//! Streams: the changes of keys, and the messages to an address.
+//! Streams: watches of keys, and subscriptions to addresses on the event bus.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,20 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::answer::bytes;
-use crate::requests::PAUSE;
-use crate::transport::{Sent, answer};
+use crate::requests::RETRY_DELAY;
+use crate::transport::{SendResult, answer};
 use crate::{Client, Error};
 
-/// How long members are tried, one after the other, before a stream is given up for the moment.
-const OPEN_PATIENCE: Duration = Duration::from_secs(30);
-/// How long one member may take to begin a stream.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member says something every 15 s: one that is silent for so long is gone.
-const SILENCE_MAX: Duration = Duration::from_secs(40);
-/// Largest event that is read. It has room for the largest value in escaped form, and for much more.
+/// How long to keep trying the members in turn before opening a stream fails.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long one member may take to send the first event of a stream.
+const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Members send a keepalive every 15 s. A stream that is idle for this long counts as broken.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
+/// Maximum size of an event. It is far above the largest value in escaped form.
 const EVENT_BYTES_MAX: usize = 32 << 20;
 
-/// One change of one key.
+/// A put or delete of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -33,142 +33,145 @@ pub struct Change {
     pub key: String,
     /// The store's revision after the change.
     pub revision: u64,
-    /// Whether the key was removed.
+    /// Whether the key was deleted.
     #[serde(default)]
     pub removed: bool,
-    /// The value, in base64 when `encoding` says so; see [`Change::bytes`].
+    /// The value; base64-encoded if `encoding` is set. See [`Change::bytes`].
     #[serde(default)]
     pub value: String,
-    /// `base64` when the value is no UTF-8.
+    /// `base64` if the value is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
 
 impl Change {
-    /// The value as bytes, decoded from base64 where it must be.
+    /// The value as bytes, decoded from base64 if necessary.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         bytes(&self.value, self.encoding.as_deref())
     }
 }
 
-/// The changes of keys, in the order of their revisions: none missing, none twice, also when members come and
-/// go.
+/// A stream of key changes in revision order. It delivers each change exactly once, also across failovers.
 #[derive(Debug)]
 pub struct Watch {
     client: Client,
     prefix: Arc<str>,
     exact: bool,
-    /// The revision that comes next; none until a member has said it.
+    /// The revision to resume from; `None` until a member has reported one.
     next: Option<u64>,
-    /// Changes of this revision that were told already. After a new begin they come again.
-    told: usize,
-    /// How many of them are still to be skipped.
-    skipped: usize,
-    events: Option<Events>,
+    /// Number of changes of that revision that were already delivered. A reconnect sends them again.
+    delivered: usize,
+    /// Number of resent changes that remain to be skipped.
+    to_skip: usize,
+    events: Option<EventStream>,
 }
 
-/// A message to an address.
+/// A message from the event bus.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Message {
-    /// Content of the message, in base64 when `encoding` says so; see [`Message::bytes`].
+    /// Content of the message; base64-encoded if `encoding` is set. See [`Message::bytes`].
     pub value: String,
-    /// `base64` when the value is no UTF-8.
+    /// `base64` if the value is not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
-    /// The token for [`Client::reply`]; none when no sender waits for a reply.
+    /// The token for [`Client::reply`]; `None` if the sender expects no reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
 }
 
 impl Message {
-    /// The value as bytes, decoded from base64 where it must be.
+    /// The value as bytes, decoded from base64 if necessary.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         bytes(&self.value, self.encoding.as_deref())
     }
 }
 
-/// The messages to an address. The subscription ends when this is dropped.
+/// A stream of the messages for an address. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct Subscription {
     client: Client,
     address: Arc<str>,
-    events: Option<Events>,
+    events: Option<EventStream>,
 }
 
 impl Client {
-    /// Watches the keys that begin with a prefix, or with `exact` the one key of that name. Changes are told
-    /// from revision `from` on; without it, those that are made after this returns.
+    /// Watches the keys with a prefix or, with `exact`, only the key that equals it. The watch starts at revision
+    /// `from`, or else with the first change after this call returns.
     ///
     /// # Errors
-    /// [`Error::Compacted`] when the revision is forgotten; when no member answers within 30 s, or one
-    /// refuses.
+    /// [`Error::Compacted`] if `from` has been compacted. Also if no member responds within 30 s, or a member rejects
+    /// the request.
     pub async fn watch(&self, prefix: &str, exact: bool, from: Option<u64>) -> Result<Watch, Error> {
         let mut watch = Watch {
             client: self.clone(),
             prefix: prefix.into(),
             exact,
             next: from,
-            told: 0,
-            skipped: 0,
+            delivered: 0,
+            to_skip: 0,
             events: None,
         };
-        watch.begin().await?;
+        watch.connect().await?;
         Ok(watch)
     }
 
-    /// Subscribes to an address: messages that are published after this returns arrive, wherever the
-    /// publisher is connected.
+    /// Subscribes to an address. The subscription receives the messages that are published on any member after this
+    /// call returns.
     ///
     /// # Errors
-    /// When no member answers within 30 s, or one refuses.
+    /// If no member responds within 30 s, or a member rejects the request.
     pub async fn subscribe(&self, address: &str) -> Result<Subscription, Error> {
         let mut subscription = Subscription {
             client: self.clone(),
             address: address.into(),
             events: None,
         };
-        subscription.begin().await?;
+        subscription.connect().await?;
         Ok(subscription)
     }
 
-    /// Opens a stream at the first member that begins one.
-    async fn open(&self, operation: &Operation) -> Result<Events, Error> {
+    /// Opens a stream on the first member that accepts it.
+    async fn open(&self, operation: &Operation) -> Result<EventStream, Error> {
         let call = Call::new(operation, &kv_api::Terms::default());
-        let until = Instant::now() + OPEN_PATIENCE;
+        let until = Instant::now() + OPEN_TIMEOUT;
         let mut failures = 0;
         loop {
             let member = self.0.transport.preferred();
-            let words = match timeout(BEGIN_TIMEOUT, self.begin(member, &call)).await {
+            let reason = match timeout(FIRST_EVENT_TIMEOUT, self.connect(member, &call)).await {
                 Ok(Ok(events)) => return Ok(events),
-                Ok(Err(Sent::NotReached(words) | Sent::InDoubt(words) | Sent::Refused(503 | 504, words))) => {
-                    words
+                Ok(Err(
+                    SendResult::NotReached(reason)
+                    | SendResult::InDoubt(reason)
+                    | SendResult::Refused(503 | 504, reason),
+                )) => reason,
+                Ok(Err(SendResult::Refused(status, sentence))) => {
+                    return Err(Error::Refused { status, sentence });
                 }
-                Ok(Err(Sent::Refused(status, sentence))) => return Err(Error::Refused { status, sentence }),
-                Ok(Err(Sent::Forgotten(oldest, sentence))) => {
+                Ok(Err(SendResult::Forgotten(oldest, sentence))) => {
                     return Err(Error::Compacted { oldest, sentence });
                 }
-                Ok(Err(Sent::Answer(_))) => "a stream is answered with something else".to_owned(),
-                Err(_) => "the member did not answer".to_owned(),
+                Ok(Err(SendResult::Answer(_))) => "the response is not an event stream".to_owned(),
+                Err(_) => "the member did not respond".to_owned(),
             };
             self.0.transport.prefer_another(member);
             failures += 1;
             if Instant::now() >= until {
-                return Err(Error::Unreachable(words));
+                return Err(Error::Unreachable(reason));
             }
             self.pause(failures).await;
         }
     }
 
-    /// Asks one member for a stream, and waits for its first event.
-    async fn begin(&self, member: usize, call: &Call) -> Result<Events, Sent> {
+    /// Requests a stream from one member, and waits for its first event.
+    async fn connect(&self, member: usize, call: &Call) -> Result<EventStream, SendResult> {
         let response = self.0.transport.stream(member, call).await?;
         if !response.status().is_success() {
             return Err(answer(response).await);
         }
-        let mut events = Events {
+        let mut events = EventStream {
             member,
             body: response.into_body(),
             buffer: Vec::new(),
@@ -176,37 +179,36 @@ impl Client {
         };
         match events.next().await {
             Ok(first) => events.first = Some(first),
-            Err(words) => return Err(Sent::InDoubt(words)),
+            Err(reason) => return Err(SendResult::InDoubt(reason)),
         }
         Ok(events)
     }
 }
 
 impl Watch {
-    async fn begin(&mut self) -> Result<(), Error> {
+    async fn connect(&mut self) -> Result<(), Error> {
         let watch = Operation::Watch {
             prefix: self.prefix.clone(),
             exact: self.exact,
             from: self.next,
         };
         self.events = Some(self.client.open(&watch).await?);
-        self.skipped = self.told;
+        self.to_skip = self.delivered;
         Ok(())
     }
 
-    /// The next change; waits for it. When a member ends, another one is asked for what comes next. May be
-    /// cancelled: nothing is lost.
+    /// Waits for the next change. If the member fails, the watch resumes on another one. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Compacted`] when what comes next is forgotten, because this was too slow or away for too
-    /// long; when no member answers within 30 s (the next call tries again), or one refuses.
+    /// [`Error::Compacted`] if the next change has been compacted, because the watch was too slow or disconnected for
+    /// too long. Also if no member responds within 30 s (the next call retries), or a member rejects the request.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             let Some(events) = &mut self.events else {
-                self.begin().await?;
+                self.connect().await?;
                 continue;
             };
-            match events.next_within(SILENCE_MAX).await {
+            match events.next_within(IDLE_TIMEOUT).await {
                 Ok(event) => {
                     if let Some(change) = self.take(&event)? {
                         return Ok(change);
@@ -216,33 +218,33 @@ impl Watch {
                     let member = events.member;
                     self.events = None;
                     self.client.0.transport.prefer_another(member);
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// The revision from which a new watch would go on where this one is.
+    /// The revision from which a new watch would resume this one.
     #[must_use]
     pub const fn position(&self) -> Option<u64> {
         self.next
     }
 
-    fn take(&mut self, event: &Event) -> Result<Option<Change>, Error> {
+    fn take(&mut self, event: &SseEvent) -> Result<Option<Change>, Error> {
         let is_change = matches!(event.name.as_str(), "put" | "delete");
-        let is_repeated = is_change && self.skipped > 0;
-        self.skipped -= usize::from(is_repeated);
+        let is_resent = is_change && self.to_skip > 0;
+        self.to_skip -= usize::from(is_resent);
         match event.id {
             Some(id) => {
                 self.next = Some(id + 1);
-                (self.told, self.skipped) = (0, 0);
+                (self.delivered, self.to_skip) = (0, 0);
             }
-            // Further changes of the same revision follow.
-            None if is_change && !is_repeated => self.told += 1,
+            // An event without an ID is followed by more changes of the same revision.
+            None if is_change && !is_resent => self.delivered += 1,
             None => {}
         }
         match event.name.as_str() {
-            "put" | "delete" if is_repeated => Ok(None),
+            "put" | "delete" if is_resent => Ok(None),
             "put" | "delete" => {
                 let change: Change = parsed(&event.data)?;
                 let removed = event.name == "delete";
@@ -253,7 +255,9 @@ impl Watch {
                 let Oldest { oldest } = parsed(&event.data)?;
                 Err(Error::Compacted {
                     oldest,
-                    sentence: format!("what comes next is forgotten, the oldest that is known is {oldest}"),
+                    sentence: format!(
+                        "the watch fell behind and its next change has been compacted; the oldest available revision is {oldest}"
+                    ),
                 })
             }
             _ => Ok(None),
@@ -262,38 +266,37 @@ impl Watch {
 }
 
 impl Subscription {
-    async fn begin(&mut self) -> Result<(), Error> {
+    async fn connect(&mut self) -> Result<(), Error> {
         let address = self.address.clone();
         self.events = Some(self.client.open(&Operation::Subscribe { address }).await?);
         Ok(())
     }
 
-    /// The next message; waits for it. May be cancelled: nothing is lost.
+    /// Waits for the next message. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Missed`] when the member ended, or this subscriber was too slow: messages may have been
-    /// missed. The next call subscribes again, at the next member; it fails when none answers within 30 s, or
-    /// one refuses.
+    /// [`Error::Missed`] if the member failed or this subscriber was too slow, so that messages may have been lost. The
+    /// next call subscribes again, and fails if no member responds within 30 s or a member rejects the request.
     pub async fn next(&mut self) -> Result<Message, Error> {
         loop {
             let Some(events) = &mut self.events else {
-                self.begin().await?;
+                self.connect().await?;
                 continue;
             };
             let member = events.member;
-            let words = match events.next_within(SILENCE_MAX).await {
+            let reason = match events.next_within(IDLE_TIMEOUT).await {
                 Ok(event) => match event.name.as_str() {
                     "message" | "request" => return parsed(&event.data),
-                    "overrun" => "this subscriber let too many messages wait".to_owned(),
+                    "overrun" => "the subscriber was too slow, and its queue overflowed".to_owned(),
                     _ => continue,
                 },
-                Err(words) => {
+                Err(reason) => {
                     self.client.0.transport.prefer_another(member);
-                    words
+                    reason
                 }
             };
             self.events = None;
-            return Err(Error::Missed(words));
+            return Err(Error::Missed(reason));
         }
     }
 }
@@ -306,44 +309,44 @@ struct Oldest {
 fn parsed<'a, T: Deserialize<'a>>(data: &'a str) -> Result<T, Error> {
     serde_json::from_str(data).map_err(|error| Error::Refused {
         status: 200,
-        sentence: format!("an event is not one of the store: {error}"),
+        sentence: format!("the server sent an invalid event: {error}"),
     })
 }
 
 /// Server-sent events (HTML Living Standard, 9.2.5), as the store writes them.
-struct Events {
-    /// Index of the endpoint that sends them.
+struct EventStream {
+    /// Index of the endpoint that serves the stream.
     member: usize,
     body: Incoming,
     buffer: Vec<u8>,
-    /// The event that showed that the stream has begun. It is returned first.
-    first: Option<Event>,
+    /// The event that confirmed that the stream is open. It is returned first.
+    first: Option<SseEvent>,
 }
 
-impl std::fmt::Debug for Events {
+impl std::fmt::Debug for EventStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Events")
+        f.write_str("EventStream")
     }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Event {
+struct SseEvent {
     id: Option<u64>,
-    /// Empty for a comment, or an id alone.
+    /// Empty for a comment, or for an event that has only an ID.
     name: String,
     data: String,
 }
 
-impl Events {
-    async fn next_within(&mut self, silence_max: Duration) -> Result<Event, String> {
-        let until = Instant::now() + silence_max;
+impl EventStream {
+    async fn next_within(&mut self, idle_timeout: Duration) -> Result<SseEvent, String> {
+        let until = Instant::now() + idle_timeout;
         timeout_at(until, self.next())
             .await
-            .unwrap_or_else(|_| Err("the member is silent".to_owned()))
+            .unwrap_or_else(|_| Err("the member stopped sending keepalives".to_owned()))
     }
 
-    /// The next event, or why there is none.
-    async fn next(&mut self) -> Result<Event, String> {
+    /// The next event, or the reason why the stream broke.
+    async fn next(&mut self) -> Result<SseEvent, String> {
         if let Some(first) = self.first.take() {
             return Ok(first);
         }
@@ -356,7 +359,7 @@ impl Events {
             }
             looked_at = self.buffer.len().saturating_sub(1);
             if self.buffer.len() > EVENT_BYTES_MAX {
-                return Err("an event has no end".to_owned());
+                return Err("an event exceeds the size limit".to_owned());
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {
@@ -371,8 +374,8 @@ impl Events {
     }
 }
 
-fn event(block: &str) -> Event {
-    let mut event = Event::default();
+fn event(block: &str) -> SseEvent {
+    let mut event = SseEvent::default();
     for line in block.lines() {
         match line.split_once(": ") {
             Some(("id", id)) => event.id = id.parse().ok(),
@@ -390,12 +393,12 @@ mod tests {
 
     #[test]
     fn events_are_read_and_comments_are_none() {
-        assert_eq!(event(":\n\n"), Event::default());
+        assert_eq!(event(":\n\n"), SseEvent::default());
         let position = event(": watching from revision 8 on\nid: 7\n\n");
         assert_eq!((position.id, position.name.as_str()), (Some(7), ""));
         assert_eq!(
             event("id: 8\nevent: put\ndata: {\"value\":\"a: b\"}\n\n"),
-            Event {
+            SseEvent {
                 id: Some(8),
                 name: "put".to_owned(),
                 data: "{\"value\":\"a: b\"}".to_owned(),

@@ -1,4 +1,4 @@
-//! One request to one member, over HTTP/1.1 or HTTP/2, with TLS where the endpoint says `https`.
+//! Sends one request to one member over HTTP/1.1, with TLS if the endpoint is `https`.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,32 +21,31 @@ use rustls::{ClientConfig, RootCertStore};
 use crate::answer::Answer;
 use crate::{Error, Options};
 
-/// How long opening a connection may take. Members are on one site, or one network away.
+/// Timeout for opening a connection. Members are at the same site or one network away.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A machine that is gone is noticed after this and [`PROBES`] more silences of [`PROBE_EVERY`], also by a
-/// request that waits as long as it takes.
+/// TCP keepalive: a dead host is detected after this idle time plus [`PROBES`] probes every [`PROBE_EVERY`], even
+/// during a blocking request.
 const PROBE_AFTER: Duration = Duration::from_secs(5);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 const PROBES: u32 = 3;
-/// Largest answer that is read. It has room for the largest value in escaped form, and for much more.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// Maximum size of a response. It is far above the largest value in escaped form.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// The result of sending a request to one member.
 #[expect(
     clippy::large_enum_variant,
-    reason = "it is made once for a request, and taken apart at once"
+    reason = "it is built once per request and destructured immediately"
 )]
-pub(crate) enum Sent {
-    /// The member answered.
+pub(crate) enum SendResult {
+    /// The member responded.
     Answer(Answer),
-    /// The member was not reached: it has seen nothing of the request.
+    /// The connection failed, so the member did not receive the request.
     NotReached(String),
-    /// The member may have carried the request out.
+    /// The member may have applied the request.
     InDoubt(String),
-    /// The member refused: status code and sentence.
+    /// The member rejected the request: status code and message.
     Refused(u16, String),
-    /// The requested changes or journal entries are not kept any more: the oldest that is kept, and a
-    /// sentence.
+    /// The requested events or journal entries have been compacted: the oldest available one, and the message.
     Forgotten(u64, String),
 }
 
@@ -54,17 +53,17 @@ pub(crate) enum Sent {
 pub(crate) struct Transport {
     http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     endpoints: Vec<String>,
-    /// Index of the endpoint to ask first: the one that answered last.
+    /// Index of the endpoint to try first: the last one that responded.
     preferred: AtomicUsize,
     authorization: Option<HeaderValue>,
 }
 
 impl Transport {
-    /// `own` are the files of the certificate chain that the client shows, and of its key.
+    /// `own` is the client's certificate chain file and key file for mTLS.
     pub(crate) fn new(options: Options, own: Option<(&Path, &Path)>) -> Result<Self, Error> {
         let wrong = |reason: String| Error::Options(reason);
         if options.endpoints.is_empty() {
-            return Err(wrong("no endpoint is given".to_owned()));
+            return Err(wrong("at least one endpoint is required".to_owned()));
         }
         let mut endpoints = Vec::new();
         for endpoint in &options.endpoints {
@@ -107,9 +106,8 @@ impl Transport {
         self.endpoints.len()
     }
 
-    /// Sends to the preferred member. If that is not reached, or does not answer, another one is preferred
-    /// from then on.
-    pub(crate) async fn send(&self, call: &Call) -> Sent {
+    /// Sends a request to the preferred member. If that member is unavailable, later requests go to the next one.
+    pub(crate) async fn send(&self, call: &Call) -> SendResult {
         let number = self.preferred.load(Ordering::Relaxed);
         let sent = match self.stream(number, call).await {
             Ok(response) => answer(response).await,
@@ -117,7 +115,7 @@ impl Transport {
         };
         if matches!(
             sent,
-            Sent::NotReached(_) | Sent::InDoubt(_) | Sent::Refused(503, _)
+            SendResult::NotReached(_) | SendResult::InDoubt(_) | SendResult::Refused(503, _)
         ) {
             self.prefer_another(number);
         }
@@ -130,38 +128,37 @@ impl Transport {
 
     pub(crate) fn prefer_another(&self, than: usize) {
         let next = (than + 1) % self.endpoints.len();
-        // Fails when another request has found the same out before.
+        // The exchange fails if a concurrent request has already switched members.
         let _ = self
             .preferred
             .compare_exchange(than, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Sends to one member, and returns the body of a successful answer.
-    pub(crate) async fn text(&self, number: usize, call: &Call) -> Result<String, Sent> {
+    /// Sends a request to one member, and returns the body of a successful response.
+    pub(crate) async fn text(&self, number: usize, call: &Call) -> Result<String, SendResult> {
         let response = self.stream(number, call).await?;
         if !response.status().is_success() {
             return Err(answer(response).await);
         }
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
             .collect()
             .await;
         let body = body
-            .map_err(|error| Sent::InDoubt(error_chain(&*error)))?
+            .map_err(|error| SendResult::InDoubt(error_chain(&*error)))?
             .to_bytes();
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Sends to one member; the answer's body may go on for ever.
-    pub(crate) async fn stream(&self, number: usize, call: &Call) -> Result<Response<Incoming>, Sent> {
+    /// Sends a request to one member without reading the response body, which may be an endless stream.
+    pub(crate) async fn stream(&self, number: usize, call: &Call) -> Result<Response<Incoming>, SendResult> {
         let uri = format!("{}{}", self.endpoints[number], call.path);
         let mut request = Request::new(Full::new(call.body.clone()));
         *request.method_mut() = call.method.clone();
         *request.uri_mut() = uri
             .parse()
-            .map_err(|error| Sent::Refused(400, format!("the request has no valid address: {error}")))?;
+            .map_err(|error| SendResult::Refused(400, format!("the request URL is invalid: {error}")))?;
         if call.method == Method::PUT || call.method == Method::POST {
-            // hyper sends no length for an empty body, and a server cannot tell that from a body whose length
-            // is missing.
+            // hyper omits `Content-Length` for an empty body, and the server would reject that as a missing length.
             let length = HeaderValue::from(call.body.len());
             request.headers_mut().insert(CONTENT_LENGTH, length);
         }
@@ -169,31 +166,30 @@ impl Transport {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
         self.http.request(request).await.map_err(|error| {
-            let words = error_chain(&error);
+            let reason = error_chain(&error);
             if error.is_connect() {
-                Sent::NotReached(words)
+                SendResult::NotReached(reason)
             } else {
-                Sent::InDoubt(words)
+                SendResult::InDoubt(reason)
             }
         })
     }
 }
 
-/// Reads an answer, and tells what it means.
-pub(crate) async fn answer(response: Response<Incoming>) -> Sent {
+/// Reads a response and classifies it.
+pub(crate) async fn answer(response: Response<Incoming>) -> SendResult {
     let status = response.status().as_u16();
-    let body = match Limited::new(response.into_body(), ANSWER_BYTES_MAX)
+    let body = match Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await
     {
         Ok(body) => body.to_bytes(),
-        Err(error) => return Sent::InDoubt(error_chain(&*error)),
+        Err(error) => return SendResult::InDoubt(error_chain(&*error)),
     };
     match (status, serde_json::from_slice::<Answer>(&body)) {
-        (200 | 202 | 504, Ok(answer)) if answer.error.is_none() => Sent::Answer(answer),
-        // A subscriber was given the message and did not reply in time. Only the sender can say what that
-        // means.
-        (504, Ok(answer)) if answer.unknown => Sent::Answer(answer),
+        (200 | 202 | 504, Ok(answer)) if answer.error.is_none() => SendResult::Answer(answer),
+        // A subscriber received the message but did not reply in time. The caller must decide what that means.
+        (504, Ok(answer)) if answer.unknown => SendResult::Answer(answer),
         (
             410,
             Ok(Answer {
@@ -201,17 +197,17 @@ pub(crate) async fn answer(response: Response<Incoming>) -> Sent {
                 oldest: Some(oldest),
                 ..
             }),
-        ) => Sent::Forgotten(oldest, error),
+        ) => SendResult::Forgotten(oldest, error),
         (
             _,
             Ok(Answer {
                 error: Some(error), ..
             }),
-        ) => Sent::Refused(status, error),
-        // The answer comes from a proxy in between, or from another program.
-        _ => Sent::Refused(
+        ) => SendResult::Refused(status, error),
+        // The response comes from a proxy, or from a server that is not the store.
+        _ => SendResult::Refused(
             status,
-            format!("the answer has status {status}, and is not one of the store"),
+            format!("the response has status {status} and does not come from a Quorate key-value store"),
         ),
     }
 }
@@ -243,8 +239,9 @@ fn connector(options: &Options, own: Option<(&Path, &Path)>) -> Result<HttpsConn
     let builder = match &options.server_name {
         None => builder,
         Some(name) => {
-            let name = ServerName::try_from(name.clone())
-                .map_err(|_| Error::Options(format!("`{}` is no server name", name.escape_debug())))?;
+            let name = ServerName::try_from(name.clone()).map_err(|_| {
+                Error::Options(format!("`{}` is not a valid server name", name.escape_debug()))
+            })?;
             builder.with_server_name_resolver(FixedServerNameResolver::new(name))
         }
     };
@@ -264,7 +261,7 @@ fn roots(options: &Options) -> Result<RootCertStore, Error> {
         .iter()
         .any(|endpoint| endpoint.starts_with("https:"))
     {
-        // Certificates of the system that cannot be read are left out: the others may be enough.
+        // Skip system certificates that cannot be parsed; the others may be enough.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
     Ok(roots)

@@ -93,8 +93,8 @@ async fn changes_act_once_while_leaders_come_and_go() {
     clippy::disallowed_methods,
     reason = "the proxy lives as long as the test's runtime"
 )]
-/// A proxy that passes requests on, and swallows the answers to those whose head contains `word`. Returns its
-/// address, and how many answers it has swallowed.
+/// A proxy that forwards requests, but drops the response if the request head contains `word`. Returns its address and
+/// a counter of dropped responses.
 async fn swallowing(to: SocketAddr, word: &'static str) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -131,7 +131,7 @@ async fn swallowing(to: SocketAddr, word: &'static str) -> (SocketAddr, Arc<Atom
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_whose_answer_is_lost_is_sent_again_and_acts_once() {
+async fn a_write_whose_response_is_lost_is_retried_and_applied_once() {
     let group = Group::of_three().await;
     let (proxy, swallowed) = swallowing(group.address(0), "/swap").await;
     let mut options = endpoints(&group, &[1]);
@@ -141,7 +141,7 @@ async fn a_change_whose_answer_is_lost_is_sent_again_and_acts_once() {
     assert!(swapped.valid, "{swapped:?}");
     assert_eq!(swallowed.load(Ordering::SeqCst), 1);
 
-    // Without another member the client cannot tell what became of the change. Its ticket settles that later.
+    // With no other member, the client cannot learn the outcome of the write. Its ticket resolves that later.
     let (proxy, _) = swallowing(group.address(0), "POST").await;
     let client = Client::new(endpoints(&group, &[0])).unwrap();
     let lonely = Client::new(Options::at([format!("http://{proxy}")])).unwrap();
@@ -152,7 +152,7 @@ async fn a_change_whose_answer_is_lost_is_sent_again_and_acts_once() {
     );
     let (proxy, _) = swallowing(group.address(0), "seq=2").await;
     let lonely = Client::new(Options::at([format!("http://{proxy}")])).unwrap();
-    // This opens the session and has the number 1. So the answers to the next change are swallowed.
+    // This opens the session and takes sequence number 1, so the proxy drops the responses to the next write.
     assert!(lonely.set("first", "", WAIT).await.unwrap().valid);
     let terms = Terms::default().within(Duration::from_secs(3));
     let unknown = lonely.swap("k", "mine", "settled", terms).await.unwrap();
@@ -163,7 +163,7 @@ async fn a_change_whose_answer_is_lost_is_sent_again_and_acts_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_member_remembers_for_a_client_without_a_session() {
+async fn the_last_member_queues_offline_writes_for_a_client_without_a_session() {
     let mut group = Group::of_three().await;
     let leader = group.leader().await;
     let last = (leader + 1) % 3;
@@ -178,8 +178,8 @@ async fn the_last_member_remembers_for_a_client_without_a_session() {
     let shown = client.get("k", Terms::default().local()).await.unwrap();
     assert_eq!((shown.value.as_str(), shown.remembered), ("v", true));
     group.stop(last).await;
-    let nobody = client.get("k", short).await.unwrap_err();
-    assert!(matches!(nobody, Error::Unreachable(_)), "{nobody}");
+    let error = client.get("k", short).await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable(_)), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -230,7 +230,7 @@ async fn tokens_and_certificates_are_shown_and_checked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn client_shows_its_certificate_to_a_store_that_asks_for_one() {
     let group = Group::with(|directory| {
-        // It signed itself, and so is its own authority.
+        // The certificate is self-signed, so it is its own CA.
         let made = rcgen::generate_simple_self_signed(["kv.test".to_owned()]).unwrap();
         fs::write(directory.join("key.pem"), made.signing_key.serialize_pem()).unwrap();
         fs::write(directory.join("cert.pem"), made.cert.pem()).unwrap();

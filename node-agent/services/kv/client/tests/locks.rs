@@ -1,4 +1,4 @@
-//! Locks and elections against real members on loopback: one at a time, in the order of coming.
+//! Locks and elections against real members on loopback: mutual exclusion, in order of arrival.
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 const WAIT: Terms = Terms::DEFAULT.blocking();
-/// No test takes so long: what it waits for comes from others.
+/// Longer than any test, so no lease expires by itself.
 const TTL: Duration = Duration::from_secs(600);
 
 fn client(group: &Group, numbers: &[usize]) -> Client {
@@ -29,8 +29,8 @@ async fn lease(client: &Client) -> KeptLease {
     client.keep_lease(TTL, WAIT).await.unwrap()
 }
 
-/// Keys of those who have a lock or wait, with the revisions that made them.
-async fn line(client: &Client, prefix: &str) -> Vec<(String, u64)> {
+/// The keys of the holder and the waiters, with their creation revisions.
+async fn contenders(client: &Client, prefix: &str) -> Vec<(String, u64)> {
     let found = client.range(prefix, None, None, WAIT).await.unwrap();
     let rows = found.items.into_iter();
     rows.map(|row| (row.key.unwrap(), row.revision.unwrap()))
@@ -45,7 +45,7 @@ async fn lock_is_given_in_the_order_of_coming_while_leaders_change() {
     let held = first.lock("l").await.unwrap();
     assert_eq!(held.key(), format!("l/{:x}", first.id()));
     let again = first.lock("l").await.unwrap_err();
-    assert!(again.to_string().contains("one place in a line"), "{again}");
+    assert!(again.to_string().contains("only once"), "{again}");
 
     let mut waiting = JoinSet::new();
     for number in 1..=4 {
@@ -53,18 +53,21 @@ async fn lock_is_given_in_the_order_of_coming_while_leaders_change() {
         waiting.spawn(async move {
             let lease = lease(&own).await;
             let revision = lease.lock("l").await.unwrap().revision();
-            // Whoever has the lock is the only one here.
-            let swapped = own.swap("inside", "", "somebody", WAIT).await.unwrap();
+            // Only the lock's holder may be in this section.
+            let swapped = own.swap("inside", "", "holder", WAIT).await.unwrap();
             assert!(swapped.valid, "{swapped:?}");
             own.delete("inside", WAIT).await.unwrap();
             lease.end().await.unwrap();
             revision
         });
-        eventually("it waits", async || line(&client, "l/").await.len() == 1 + number).await;
+        eventually("it waits", async || {
+            contenders(&client, "l/").await.len() == 1 + number
+        })
+        .await;
     }
     let leader = group.leader().await;
     group.stop(leader).await;
-    let expected: Vec<_> = line(&client, "l/")
+    let expected: Vec<_> = contenders(&client, "l/")
         .await
         .into_iter()
         .map(|(_, made)| made)
@@ -75,7 +78,7 @@ async fn lock_is_given_in_the_order_of_coming_while_leaders_change() {
     while let Some(revision) = waiting.join_next().await {
         turns.push(revision.unwrap());
     }
-    // Leases that are granted later have greater numbers here, so their keys are in the order of coming, too.
+    // Later leases have higher IDs here, so key order equals the order of arrival.
     assert_eq!(turns, expected[1..]);
     first.end().await.unwrap();
 }
@@ -89,7 +92,7 @@ async fn holder_learns_that_the_lock_is_lost() {
     other.delete(lock.key(), WAIT).await.unwrap();
     let why = lock.lost().await;
     assert!(
-        matches!(&why, Error::Lost(why) if why.contains("removed")),
+        matches!(&why, Error::Lost(why) if why.contains("deleted")),
         "{why}"
     );
 
@@ -97,7 +100,7 @@ async fn holder_learns_that_the_lock_is_lost() {
     let _held = revoked.lock("l").await.unwrap();
     let waiter = lease(&holder).await;
     let ended = async {
-        eventually("it waits", async || line(&other, "l/").await.len() == 2).await;
+        eventually("it waits", async || contenders(&other, "l/").await.len() == 2).await;
         other.revoke_lease(waiter.id(), WAIT).await.unwrap();
     };
     let (waited, ()) = tokio::join!(waiter.lock("l"), ended);
@@ -108,17 +111,17 @@ async fn holder_learns_that_the_lock_is_lost() {
     group.stop(0).await;
     let why = unreached.lost().await;
     assert!(
-        matches!(&why, Error::Lost(why) if why.contains("lease ended")),
+        matches!(&why, Error::Lost(why) if why.contains("lease expired")),
         "{why}"
     );
 }
 
-/// A line to a member, which is cut when this is dropped.
+/// A TCP proxy to a member. Dropping the returned tasks cuts its connections.
 async fn connect(from: SocketAddr, to: SocketAddr) -> (SocketAddr, JoinSet<()>) {
     let listener = TcpListener::bind(from).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let mut line = JoinSet::new();
-    line.spawn(async move {
+    let mut contenders = JoinSet::new();
+    contenders.spawn(async move {
         let mut connections = JoinSet::new();
         loop {
             let (mut client, _) = listener.accept().await.unwrap();
@@ -129,7 +132,7 @@ async fn connect(from: SocketAddr, to: SocketAddr) -> (SocketAddr, JoinSet<()>) 
             });
         }
     });
-    (address, line)
+    (address, contenders)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,7 +140,7 @@ async fn waiter_keeps_its_place_when_changes_are_forgotten_unless_the_order_is_i
     let group = Group::of_three().await;
     let holder = client(&group, &[0, 1, 2]);
     for is_written_again in [false, true] {
-        // Nobody else takes a port of this address while the line is cut.
+        // No other test uses this loopback address, so the port stays free while the proxy is down.
         let (address, mut cable) = connect("127.77.0.1:0".parse().unwrap(), group.address(0)).await;
         let waiter = Client::new(Options::at([format!("http://{address}")])).unwrap();
         let (first, second) = (lease(&holder).await, lease(&waiter).await);
@@ -150,7 +153,7 @@ async fn waiter_keeps_its_place_when_changes_are_forgotten_unless_the_order_is_i
             cable.shutdown().await;
             if is_written_again {
                 let lifetime = Lifetime::Lease(first.id());
-                let written = holder.set_for(held.key(), "anew", lifetime, WAIT).await;
+                let written = holder.set_for(held.key(), "again", lifetime, WAIT).await;
                 assert!(written.unwrap().valid);
             }
             // These are more changes than the history of 8 MiB can hold.
@@ -159,8 +162,8 @@ async fn waiter_keeps_its_place_when_changes_are_forgotten_unless_the_order_is_i
             }
             (_, cable) = connect(address, group.address(0)).await;
             if is_written_again {
-                // Nobody can tell it any more who came first.
-                eventually("it comes anew", async || made().await > before).await;
+                // The waiter can no longer determine who came first, so it must rejoin.
+                eventually("the waiter rejoins", async || made().await > before).await;
             }
             held.leave().await.unwrap();
             before
@@ -173,7 +176,7 @@ async fn waiter_keeps_its_place_when_changes_are_forgotten_unless_the_order_is_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn listener_is_told_who_leads() {
+async fn observer_sees_each_leader() {
     let group = Group::of_three().await;
     let (client, listener) = (client(&group, &[0, 1]), client(&group, &[2]));
     let mut leaders = listener.leaders("e").await.unwrap();
@@ -182,11 +185,14 @@ async fn listener_is_told_who_leads() {
     let leads = first.campaign("e", "first").await.unwrap();
     assert_eq!(next().await.as_deref(), Some("first"));
     let change = async {
-        eventually("it waits", async || line(&client, "e/").await.len() == 2).await;
-        // A leader of etcd's API may do so. It leads as before.
+        eventually("it waits", async || contenders(&client, "e/").await.len() == 2).await;
+        // An etcd client may rewrite its key while it leads. It stays the leader.
         let lifetime = Lifetime::Lease(first.id());
-        client.set_for(leads.key(), "anew", lifetime, WAIT).await.unwrap();
-        assert_eq!(next().await.as_deref(), Some("anew"));
+        client
+            .set_for(leads.key(), "again", lifetime, WAIT)
+            .await
+            .unwrap();
+        assert_eq!(next().await.as_deref(), Some("again"));
         leads.leave().await.unwrap();
     };
     let (follows, ()) = tokio::join!(second.campaign("e", "second"), change);

@@ -1,4 +1,4 @@
-//! The client's streams against real members on loopback: they go on when members come and go.
+//! The client's streams against real members on loopback: they resume when members stop and restart.
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
@@ -19,7 +19,7 @@ fn client(group: &Group, numbers: &[usize]) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watch_goes_on_at_another_member_and_misses_nothing() {
+async fn watch_resumes_on_another_member_and_misses_nothing() {
     let mut group = Group::of_three().await;
     let (writer, reader) = (client(&group, &[1, 2]), client(&group, &[0, 1, 2]));
     let mut watch = reader.watch("w/", false, None).await.unwrap();
@@ -34,7 +34,7 @@ async fn watch_goes_on_at_another_member_and_misses_nothing() {
             expected.push((key, value, done.revision.unwrap()));
         }
         match round {
-            // Another member has to tell the changes of this round.
+            // Another member must deliver the changes of this round.
             0 => group.stop(0).await,
             1 => group.start(0).await,
             _ => {}
@@ -52,7 +52,7 @@ async fn watch_goes_on_at_another_member_and_misses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watch_says_what_is_forgotten() {
+async fn watch_reports_compaction() {
     let group = Group::of_three().await;
     let client = client(&group, &[0, 1, 2]);
     client.set("k", [0xff], WAIT).await.unwrap();
@@ -86,7 +86,7 @@ async fn journals_are_appended_to_and_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subscriber_says_when_messages_may_have_been_missed_and_goes_on() {
+async fn subscription_reports_missed_messages_and_resumes() {
     let mut group = Group::of_three().await;
     let (writer, reader) = (client(&group, &[1, 2]), client(&group, &[0, 2]));
     let mut subscription = reader.subscribe("news").await.unwrap();

@@ -18,8 +18,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut keys = snapshot.keys.collect::<Result<Vec<_>, _>>()?;
     keys.sort_by_key(|key| key.mod_revision);
     let mut file = File::create(new)?;
-    for piece in SnapshotFile::try_new(snapshot.revision, snapshot.leases, keys.iter().cloned())? {
-        file.write_all(&piece?)?;
+    for chunk in SnapshotFile::try_new(snapshot.revision, snapshot.leases, keys.iter().cloned())? {
+        file.write_all(&chunk?)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A database of bbolt, as far as reading it whole needs: pages, and the trees that buckets make of them.
+//! A minimal bbolt reader: pages, and the B+ trees that hold the buckets.
 //!
 //! ```text
 //! page       | id u64 | flags u16 | count u16 | overflow u32 | count elements of 16 bytes | keys and values |
@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Facts from bbolt 1.4, `internal/common/{meta,page,bucket}.go`. Numbers are little endian, as on all machines
-//! that etcd supports but s390x. Pages 0 and 1 are meta pages, written in turn. A page goes on in the `overflow` pages
+//! that etcd supports but s390x. Pages 0 and 1 are meta pages, written in turn. A page continues in the `overflow` pages
 //! after it, and a position counts from the start of its element. The root's leaves hold the buckets by name.
 
 use std::io::{Read, Seek, SeekFrom};
@@ -22,23 +22,23 @@ use crate::Error;
 
 pub(crate) const MAGIC: u32 = 0xED0C_DAED;
 pub(crate) const VERSION: u32 = 2;
-/// Page sizes as powers of two, from 1 KiB to 16 MiB: bbolt takes that of the machine.
+/// Valid page sizes as powers of two, from 1 KiB to 16 MiB. bbolt uses the page size of the machine.
 const PAGE_SIZES: RangeInclusive<u32> = 10..=24;
 pub(crate) const HEADER_BYTES: usize = 16;
 const META_BYTES: usize = 64;
 pub(crate) const ELEMENT_BYTES: usize = 16;
-/// Bytes of a bucket before its page.
+/// Size of a bucket's header, which precedes its inline page.
 pub(crate) const BUCKET_BYTES: usize = 16;
 pub(crate) const BRANCH: u16 = 1;
 pub(crate) const LEAF: u16 = 2;
 pub(crate) const META: u16 = 4;
-/// Flag of a leaf's element that is a bucket.
+/// Marks a leaf element as a bucket.
 pub(crate) const BUCKET: u32 = 1;
-/// Longest page, with those it goes on in. It has up to four large values, and etcd warns of requests above
-/// 10 MiB.
+/// Maximum size of a page with its overflow pages. It holds up to four large values, and etcd warns about requests
+/// above 10 MiB.
 pub(crate) const PAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Reads so many bytes from an offset of the file.
+/// Fills the buffer from an offset of the file.
 pub(crate) fn read_at(file: &mut (impl Read + Seek), offset: u64, into: &mut [u8]) -> Result<(), Error> {
     let sought = file.seek(SeekFrom::Start(offset));
     let read = sought.and_then(|_| file.read_exact(into));
@@ -49,7 +49,7 @@ pub(crate) fn read_at(file: &mut (impl Read + Seek), offset: u64, into: &mut [u8
 pub(crate) struct Meta {
     page_bytes: u32,
     root: u64,
-    /// Greater than the id of any page.
+    /// The high-water mark: greater than the ID of every page.
     pages: u64,
     transaction: u64,
 }
@@ -60,7 +60,7 @@ impl Meta {
         let first = Self::read(file, 0)?;
         let second = match &first {
             Some(first) => Self::read(file, first.page_bytes.into())?,
-            // The size of pages is unknown.
+            // Without a valid first meta page the page size is unknown, so try each.
             None => {
                 let mut found = None;
                 for size in PAGE_SIZES.map(|power| 1 << power) {
@@ -73,7 +73,7 @@ impl Meta {
         metas.max_by_key(|meta| meta.transaction).ok_or(Error::NotBolt)
     }
 
-    /// None if there is no valid meta page at this offset.
+    /// Returns `None` if there is no valid meta page at this offset.
     fn read(file: &mut (impl Read + Seek), offset: u64) -> Result<Option<Self>, Error> {
         let mut page = [0; HEADER_BYTES + META_BYTES];
         match read_at(file, offset, &mut page) {
@@ -104,7 +104,7 @@ impl Meta {
         self.pages * u64::from(self.page_bytes)
     }
 
-    /// Whether a file of this length can be that of a member, which has room to grow.
+    /// Whether a file of this length can be a member's database file, which etcd preallocates beyond the used pages.
     pub(crate) fn can_fill(&self, file_bytes: u64) -> bool {
         file_bytes >= self.bytes() && file_bytes.is_multiple_of(self.page_bytes.into())
     }
@@ -124,7 +124,7 @@ pub(crate) struct Database<R> {
 }
 
 impl<R: Read + Seek> Database<R> {
-    /// The file must have all bytes that `meta` counts.
+    /// The file must be at least as long as `meta` says.
     pub(crate) const fn new(file: R, meta: Meta) -> Self {
         Self { file, meta }
     }
@@ -145,14 +145,14 @@ impl<R: Read + Seek> Database<R> {
         found.ok_or(Error::NotEtcd { bucket: name })
     }
 
-    /// Shows all entries of a bucket in the order of their keys. A bucket within it is an error: etcd has none.
+    /// Visits all entries of a bucket in key order. A nested bucket is an error, because etcd creates none.
     pub(crate) fn each(
         &mut self,
         bucket: Bucket,
         mut visit: impl FnMut(Entry) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let visit = |entry: Entry| match entry.is_bucket {
-            true => Err(damaged(entry.page, "it has a bucket where etcd has none")),
+            true => Err(damaged(entry.page, "it has an unexpected nested bucket")),
             false => visit(entry),
         };
         match bucket {
@@ -166,7 +166,7 @@ impl<R: Read + Seek> Database<R> {
         root: u64,
         mut visit: impl FnMut(Entry) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        // A tree has each page at most once, so whoever goes in a circle runs out of pages.
+        // A tree contains each page at most once, so a cycle exhausts this count.
         let mut unseen = self.meta.pages;
         let (mut ahead, mut last) = (vec![root], Bytes::new());
         while let Some(id) = ahead.pop() {
@@ -194,10 +194,10 @@ impl<R: Read + Seek> Database<R> {
         read_at(&mut self.file, offset, &mut bytes)?;
         let (own_id, overflow) = ((&bytes[..]).get_u64_le(), (&bytes[12..]).get_u32_le());
         if own_id != id {
-            return Err(damaged(id, "it has the number of another one"));
+            return Err(damaged(id, "its header has the wrong page ID"));
         }
         if u64::from(overflow) >= self.meta.pages - id {
-            return Err(damaged(id, "it goes on beyond the end"));
+            return Err(damaged(id, "it extends beyond the end"));
         }
         if overflow > 0 {
             let all_bytes = bytes.len().saturating_mul((overflow as usize).saturating_add(1));
@@ -215,20 +215,20 @@ impl<R: Read + Seek> Database<R> {
 pub(crate) enum Bucket {
     /// In a tree of pages.
     Tree { root: u64 },
-    /// In a page that is the bucket's own value: few and short ones.
+    /// In a page embedded in the bucket's value. bbolt does this for small buckets.
     Inline(Page),
 }
 
-/// A page with those it goes on in, or the one within an inline bucket.
+/// A page with its overflow pages, or the page of an inline bucket.
 pub(crate) struct Page {
-    /// Number of the page, for errors; for that of an inline bucket, of the page around it.
+    /// The page ID, for error messages. For an inline bucket, it is the ID of the enclosing page.
     id: u64,
-    /// Place in the file.
+    /// Offset in the file.
     offset: u64,
     is_leaf: bool,
     /// Number of elements.
     count: usize,
-    /// Number of pages that it goes on in.
+    /// Number of overflow pages.
     overflow: u64,
     bytes: Bytes,
 }
@@ -236,7 +236,7 @@ pub(crate) struct Page {
 impl Page {
     fn decode(id: u64, offset: u64, bytes: Bytes) -> Result<Self, Error> {
         let Some(mut header) = bytes.get(8..HEADER_BYTES) else {
-            return Err(damaged(id, "a bucket is cut"));
+            return Err(damaged(id, "a bucket is truncated"));
         };
         let (kind, count, overflow) = (header.get_u16_le(), header.get_u16_le(), header.get_u32_le());
         let count = usize::from(count);
@@ -260,10 +260,10 @@ impl Page {
         &self.bytes[HEADER_BYTES..][..self.count * ELEMENT_BYTES]
     }
 
-    /// Shows the entries of a leaf. `last` is the last key before it, and then that of this page.
+    /// Visits the entries of a leaf. `last` must hold the preceding key, and is updated to the page's last key.
     fn each(&self, last: &mut Bytes, mut visit: impl FnMut(Entry) -> Result<(), Error>) -> Result<(), Error> {
         let elements = self.elements();
-        // Keys and values follow each other, so that all entries together are no longer than the page.
+        // Keys and values must not overlap, which bounds their total size by that of the page.
         let mut end = HEADER_BYTES + elements.len();
         for (index, mut element) in elements.chunks_exact(ELEMENT_BYTES).enumerate() {
             let flags = element.get_u32_le();
@@ -273,7 +273,7 @@ impl Page {
             let value_at = key_at.saturating_add(key_bytes);
             let value_end = value_at.saturating_add(value_bytes);
             if key_at < end || value_end > self.bytes.len() {
-                return Err(damaged(self.id, "an element is not where it can be"));
+                return Err(damaged(self.id, "an element has an invalid position"));
             }
             end = value_end;
             let key = self.bytes.slice(key_at..value_at);
@@ -297,7 +297,7 @@ impl Page {
 pub(crate) struct Entry {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
-    /// Place of the value in the file.
+    /// Offset of the value in the file.
     pub(crate) offset: u64,
     page: u64,
     is_bucket: bool,
@@ -306,7 +306,7 @@ pub(crate) struct Entry {
 impl Entry {
     fn bucket(&self) -> Result<Bucket, Error> {
         let Some((root, _)) = self.value.split_first_chunk() else {
-            return Err(damaged(self.page, "a bucket is cut"));
+            return Err(damaged(self.page, "a bucket is truncated"));
         };
         match u64::from_le_bytes(*root) {
             0 => {
@@ -314,7 +314,7 @@ impl Entry {
                 let page = Page::decode(self.page, self.offset + BUCKET_BYTES as u64, inside)?;
                 match page.is_leaf {
                     true => Ok(Bucket::Inline(page)),
-                    false => Err(damaged(self.page, "a bucket within it has branches")),
+                    false => Err(damaged(self.page, "an inline bucket has a branch page")),
                 }
             }
             root => Ok(Bucket::Tree { root }),

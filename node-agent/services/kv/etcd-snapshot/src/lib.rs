@@ -1,13 +1,11 @@
-//! Reads what an etcd held from the file that `etcdctl snapshot save` writes, of etcd 3.4 to 3.6, and writes such
-//! files.
+//! Reads and writes the files of `etcdctl snapshot save`. It reads those of etcd 3.4 to 3.6.
 //!
 //! ```text
 //! | a database of bbolt | its SHA-256, 32 bytes |
 //! ```
 //!
-//! Pure but for the reader that it is given. `bolt` finds the buckets of the database, `records` knows what
-//! etcd writes into them, and [`Snapshot::read`] makes a store of it: of each key, the last record counts.
-//! [`SnapshotFile`] is the way back.
+//! The crate does no I/O except through the reader that it is given. `bolt` finds the buckets of the database, `records`
+//! decodes their contents, and [`Snapshot::read`] keeps the latest record of each key. [`SnapshotFile`] writes a file.
 //!
 //! ```no_run
 //! let snapshot = etcd_snapshot::Snapshot::read(std::fs::File::open("snapshot.db")?)?;
@@ -21,7 +19,7 @@
 //!
 //! # What reading costs
 //!
-//! The file is read twice from start to end, for the sum and for the records. Then each key's record is read
+//! The file is read twice from start to end, for the checksum and for the records. Then each key's record is read
 //! once more when the caller takes the key. Memory holds the keys that exist, without their values, and one
 //! page: about 60 bytes and the key itself for each.
 
@@ -42,32 +40,32 @@ pub use error::{Error, WriteError};
 pub use records::{KeyValue, Lease};
 pub use write::SnapshotFile;
 
-/// What a snapshot file holds.
+/// The contents of a snapshot file.
 #[derive(Debug)]
 pub struct Snapshot<R> {
     /// Revision of the store after its last change; 1 if it never had a key.
     pub revision: u64,
-    /// etcd answers no questions about older revisions than this; 0 if nothing was compacted.
+    /// The compaction revision: etcd cannot read older ones. 0 if nothing was compacted.
     pub compacted: u64,
-    /// Whether the file ends with a SHA-256, which was right. Files from a member's data directory have none, nor
-    /// has a snapshot that was cut exactly there: then damaged values go unnoticed.
+    /// Whether the file ends with a SHA-256 checksum, which was then verified. A file from a member's data directory
+    /// has none, nor does a snapshot that was truncated exactly before it. Corrupt values then go unnoticed.
     pub has_sum: bool,
     /// Whether clients had to authenticate (`etcdctl auth enable`). Users and roles are not read.
     pub auth_enabled: bool,
-    /// All leases by id, also those without keys.
+    /// All leases in order of ID, including those without keys.
     pub leases: Vec<Lease>,
     /// The keys that exist at `revision`.
     pub keys: Keys<R>,
 }
 
 impl<R: Read + Seek> Snapshot<R> {
-    /// Reads a snapshot file, or `member/snap/db` of a member that was stopped. Nobody may write to the file
-    /// before the last key is taken.
+    /// Reads a snapshot file, or `member/snap/db` of a stopped member. The file must not change until the last key has
+    /// been read.
     ///
     /// # Errors
     ///
-    /// The file cannot be read, is something else, or is cut or damaged. Values of more than 16 MiB, which etcd takes
-    /// only if it is told to, may be refused.
+    /// If the file cannot be read, is not an etcd database, or is truncated or corrupt. Values above 16 MiB, which etcd
+    /// accepts only with a raised limit, may be rejected.
     pub fn read(mut file: R) -> Result<Self, Error> {
         let meta = Meta::find(&mut file)?;
         let has_sum = check_sum(&mut file, &meta)?;
@@ -91,11 +89,11 @@ impl<R: Read + Seek> Snapshot<R> {
     }
 }
 
-/// The keys of a snapshot, in the order of their bytes. Each one is read from the file when it is asked for.
+/// An iterator over the keys of a snapshot, in byte order. It reads each key from the file on demand.
 #[derive(Debug)]
 pub struct Keys<R> {
     file: R,
-    records: btree_map::IntoIter<Box<[u8]>, Place>,
+    records: btree_map::IntoIter<Box<[u8]>, RecordLocation>,
 }
 
 impl<R: Read + Seek> Iterator for Keys<R> {
@@ -124,21 +122,21 @@ impl<R: Read + Seek> Iterator for Keys<R> {
 
 impl<R: Read + Seek> ExactSizeIterator for Keys<R> {}
 
-/// By key, where its last record is.
-type Records = BTreeMap<Box<[u8]>, Place>;
+/// The location of each key's latest record.
+type Records = BTreeMap<Box<[u8]>, RecordLocation>;
 
 /// Where a record is in the file.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct RecordLocation {
     offset: u64,
     bytes: usize,
 }
 
-/// Bytes that are hashed or written at a time.
-const PIECE_BYTES: usize = 64 * 1024;
+/// Chunk size for hashing and writing.
+const CHUNK_BYTES: usize = 64 * 1024;
 const SUM_BYTES: usize = 32;
 
-/// Whether the SHA-256 of the database follows it, as etcd's `Maintenance.Snapshot` sends it.
+/// Verifies the SHA-256 that etcd's `Maintenance.Snapshot` appends to the database. Returns whether there is one.
 fn check_sum(file: &mut (impl Read + Seek), meta: &Meta) -> Result<bool, Error> {
     let database = meta.bytes();
     let expected = database + SUM_BYTES as u64;
@@ -150,11 +148,11 @@ fn check_sum(file: &mut (impl Read + Seek), meta: &Meta) -> Result<bool, Error> 
             false => Err(Error::WrongLength { bytes, expected }),
         };
     }
-    let (mut sum, mut piece) = (Sha256::new(), vec![0; PIECE_BYTES]);
+    let (mut sum, mut chunk) = (Sha256::new(), vec![0; CHUNK_BYTES]);
     let mut offset = 0;
     while offset < database {
-        let left = usize::try_from(database - offset).unwrap_or(PIECE_BYTES);
-        let part = &mut piece[..left.min(PIECE_BYTES)];
+        let left = usize::try_from(database - offset).unwrap_or(CHUNK_BYTES);
+        let part = &mut chunk[..left.min(CHUNK_BYTES)];
         read_at(file, offset, part)?;
         sum.update(&*part);
         offset += part.len() as u64;
@@ -167,7 +165,7 @@ fn check_sum(file: &mut (impl Read + Seek), meta: &Meta) -> Result<bool, Error> 
     }
 }
 
-/// The compacted revision. etcd names it before it removes anything, and once more afterwards.
+/// The compaction revision. etcd records it once when it schedules a compaction, and again when it has finished.
 fn compacted(database: &mut Database<impl Read + Seek>) -> Result<u64, Error> {
     let mut compacted = 0;
     let meta = database.bucket("meta")?;
@@ -204,15 +202,15 @@ fn leases(database: &mut Database<impl Read + Seek>) -> Result<Vec<Lease>, Error
     Ok(leases)
 }
 
-/// The last revision, and the last record of each key that exists there.
+/// The latest revision, and the latest record of each key that exists at it.
 fn last_records(database: &mut Database<impl Read + Seek>) -> Result<(u64, Records), Error> {
     let (mut last, mut records) = (0, Records::new());
     let bucket = database.bucket("key")?;
-    // In the order of revisions.
+    // The entries are in revision order, so later records replace earlier ones.
     database.each(bucket, |entry| {
         let revision = records::revision(&entry.key, entry.offset)?;
         last = revision.main;
-        let place = Place {
+        let place = RecordLocation {
             offset: entry.offset,
             bytes: entry.value.len(),
         };

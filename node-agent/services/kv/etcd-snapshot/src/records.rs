@@ -14,32 +14,32 @@ use prost::Message as _;
 
 use crate::Error;
 
-/// A key that exists. The key and the value share the memory of one record.
+/// A live key with its value and metadata. The key and the value share one buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyValue {
     /// The key: any bytes, at least one.
     pub key: Bytes,
     /// The value: any bytes.
     pub value: Bytes,
-    /// The revision that made the key. A key that was deleted and put again is a new one.
+    /// The revision at which the key was created. A key that was deleted and put again counts as new.
     pub create_revision: u64,
     /// The revision of the last change.
     pub mod_revision: u64,
-    /// How many times the key was put since it was made; 1 at first.
+    /// Number of puts since the key was created, starting at 1.
     pub version: u64,
-    /// Id of the lease that the key ends with. If no such lease exists, etcd keeps the key for good.
+    /// ID of the key's lease. If that lease does not exist, etcd never expires the key.
     pub lease: Option<i64>,
 }
 
-/// A lease: its keys end with it, unless a client keeps it alive.
+/// A lease. Its keys expire with it unless a client renews it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// The id that clients know.
+    /// The lease ID.
     pub id: i64,
-    /// How long the lease lives after each sign of life, in whole seconds.
+    /// The lease's TTL, in whole seconds.
     pub ttl: Duration,
-    /// How long it had to live at etcd's last note of it. etcd makes notes only if told to
-    /// (`LeaseCheckpoint`); without one, this is `ttl`.
+    /// The remaining TTL at etcd's last checkpoint. etcd writes checkpoints only with `LeaseCheckpoint`; otherwise this
+    /// equals `ttl`.
     pub remaining: Duration,
 }
 
@@ -71,14 +71,14 @@ struct LeaseMessage {
     remaining_ttl: i64,
 }
 
-/// Length of a revision that marks a deletion.
+/// Length of an encoded revision with the deletion marker.
 pub(crate) const REVISION_BYTES_MAX: usize = 18;
 
 /// The key of a record in the bucket `key`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Revision {
     pub(crate) main: u64,
-    /// Tells the changes of one revision apart.
+    /// The sub-revision, which orders the changes within one revision.
     pub(crate) number: u64,
     pub(crate) deletes: bool,
 }
@@ -97,7 +97,7 @@ impl Revision {
     }
 }
 
-/// Decodes a revision. `offset` is its place in the file, for errors.
+/// Decodes a revision. `offset` is its position in the file, for error messages.
 pub(crate) fn revision(bytes: &[u8], offset: u64) -> Result<Revision, Error> {
     let parts = bytes.split_first_chunk().and_then(|(main, rest)| {
         let (number, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
@@ -118,14 +118,14 @@ pub(crate) fn revision(bytes: &[u8], offset: u64) -> Result<Revision, Error> {
     }
 }
 
-/// The key that a deletion names.
+/// The key of a tombstone record.
 pub(crate) fn deleted(record: Bytes, offset: u64) -> Result<Bytes, Error> {
     Ok(message::<KeyValueMessage>(record, offset)?.key)
 }
 
 impl KeyValue {
-    /// None if the record has no key: `etcdutl snapshot restore --bump-revision` writes such a one, only for its
-    /// revision.
+    /// Returns `None` if the record has no key. `etcdutl snapshot restore --bump-revision` writes such a record just to
+    /// carry the revision.
     pub(crate) fn decode(record: Bytes, offset: u64) -> Result<Option<Self>, Error> {
         let message: KeyValueMessage = message(record, offset)?;
         if message.key.is_empty() {
@@ -142,7 +142,7 @@ impl KeyValue {
         }))
     }
 
-    /// The inverse of [`KeyValue::decode`]; none if a number is too large for etcd.
+    /// The inverse of [`KeyValue::decode`]; `None` if a number is too large for etcd.
     pub(crate) fn message(self) -> Option<KeyValueMessage> {
         Some(KeyValueMessage {
             key: self.key,
@@ -173,7 +173,7 @@ impl Lease {
         })
     }
 
-    /// Encodes the lease as etcd does without `LeaseCheckpoint`: without the time that remains.
+    /// Encodes the lease without its remaining TTL, as etcd does without `LeaseCheckpoint`.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let begun = u64::from(self.ttl.subsec_nanos() > 0);
         let message = LeaseMessage {
@@ -191,7 +191,7 @@ impl Lease {
 }
 
 fn message<M: prost::Message + Default>(record: Bytes, offset: u64) -> Result<M, Error> {
-    M::decode(record).map_err(|_| damaged(offset, "it is no message of etcd"))
+    M::decode(record).map_err(|_| damaged(offset, "it is not a valid protobuf message of etcd"))
 }
 
 fn damaged(offset: u64, reason: &'static str) -> Error {

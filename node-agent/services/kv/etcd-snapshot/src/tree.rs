@@ -1,8 +1,8 @@
-//! A tree of pages, made from its entries in their order. Each page is finished before the next one begins, so a
-//! database can be written from start to end. `bolt` draws the pages.
+//! Bulk-loads a B+ tree from sorted entries. Each page is complete before the next one starts, so the database can be
+//! written sequentially. `bolt.rs` shows the page layout.
 //!
-//! A leaf comes when it is full, and a branch when it has enough pages below it, so the last page is the root. Memory
-//! holds one leaf, and of each level the pages that have no branch yet.
+//! A leaf is emitted when it is full, and a branch when it has enough children, so the last page is the root. Memory
+//! holds one leaf and, for each level, the pages that have no parent yet.
 
 use std::iter::Peekable;
 
@@ -15,11 +15,11 @@ use crate::bolt::{
 };
 use crate::records::{KeyValueMessage, REVISION_BYTES_MAX};
 
-/// The size of pages on most machines. bbolt takes any that the file names.
+/// The page size of most machines. bbolt accepts any size that the file declares.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// Pages below a branch, at most. Their first keys fit into one page: none is longer than a revision.
+/// Maximum number of children of a branch. Their first keys fit into one page, because none is longer than a revision.
 const CHILDREN_MAX: usize = (PAGE_BYTES - HEADER_BYTES) / (ELEMENT_BYTES + REVISION_BYTES_MAX);
-/// In the place of the list of free pages: there is none. etcd writes none either.
+/// The free-list page ID that means "no free list". etcd does not write one either.
 const NO_FREE_LIST: u64 = u64::MAX;
 
 /// A key with its value, or a bucket with its name.
@@ -30,18 +30,18 @@ pub(crate) struct Entry {
 
 /// The value of an entry.
 pub(crate) enum Value {
-    /// These bytes.
+    /// Raw bytes.
     Plain(Vec<u8>),
-    /// A message that is encoded when its page is.
+    /// A message that is encoded only when its page is written.
     Record(KeyValueMessage),
     /// A bucket that is a tree of pages.
     Tree { root: u64 },
-    /// A bucket with so few entries that they stand here.
+    /// A bucket that is small enough to be stored inline.
     Inline(Vec<Entry>),
 }
 
 impl Entry {
-    /// What the entry adds to its page.
+    /// Bytes that the entry takes in its page.
     fn bytes(&self) -> usize {
         ELEMENT_BYTES + self.key.len() + self.value.bytes()
     }
@@ -58,7 +58,7 @@ impl Value {
     }
 
     fn encode(&self, to: &mut Vec<u8>) {
-        // A bucket is its root and a sequence that etcd does not use.
+        // A bucket's header is its root page ID and a sequence number that etcd does not use.
         match self {
             Self::Plain(bytes) => to.put_slice(bytes),
             Self::Record(message) => message.encode(to).expect("a vector has room for any message"),
@@ -74,19 +74,19 @@ impl Value {
     }
 }
 
-/// The pages of a tree, the root last. An error of `entries` is the last item.
+/// An iterator over the pages of a tree, with the root last. It ends after the first error from `entries`.
 pub(crate) struct Tree<I: Iterator> {
     entries: Peekable<I>,
     /// Number of the next page.
     next: u64,
     /// Number of the last page.
     last: Option<u64>,
-    /// The pages that have no branch yet, from the leaves up.
+    /// For each level, from the leaves up, the pages that have no parent yet.
     above: Vec<Vec<Child>>,
 }
 
 impl<I: Iterator<Item = Result<Entry, WriteError>>> Tree<I> {
-    /// The keys of the entries must rise, and be no longer than a revision. `first` is the number of the first page.
+    /// The entries' keys must be ascending and no longer than a revision. `first` is the ID of the first page.
     pub(crate) fn new(first: u64, entries: I) -> Self {
         Self {
             entries: entries.peekable(),
@@ -101,7 +101,7 @@ impl<I: Iterator<Item = Result<Entry, WriteError>>> Tree<I> {
         self.next
     }
 
-    /// The bucket of these pages, once all are made.
+    /// The bucket that refers to this tree. Valid only after all pages have been emitted.
     pub(crate) fn bucket(&self) -> Value {
         match self.last {
             Some(root) => Value::Tree { root },
@@ -109,7 +109,7 @@ impl<I: Iterator<Item = Result<Entry, WriteError>>> Tree<I> {
         }
     }
 
-    /// The entries of the next leaf; none after the last.
+    /// The entries of the next leaf; empty after the last one.
     fn leaf(&mut self) -> Result<Vec<Entry>, WriteError> {
         let (mut entries, mut bytes) = (Vec::new(), HEADER_BYTES);
         while let Some(entry) = self.entries.next_if(|next| match next {
@@ -123,7 +123,7 @@ impl<I: Iterator<Item = Result<Entry, WriteError>>> Tree<I> {
         Ok(entries)
     }
 
-    /// Puts a branch above the first pages of a level.
+    /// Builds the parent branch of the first `children` pages of a level.
     fn branch(&mut self, level: usize, children: usize) -> Page {
         let children = self.above[level].drain(..children).collect();
         self.add(level + 1, Content::Branch(children))
@@ -150,7 +150,7 @@ impl<I: Iterator<Item = Result<Entry, WriteError>>> Iterator for Tree<I> {
     fn next(&mut self) -> Option<Self::Item> {
         let full = self.above.iter().position(|level| level.len() > CHILDREN_MAX);
         if let Some(level) = full {
-            // Two stay, because bbolt does not take a branch with a single page below it.
+            // Leave two pages for the next branch, because bbolt rejects a branch with a single child.
             return Some(Ok(self.branch(level, CHILDREN_MAX - 1)));
         }
         match self.leaf() {
@@ -165,17 +165,16 @@ impl<I: Iterator<Item = Result<Entry, WriteError>>> Iterator for Tree<I> {
     }
 }
 
-/// Whether an entry still goes into a leaf. Large values share a leaf of several pages, so that at most a quarter of it is
-/// empty.
+/// Whether an entry fits into a leaf. Large values share a multi-page leaf, so that at most a quarter of it is empty.
 const fn has_room(leaf_bytes: usize, entry_bytes: usize) -> bool {
     let room = leaf_bytes.next_multiple_of(PAGE_BYTES);
     leaf_bytes + entry_bytes <= room || leaf_bytes < room / 4 * 3
 }
 
-/// A page with those it goes on in.
+/// A page with its overflow pages.
 pub(crate) struct Page {
     id: u64,
-    /// How many pages they are.
+    /// Number of pages, including overflow pages.
     pages: usize,
     content: Content,
 }
@@ -185,7 +184,7 @@ enum Content {
     Branch(Vec<Child>),
 }
 
-/// What a branch tells of a page below it.
+/// A branch's reference to a child page.
 struct Child {
     first_key: Vec<u8>,
     id: u64,
@@ -254,7 +253,7 @@ fn put_leaf(id: u64, overflow: usize, entries: &[Entry], to: &mut Vec<u8>) {
         to.put_uint_le(position as u64, 4);
         to.put_uint_le(entry.key.len() as u64, 4);
         to.put_uint_le(entry.value.bytes() as u64, 4);
-        // The next element is nearer to its key by its own length.
+        // A position is relative to its own element, so it shrinks by the size of an element each time.
         position = position + entry.bytes() - 2 * ELEMENT_BYTES;
     }
     for entry in entries {
@@ -303,7 +302,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes a tree of so many leaves, checks it, and gives its height.
+    /// Builds a tree with this many leaves, validates it, and returns its height.
     fn height(leaves: u64) -> usize {
         let entries = (0..leaves).map(|number| {
             Ok(Entry {
@@ -312,7 +311,7 @@ mod tests {
             })
         });
         let mut tree = Tree::new(2, entries);
-        // Height by number of the pages that are below no branch.
+        // The height of each page that has no parent yet, by page ID.
         let mut tops = BTreeMap::new();
         for page in &mut tree {
             let page = page.unwrap();

@@ -1,5 +1,4 @@
-//! Writes a snapshot file. etcd makes what is missing here, such as members and its place in the log, when the file is
-//! restored.
+//! Writes a snapshot file. When etcd restores it, it adds what is missing, such as the members and the Raft index.
 //!
 //! ```text
 //! | 2 meta pages | pages of the bucket `lease` | pages of the bucket `key` | root: all buckets | SHA-256 |
@@ -14,21 +13,21 @@ use sha2::{Digest as _, Sha256};
 use crate::bolt::PAGE_BYTES_MAX;
 use crate::records::{KeyValueMessage, Revision};
 use crate::tree::{Entry, PAGE_BYTES, Page, Tree, Value, meta_pages};
-use crate::{KeyValue, Lease, PIECE_BYTES, SUM_BYTES, WriteError};
+use crate::{CHUNK_BYTES, KeyValue, Lease, SUM_BYTES, WriteError};
 
 /// The first page after the meta pages.
 const FIRST_PAGE: u64 = 2;
-/// Longest record, so that [`Snapshot::read`](crate::Snapshot::read) takes its page.
+/// Maximum size of a record, so that [`Snapshot::read`](crate::Snapshot::read) accepts its page.
 const RECORD_BYTES_MAX: usize = PAGE_BYTES_MAX / 2;
 /// `etcdutl snapshot status` prints it.
 const STORAGE_VERSION: &[u8] = b"3.6.0";
 
-/// A snapshot file as `etcdctl snapshot save` writes it, made piece by piece from start to end. `etcdutl snapshot restore`
-/// of etcd 3.6 takes it.
+/// A snapshot file as `etcdctl snapshot save` writes it, produced as a sequence of chunks. `etcdutl snapshot restore`
+/// of etcd 3.6 accepts it.
 ///
-/// It holds a store that was compacted at its last revision: each key with its present value. So a client of the restored
-/// etcd that goes on watching from that very revision misses the keys that were deleted there. `--bump-revision` with
-/// `--mark-compacted` makes all watchers begin anew.
+/// It holds a store that is compacted at its latest revision, so each key has only its current value. A client that resumes
+/// a watch from exactly that revision on the restored etcd misses the deletes of that revision. `--bump-revision` with
+/// `--mark-compacted` forces all watchers to start over.
 ///
 /// ```
 /// # use etcd_snapshot::{KeyValue, SnapshotFile};
@@ -42,34 +41,34 @@ const STORAGE_VERSION: &[u8] = b"3.6.0";
 /// };
 /// let file = SnapshotFile::try_new(3, [], [key].into_iter())?;
 /// let expected = file.bytes();
-/// let pieces: Result<Vec<_>, _> = file.collect();
-/// assert_eq!(pieces?.concat().len() as u64, expected);
+/// let chunks: Result<Vec<_>, _> = file.collect();
+/// assert_eq!(chunks?.concat().len() as u64, expected);
 /// # Ok::<(), etcd_snapshot::WriteError>(())
 /// ```
 ///
 /// # What it costs
 ///
-/// The keys are taken twice: for their sizes, since the file begins with the number of its pages, and to write them. Memory
-/// holds all leases, about 50 bytes each, and of the keys one piece and a branch for each level of the tree.
+/// The keys are iterated twice: once for their sizes, because the file starts with its page count, and once to write them.
+/// Memory holds all leases at about 50 bytes each, one chunk of keys, and one branch for each level of the tree.
 pub struct SnapshotFile<I: Iterator<Item = KeyValue>> {
-    /// What comes before the keys, until it is taken.
-    begin: Vec<u8>,
+    /// The pages that precede the keys, until the first chunk takes them.
+    preamble: Vec<u8>,
     keys: Tree<Records<I>>,
     root: Page,
-    /// The sum of what is written; none at the end, or after an error.
+    /// The running checksum; `None` at the end, or after an error.
     sum: Option<Sha256>,
 }
 
 impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
-    /// Takes the store's last revision, its leases, and each key once, in the order of `mod_revision`. A clone of `keys` must
-    /// give the same keys.
+    /// Prepares a file from the store's latest revision, its leases, and its keys, which must be unique and sorted by
+    /// `mod_revision`. A clone of `keys` must yield the same keys.
     ///
-    /// etcd starts every lease anew with its whole `ttl`, which is rounded up to seconds. `remaining` is not written: an
+    /// etcd restarts every lease with its full `ttl`, rounded up to seconds. `remaining` is not written, because an
     /// etcd without `LeaseCheckpoint` would never again give the lease more time than that.
     ///
     /// # Errors
     ///
-    /// The keys are out of order, or one is such as etcd cannot have, or has more than 32 MiB.
+    /// If the keys are out of order, or a key is invalid for etcd or larger than 32 MiB with its value.
     pub fn try_new(
         revision: u64,
         leases: impl IntoIterator<Item = Lease>,
@@ -96,10 +95,10 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
         }
         let buckets = buckets(revision, sizes.bucket(), leases.bucket());
         let root = Page::leaf(sizes.end(), buckets);
-        let begin = [meta_pages(root.id()), lease_pages].concat();
+        let preamble = [meta_pages(root.id()), lease_pages].concat();
         Ok(Self {
-            sum: Some(Sha256::new().chain_update(&begin)),
-            begin,
+            sum: Some(Sha256::new().chain_update(&preamble)),
+            preamble,
             keys: Tree::new(leases.end(), records),
             root,
         })
@@ -112,32 +111,32 @@ impl<I: Iterator<Item = KeyValue> + Clone> SnapshotFile<I> {
     }
 }
 
-/// Pieces of at least 64 KiB, but for the last one. After an error there are no more.
+/// Yields chunks of at least 64 KiB, except for the last one. It ends after an error.
 impl<I: Iterator<Item = KeyValue>> Iterator for SnapshotFile<I> {
     type Item = Result<Bytes, WriteError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut piece = std::mem::take(&mut self.begin);
-        while piece.len() < PIECE_BYTES
+        let mut chunk = std::mem::take(&mut self.preamble);
+        while chunk.len() < CHUNK_BYTES
             && let Some(mut sum) = self.sum.take()
         {
-            let written = piece.len();
+            let written = chunk.len();
             match self.keys.next() {
                 Some(Err(error)) => return Some(Err(error)),
                 Some(Ok(page)) => {
-                    page.encode(&mut piece);
-                    sum.update(&piece[written..]);
+                    page.encode(&mut chunk);
+                    sum.update(&chunk[written..]);
                     self.sum = Some(sum);
                 }
                 None if self.keys.end() != self.root.id() => return Some(Err(WriteError::ChangedKeys)),
                 None => {
-                    self.root.encode(&mut piece);
-                    sum.update(&piece[written..]);
-                    piece.extend(sum.finalize());
+                    self.root.encode(&mut chunk);
+                    sum.update(&chunk[written..]);
+                    chunk.extend(sum.finalize());
                 }
             }
         }
-        (!piece.is_empty()).then(|| Ok(piece.into()))
+        (!chunk.is_empty()).then(|| Ok(chunk.into()))
     }
 }
 
@@ -145,7 +144,7 @@ impl<I: Iterator<Item = KeyValue>> Iterator for SnapshotFile<I> {
 #[derive(Clone)]
 struct Records<I> {
     keys: Fuse<I>,
-    /// That of the store.
+    /// The store's latest revision.
     revision: u64,
     last: Revision,
 }
@@ -173,7 +172,7 @@ impl<I: Iterator<Item = KeyValue>> Records<I> {
             return invalid("the store has no such revision");
         }
         if revision < self.last.main {
-            return invalid("a key of a later one came before it");
+            return invalid("the keys are not sorted by revision");
         }
         let Some(message) = key.message() else {
             return invalid("a number is greater than 2^63 - 1");
@@ -205,8 +204,8 @@ impl<I: Iterator<Item = KeyValue>> Iterator for Records<I> {
         if let Some(key) = self.keys.next() {
             return Some(self.record(key));
         }
-        // The last change may have been a deletion. etcd's tools take the last record for the store's revision, so it is a
-        // deletion here, too: of the empty key, which no store has.
+        // The latest change may have been a delete. etcd's tools take the store's revision from the last record, so
+        // append a tombstone at that revision. It is for the empty key, which no store contains.
         (is_compacted(self.revision) && self.last.main < self.revision).then(|| {
             self.last = Revision {
                 main: self.revision,
@@ -221,7 +220,7 @@ impl<I: Iterator<Item = KeyValue>> Iterator for Records<I> {
     }
 }
 
-/// Whether there were revisions before this one. A new etcd begins with revision 1.
+/// Whether there were revisions before this one. A new etcd starts at revision 1.
 const fn is_compacted(revision: u64) -> bool {
     revision > 1
 }

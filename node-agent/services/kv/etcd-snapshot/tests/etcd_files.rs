@@ -1,5 +1,5 @@
-//! Files of real etcds are read as these etcds answered, and damaged ones end in an error. `tests/etcd/make` made
-//! the archives.
+//! Files from real etcd releases must read as those releases responded, and corrupt files must give an error.
+//! `tests/etcd/make` created the archives.
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
@@ -33,9 +33,9 @@ fn stored(release: &str, name: &str) -> Vec<u8> {
     output.stdout
 }
 
-/// What `etcdctl` printed. It leaves out what is 0 or empty.
+/// The JSON that `etcdctl` printed. It omits fields that are 0 or empty.
 #[derive(Deserialize)]
-struct Answer {
+struct RangeOutput {
     header: Header,
     #[serde(default)]
     kvs: Vec<Kv>,
@@ -73,25 +73,25 @@ impl From<Kv> for KeyValue {
 }
 
 #[derive(Deserialize)]
-struct LeaseAnswer {
+struct LeaseOutput {
     id: i64,
     #[serde(rename = "granted-ttl")]
     granted_ttl: u64,
 }
 
 #[derive(Deserialize)]
-struct WatchAnswer {
+struct WatchOutput {
     #[serde(rename = "CompactRevision")]
     compact_revision: u64,
 }
 
-/// Compares a store of an archive with what its etcd answered. `file` is `snapshot` or `db`.
+/// Compares a store from an archive with etcd's recorded responses. `file` is `snapshot` or `db`.
 fn check(release: &str, store: &str, file: &str) {
     let answer = |name: &str| stored(release, &format!("{store}/{name}"));
     let snapshot = Snapshot::read(Cursor::new(answer(file))).unwrap();
     assert_eq!(snapshot.has_sum, file == "snapshot");
 
-    let Answer { header, kvs } = serde_json::from_slice(&answer("keys")).unwrap();
+    let RangeOutput { header, kvs } = serde_json::from_slice(&answer("keys")).unwrap();
     assert_eq!(snapshot.revision, header.revision);
     let expected: Vec<KeyValue> = kvs.into_iter().map(KeyValue::from).collect();
     assert_eq!(snapshot.keys.len(), expected.len());
@@ -99,13 +99,13 @@ fn check(release: &str, store: &str, file: &str) {
     assert!(keys == expected, "{keys:?}\nare not\n{expected:?}");
 
     let watched = serde_json::Deserializer::from_slice(&answer("compacted"))
-        .into_iter::<WatchAnswer>()
+        .into_iter::<WatchOutput>()
         .next();
     let compacted = watched.map_or(0, |answer| answer.unwrap().compact_revision);
     assert_eq!(snapshot.compacted, compacted);
 
     let leases = answer("leases");
-    let leases = serde_json::Deserializer::from_slice(&leases).into_iter::<LeaseAnswer>();
+    let leases = serde_json::Deserializer::from_slice(&leases).into_iter::<LeaseOutput>();
     let mut expected: Vec<_> = leases
         .map(|lease| lease.unwrap())
         .map(|lease| (lease.id, Duration::from_secs(lease.granted_ttl)))
@@ -137,13 +137,13 @@ fn a_members_own_file_is_read_without_a_sum() {
     }
 }
 
-/// Its newest record but one has neither a key nor a value.
+/// The second-newest record of this file has neither a key nor a value.
 #[test]
 fn revisions_that_an_etcd_jumped_over_have_no_key() {
     check("3.6.7", "bumped", "snapshot");
 }
 
-/// Reads everything; gives revision and keys.
+/// Reads a whole file, and returns its revision and keys.
 fn read(file: &[u8]) -> Result<(u64, Vec<KeyValue>), Error> {
     let snapshot = Snapshot::read(Cursor::new(file))?;
     let keys: Result<_, _> = snapshot.keys.collect();
@@ -166,8 +166,8 @@ fn contains(page: &[u8], text: &[u8]) -> bool {
 
 #[test]
 fn other_files_are_refused() {
-    assert!(error(b"").contains("does not begin as a database of bbolt"));
-    assert!(error(&b"text\n".repeat(5000)).contains("does not begin as a database of bbolt"));
+    assert!(error(b"").contains("no valid bbolt header"));
+    assert!(error(&b"text\n".repeat(5000)).contains("no valid bbolt header"));
     let mut other = database();
     for page in other.chunks_exact_mut(PAGE) {
         // The root has all buckets by name.
@@ -187,10 +187,10 @@ fn cut_files_are_refused() {
     let file = stored("3.6.7", "saved/snapshot");
     let database = file.len() - SUM;
     for bytes in [3 * PAGE, database - 1, database + 1, file.len() - 1] {
-        let expected = format!("it has {bytes} bytes, and must have {}", file.len());
+        let expected = format!("it has {bytes} bytes, expected {}", file.len());
         assert!(error(&file[..bytes]).ends_with(&expected));
     }
-    // Nothing tells it from a copy of a member's own file.
+    // A snapshot without its checksum is indistinguishable from a member's database file.
     assert_eq!(read(&file[..database]).unwrap(), read(&file).unwrap());
 }
 
@@ -201,7 +201,7 @@ fn a_wrong_sum_is_refused() {
     assert!(matches!(read(&file), Err(Error::WrongSum)));
 }
 
-/// Writes into all pages of a kind, at an offset within the page; gives the error.
+/// Overwrites an offset in every page of one kind, and returns the resulting error.
 fn damaged(kind: u8, at: usize, bytes: impl Fn(u64) -> [u8; 8]) -> String {
     let mut file = database();
     for (id, page) in file.chunks_exact_mut(PAGE).enumerate() {
@@ -219,16 +219,16 @@ fn damaged_pages_are_refused() {
     assert!(damaged(branch, child, u64::to_le_bytes).contains("leads to more pages than there are"));
     assert!(damaged(branch, child, |_| (1_u64 << 60).to_le_bytes()).contains("is beyond the end"));
     assert!(damaged(branch, child, |_| 0_u64.to_le_bytes()).contains("neither a branch nor a leaf"));
-    assert!(damaged(leaf, 0, |id| (id + 1).to_le_bytes()).contains("the number of another one"));
+    assert!(damaged(leaf, 0, |id| (id + 1).to_le_bytes()).contains("the wrong page ID"));
     // Kind, count and overflow.
-    assert!(damaged(leaf, 8, |_| [2, 0, 1, 0, 255, 255, 255, 255]).contains("goes on beyond the end"));
+    assert!(damaged(leaf, 8, |_| [2, 0, 1, 0, 255, 255, 255, 255]).contains("extends beyond the end"));
     assert!(damaged(leaf, 8, |_| [2, 0, 255, 255, 0, 0, 0, 0]).contains("more elements than bytes"));
     // Position and size of the first key.
-    assert!(damaged(leaf, 20, |_| [255; 8]).contains("not where it can be"));
-    assert!(damaged(leaf, 20, |_| [0; 8]).contains("not where it can be"));
+    assert!(damaged(leaf, 20, |_| [255; 8]).contains("invalid position"));
+    assert!(damaged(leaf, 20, |_| [0; 8]).contains("invalid position"));
 }
 
-/// Changes the transaction and the root of a meta page, with a right sum.
+/// Changes the transaction ID and the root of a meta page, and fixes its checksum.
 fn set_meta(file: &mut [u8], page: usize, transaction: u64, root: u64) {
     let meta = &mut file[page * PAGE + 16..][..64];
     meta[48..56].copy_from_slice(&transaction.to_le_bytes());
@@ -259,7 +259,7 @@ fn the_newer_valid_meta_page_counts() {
     }
 }
 
-/// A place in a file, more often at the start of a page, where its structure is.
+/// An offset in a file, biased towards the start of a page, where its header and elements are.
 fn place(bytes: usize) -> impl Strategy<Value = usize> {
     let pages = (0..bytes / PAGE, 0..64_usize).prop_map(|(page, at)| page * PAGE + at);
     prop_oneof![pages, 0..bytes]
@@ -289,7 +289,8 @@ fn any_damage_to_a_snapshot_is_noticed() {
     });
 }
 
-/// Without a sum, damaged values cannot be noticed. But there is an end, and no more than the file has.
+/// Without a checksum, corrupt values go unnoticed. Reading must still terminate, and return no more data than the file
+/// has.
 #[test]
 fn damage_without_a_sum_neither_stops_nor_multiplies() {
     let file = database();

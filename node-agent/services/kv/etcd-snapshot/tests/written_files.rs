@@ -1,4 +1,4 @@
-//! What is written is read back equal. `tests/etcd/restore` shows that etcd takes it.
+//! Written files read back unchanged. `tests/etcd/restore` checks that etcd accepts them.
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
@@ -10,16 +10,16 @@ use etcd_snapshot::{KeyValue, Lease, Snapshot, SnapshotFile, WriteError};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-/// Pages that a branch cannot have all below it, so that the tree has three levels.
+/// More pages than one branch can have as children, so that the tree has three levels.
 const MANY_PAGES: usize = 200;
 
 fn write(revision: u64, leases: &[Lease], keys: &[KeyValue]) -> Result<Vec<u8>, WriteError> {
     let file = SnapshotFile::try_new(revision, leases.iter().copied(), keys.iter().cloned())?;
     let bytes = file.bytes();
-    let pieces = file.collect::<Result<Vec<_>, _>>()?;
-    let (_, whole) = pieces.split_last().unwrap();
-    assert!(whole.iter().all(|piece| piece.len() >= 64 * 1024));
-    let file = pieces.concat();
+    let chunks = file.collect::<Result<Vec<_>, _>>()?;
+    let (_, whole) = chunks.split_last().unwrap();
+    assert!(whole.iter().all(|chunk| chunk.len() >= 64 * 1024));
+    let file = chunks.concat();
     assert_eq!(file.len() as u64, bytes);
     Ok(file)
 }
@@ -126,7 +126,7 @@ fn the_revision_stays_when_the_last_change_deleted_a_key() {
 
 #[test]
 fn large_values_share_pages() {
-    // Alone, each would need two.
+    // Without sharing a leaf, each value would need two pages.
     let value = vec![1; 4097];
     let names: Vec<String> = (100..200).map(|number| number.to_string()).collect();
     let keys = names.iter().map(|name| KeyValue {
@@ -154,7 +154,7 @@ fn a_lease_has_whole_seconds_and_all_of_them() {
 fn what_etcd_cannot_have_is_refused() {
     let error = |revision, keys: &[KeyValue]| write(revision, &[], keys).unwrap_err().to_string();
     assert!(
-        error(5, &[key("a", 3), key("b", 2)]).contains("revision 2: a key of a later one came before it")
+        error(5, &[key("a", 3), key("b", 2)]).contains("revision 2: the keys are not sorted by revision")
     );
     assert!(error(5, &[key("a", 6)]).contains("revision 6: the store has no such revision"));
     assert!(error(5, &[key("a", 0)]).contains("no such revision"));

@@ -1,13 +1,13 @@
-//! Why requests are refused, in etcd's words. Clients compare both the code and the text.
+//! etcd's errors, with its exact messages. Clients compare both the gRPC code and the text.
 
 use std::fmt;
 
 use tonic::{Code, Status};
 
-/// The errors of each code of gRPC, with their texts.
+/// Defines [`Error`] from a table of gRPC codes, variants and messages.
 macro_rules! errors {
     ($($code:ident { $($name:ident: $text:literal,)+ })+) => {
-        /// Why a request is refused.
+        /// An error of etcd's API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Error {
             $($(#[doc = concat!("`", $text, "`")] $name,)+)+
@@ -17,14 +17,14 @@ macro_rules! errors {
             /// All errors.
             pub const ALL: &[Self] = &[$($(Self::$name,)+)+];
 
-            /// The code of gRPC.
+            /// The gRPC status code.
             pub const fn code(self) -> Code {
                 match self {
                     $($(Self::$name)|+ => Code::$code,)+
                 }
             }
 
-            /// What clients are told.
+            /// The message that clients receive.
             pub const fn text(self) -> &'static str {
                 match self {
                     $($(Self::$name => $text,)+)+
@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// Clients know an error by its text alone.
+    /// Clients identify an error by its text alone.
     #[test]
     fn no_two_errors_have_the_same_text() {
         let texts: BTreeSet<_> = Error::ALL.iter().map(|error| error.text()).collect();

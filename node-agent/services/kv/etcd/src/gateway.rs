@@ -1,29 +1,29 @@
-//! What HTTP answers besides messages, as etcd's gateway does.
+//! Error bodies, stream framing and status codes of etcd's JSON gateway.
 
 use tonic::{Code, Status};
 
-/// The body of a refusal.
+/// The JSON body of an error response.
 pub fn refusal(status: &Status) -> String {
     let message = serde_json::Value::from(status.message());
     format!("{{\"code\":{},\"message\":{message}}}", i32::from(status.code()))
 }
 
-/// What stands before a response in its line of a stream.
+/// The start of a stream line that carries a response.
 pub const RESULT_BEGIN: &str = "{\"result\":";
-/// What ends that line.
+/// The end of a stream line that carries a response.
 pub const RESULT_END: &str = "}\n";
 
-/// The line that a stream has for an answer, which is given as JSON.
-pub fn result_line(answer: &str) -> String {
-    [RESULT_BEGIN, answer, RESULT_END].concat()
+/// Wraps a JSON response in a stream line.
+pub fn result_line(response: &str) -> String {
+    [RESULT_BEGIN, response, RESULT_END].concat()
 }
 
-/// The last line of a stream that breaks.
+/// The last line of a stream that fails.
 pub fn error_line(status: &Status) -> String {
     format!("{{\"error\":{}}}\n", refusal(status))
 }
 
-/// The status code of HTTP that goes with a refusal, also if it is all that a stream sends.
+/// The HTTP status for a gRPC code. It also applies to a stream that fails before its first response.
 pub fn http_status(code: Code) -> u16 {
     match code {
         Code::Ok => 200,
@@ -33,7 +33,7 @@ pub fn http_status(code: Code) -> u16 {
         Code::NotFound => 404,
         Code::AlreadyExists | Code::Aborted => 409,
         Code::ResourceExhausted => 429,
-        // No standard has it: the client has gone.
+        // Non-standard: the client closed the request.
         Code::Cancelled => 499,
         Code::Unknown | Code::Internal | Code::DataLoss => 500,
         Code::Unimplemented => 501,

@@ -1,8 +1,8 @@
-//! The messages as JSON, as etcd's gateway writes and reads them: the JSON mapping of protobuf, with the names of the
-//! descriptions, and without fields that have their default value.
+//! The JSON form of the messages, as etcd's gateway reads and writes it: protobuf's JSON mapping with the field names
+//! from the `.proto` files, omitting fields that have their default value.
 //!
-//! JSON is translated to and from the bytes of protobuf. One reader and one writer serve all messages, each with the
-//! table of its fields, so that a further message adds little to a program.
+//! JSON is transcoded to and from encoded protobuf. One table-driven reader and writer serve all messages, so each
+//! additional message adds little to the binary.
 
 mod writer;
 
@@ -16,9 +16,9 @@ use serde_json::Value;
 
 pub use writer::Writer;
 
-/// A message that JSON can hold.
+/// A protobuf message that has a JSON form.
 pub trait Message: prost::Message + Default {
-    /// The fields of the message, in the order in which JSON has them.
+    /// The message's fields, in JSON output order.
     fn fields() -> &'static [Field];
 }
 
@@ -28,13 +28,13 @@ pub struct Field {
     name: &'static str,
     number: u32,
     kind: Kind,
-    /// Whether the field has any number of values.
+    /// Whether the field is `repeated`.
     list: bool,
     /// Whether the field belongs to the message's `oneof`.
     choice: bool,
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     /// `true` or `false`.
@@ -45,18 +45,18 @@ pub enum Kind {
     Uint64,
     /// A number.
     Uint32,
-    /// A text.
+    /// A string.
     String,
     /// Bytes, which JSON writes in base64.
     Bytes,
-    /// One of these names. The first one is 0, the next one 1.
+    /// An enum with these names, numbered from 0.
     Enum(&'static [&'static str]),
     /// A message with these fields.
     Message(fn() -> &'static [Field]),
 }
 
 impl Field {
-    /// A field with one value.
+    /// A singular field.
     pub const fn one(name: &'static str, number: u32, kind: Kind) -> Self {
         Self {
             name,
@@ -67,7 +67,7 @@ impl Field {
         }
     }
 
-    /// A field with any number of values.
+    /// A `repeated` field.
     pub const fn list(name: &'static str, number: u32, kind: Kind) -> Self {
         let mut field = Self::one(name, number, kind);
         field.list = true;
@@ -82,15 +82,15 @@ impl Field {
     }
 }
 
-/// Reads the message that a request carries. Without any text, it has the default values. What follows the message is
-/// ignored, and so are unknown fields and unknown names of enums.
+/// Parses a request body. An empty body gives the default message. Trailing data, unknown fields and unknown enum names
+/// are ignored.
 ///
 /// # Errors
-/// If the text is no JSON, or a field has a value of another kind, comes twice, or excludes one before it. The gateway
-/// answers `InvalidArgument`.
+/// If the text is not valid JSON, or a field has the wrong type, occurs twice, or conflicts with another field of its
+/// `oneof`. The gateway responds with `InvalidArgument`.
 pub fn read<M: Message>(mut json: &[u8]) -> Result<M, serde_json::Error> {
     let protobuf = to_protobuf(M::fields(), &mut json)?.unwrap_or_default();
-    // As `Bytes`, of which the message keeps parts without a copy.
+    // Decode from `Bytes`, so that the message's byte fields share the buffer.
     M::decode(prost::bytes::Bytes::from(protobuf)).map_err(serde_json::Error::custom)
 }
 
@@ -105,10 +105,10 @@ pub fn write<M: Message>(message: &M) -> String {
     json
 }
 
-/// Reads the next message of a text as protobuf, and moves `json` behind it. `None` if there is no further one.
+/// Transcodes the next JSON message to protobuf, and advances `json` past it. Returns `None` at the end of the input.
 ///
 /// # Errors
-/// Those of [`read`]. If [`serde_json::Error::is_eof`] holds, the text ends within the message.
+/// As for [`read`]. If [`serde_json::Error::is_eof`] holds, the input ends in the middle of a message.
 pub fn to_protobuf(fields: &'static [Field], json: &mut &[u8]) -> Result<Option<Vec<u8>>, serde_json::Error> {
     if json.trim_ascii_start().is_empty() {
         return Ok(None);
@@ -123,15 +123,15 @@ pub fn to_protobuf(fields: &'static [Field], json: &mut &[u8]) -> Result<Option<
     Ok(Some(protobuf))
 }
 
-/// Writes a message that is encoded as protobuf. `None` if the bytes are none with these fields. The values of a list
-/// have to follow each other, as prost and all others write them.
+/// Transcodes an encoded protobuf message to JSON. Returns `None` if the bytes do not match `fields`. The values of a
+/// repeated field must be contiguous, as prost and other encoders write them.
 pub fn from_protobuf(fields: &'static [Field], mut protobuf: &[u8]) -> Option<String> {
     let mut json = String::new();
     Writer::begin(fields, protobuf.len(), &mut json).write(&mut protobuf, &mut json)?;
     Some(json)
 }
 
-/// An object of JSON, which becomes a message without its length.
+/// Transcodes a JSON object to a protobuf message without a length prefix.
 struct Object<'a> {
     fields: &'static [Field],
     protobuf: &'a mut Vec<u8>,
@@ -153,14 +153,14 @@ impl<'de> Visitor<'de> for Object<'_> {
                 continue;
             };
             if seen.contains(&field.number) {
-                return Err(A::Error::custom(format_args!("the field {name} comes twice")));
+                return Err(A::Error::custom(format_args!("the field {name} occurs twice")));
             }
             seen.push(field.number);
             let protobuf = &mut *self.protobuf;
-            let given = members.next_value_seed(Member { field, protobuf })?;
+            let given = members.next_value_seed(FieldValues { field, protobuf })?;
             if given && field.choice && std::mem::replace(&mut chosen, true) {
                 return Err(A::Error::custom(format_args!(
-                    "the field {name} excludes one before it"
+                    "the field {name} conflicts with an earlier field of its oneof"
                 )));
             }
         }
@@ -168,14 +168,14 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 }
 
-/// The field of this name, which may also be written in camel case.
+/// Finds a field by its name in snake case or camel case.
 fn named(fields: &'static [Field], name: &str) -> Option<&'static Field> {
     fields
         .iter()
         .find(|field| field.name == name || camel_case(field.name).eq(name.chars()))
 }
 
-/// `range_end` as `rangeEnd`.
+/// Converts `range_end` to `rangeEnd`.
 fn camel_case(name: &str) -> impl Iterator<Item = char> {
     let mut raised = false;
     name.chars().filter_map(move |letter| {
@@ -192,13 +192,13 @@ fn camel_case(name: &str) -> impl Iterator<Item = char> {
     })
 }
 
-/// All values of a field. Tells whether it has any: `null` stands for none.
-struct Member<'a> {
+/// Transcodes all values of a field, and yields whether there were any. `null` counts as none.
+struct FieldValues<'a> {
     field: &'static Field,
     protobuf: &'a mut Vec<u8>,
 }
 
-impl<'de> DeserializeSeed<'de> for Member<'_> {
+impl<'de> DeserializeSeed<'de> for FieldValues<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<bool, D::Error> {
@@ -206,7 +206,7 @@ impl<'de> DeserializeSeed<'de> for Member<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Member<'_> {
+impl<'de> Visitor<'de> for FieldValues<'_> {
     type Value = bool;
 
     fn expecting(&self, text: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -221,13 +221,13 @@ impl<'de> Visitor<'de> for Member<'_> {
         if self.field.list {
             return deserializer.deserialize_seq(self);
         }
-        One(self).deserialize(deserializer)?;
+        FieldValue(self).deserialize(deserializer)?;
         Ok(true)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut values: A) -> Result<bool, A::Error> {
         let Self { field, protobuf } = self;
-        while let Some(()) = values.next_element_seed(One(Member {
+        while let Some(()) = values.next_element_seed(FieldValue(FieldValues {
             field,
             protobuf: &mut *protobuf,
         }))? {}
@@ -235,14 +235,14 @@ impl<'de> Visitor<'de> for Member<'_> {
     }
 }
 
-/// One value of a field.
-struct One<'a>(Member<'a>);
+/// Transcodes a single value of a field.
+struct FieldValue<'a>(FieldValues<'a>);
 
-impl<'de> DeserializeSeed<'de> for One<'_> {
+impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        let One(Member { field, protobuf }) = self;
+        let FieldValue(FieldValues { field, protobuf }) = self;
         if let Kind::Message(fields) = field.kind {
             let mut message = Vec::new();
             deserializer.deserialize_map(Object {
@@ -257,7 +257,7 @@ impl<'de> DeserializeSeed<'de> for One<'_> {
     }
 }
 
-/// `None` if the value is not of the field's kind.
+/// Returns `None` if the value does not have the field's type.
 fn encode_scalar(field: &Field, value: &Value, protobuf: &mut Vec<u8>) -> Option<()> {
     let number = match (field.kind, value) {
         (Kind::String, Value::String(text)) => {
@@ -295,7 +295,7 @@ fn encode_bytes(number: u32, bytes: &[u8], protobuf: &mut Vec<u8>) {
     protobuf.extend_from_slice(bytes);
 }
 
-/// A whole number, which may be written as a string, and with a fraction of 0 or an exponent.
+/// Parses an integer. It may be written as a string, with a zero fraction, or with an exponent.
 fn integer(value: &Value) -> Option<i128> {
     let number = match value {
         Value::Number(number) => number,
@@ -309,7 +309,7 @@ fn integer(value: &Value) -> Option<i128> {
     format!("{number:.0}").parse().ok()
 }
 
-/// Takes both alphabets, with and without padding, and lines as `base64` breaks them.
+/// Accepts the standard and URL-safe alphabets, optional padding, and the line breaks that the `base64` tool inserts.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
     const LENIENT: GeneralPurposeConfig = general_purpose::NO_PAD.with_decode_allow_trailing_bits(true);
     const STANDARD: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
@@ -331,7 +331,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
     engine.decode(digits).ok()
 }
 
-/// How many messages may be within each other: more than prost reads, which is 100.
+/// Maximum nesting depth of messages. It exceeds prost's limit of 100.
 const DEPTH_MAX: usize = 128;
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! The API of etcd 3.6: its messages in protobuf and in JSON, its methods and its errors. Pure.
+//! The API of etcd 3.6: its messages in protobuf and JSON, its methods and its errors. Pure.
 //!
-//! - [`etcdserverpb`], [`v3lockpb`], [`v3electionpb`]: messages, servers and clients of gRPC, which
-//!   `e2e/run protocols` makes from `proto/`
-//! - [`json`]: the same messages as JSON
-//! - [`Method`]: which method each path of HTTP calls
-//! - [`gateway`]: what HTTP answers besides messages
-//! - [`Error`]: why a request is refused, in etcd's words
+//! - [`etcdserverpb`], [`v3lockpb`], [`v3electionpb`]: gRPC messages, servers and clients, which `e2e/run protocols`
+//!   generates from `proto/`
+//! - [`json`]: the JSON form of the same messages
+//! - [`Method`]: the methods and their HTTP paths
+//! - [`gateway`]: error bodies, stream framing and status codes of the JSON gateway
+//! - [`Error`]: etcd's errors, with its exact messages
 
 mod errors;
 pub mod gateway;

@@ -1,14 +1,14 @@
-//! The methods of the API, and the paths under which HTTP has them.
+//! The methods of the API, and their HTTP paths.
 
 use crate::json::{Field, Message};
 use crate::{etcdserverpb, v3electionpb, v3lockpb};
 
-/// Each service with its methods, and the paths of HTTP that call each.
+/// Defines [`Method`] from a table of services, methods and HTTP paths.
 macro_rules! methods {
     ($($package:ident $service:literal {
         $($name:ident($request:ident) -> $response:ident: $($path:literal)|+;)+
     })+) => {
-        /// A method of the API. Its name is that of gRPC.
+        /// A method of the API, named as in gRPC.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Method {
             $($(
@@ -21,7 +21,7 @@ macro_rules! methods {
             /// All methods.
             pub const ALL: &[Self] = &[$($(Self::$name,)+)+];
 
-            /// The method that a POST to this path of HTTP calls.
+            /// The method that a POST to this HTTP path calls.
             pub fn of_path(path: &str) -> Option<Self> {
                 match path {
                     $($($($path)|+ => Some(Self::$name),)+)+
@@ -29,7 +29,7 @@ macro_rules! methods {
                 }
             }
 
-            /// The path that gRPC calls.
+            /// The method's gRPC path.
             pub const fn grpc_path(self) -> &'static str {
                 match self {
                     $($(Self::$name => {
@@ -45,7 +45,7 @@ macro_rules! methods {
                 }
             }
 
-            /// The fields of an answer, for [`json::from_protobuf`](crate::json::from_protobuf).
+            /// The fields of a response, for [`json::from_protobuf`](crate::json::from_protobuf).
             pub fn response(self) -> &'static [Field] {
                 match self {
                     $($(Self::$name => $package::$response::fields(),)+)+
@@ -123,12 +123,13 @@ methods! {
 }
 
 impl Method {
-    /// Whether a call has any number of requests.
+    /// Whether the client sends a stream of requests.
     pub const fn streams_requests(self) -> bool {
         matches!(self, Self::Watch | Self::LeaseKeepAlive)
     }
 
-    /// Whether a call has any number of answers, each on [a line of its own](crate::gateway::result_line) in HTTP.
+    /// Whether the server sends a stream of responses. Over HTTP, each is on [its own
+    /// line](crate::gateway::result_line).
     pub const fn streams_responses(self) -> bool {
         self.streams_requests() || matches!(self, Self::Snapshot | Self::Observe)
     }
@@ -138,7 +139,7 @@ impl Method {
 mod tests {
     use super::*;
 
-    /// Each method as its description has it: path of gRPC, and whether requests and answers are streams.
+    /// Each method in the `.proto` files: its gRPC path, and whether requests and responses are streamed.
     fn described() -> Vec<(String, bool, bool)> {
         let mut found = Vec::new();
         for description in [

@@ -1,4 +1,4 @@
-//! The bodies of requests: values as they are, or JSON.
+//! Request bodies: raw values, or JSON for swaps and transactions.
 
 use std::sync::Arc;
 
@@ -10,11 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::operation::Lifetime;
 use crate::{Comparison, Condition, KEY_BYTES_MAX, Operation, Refusal, STEPS_MAX, Step, Transaction, Value};
 
-/// How many times longer a value may be in JSON: an escape makes six bytes of one.
+/// Worst-case growth of a value in JSON: an escape turns one byte into six.
 const JSON_FACTOR: usize = 6;
 
-/// The most bytes that the body of an operation's request may have; none if it has no body. Values may have
-/// `value_bytes_max`.
+/// Maximum body size for an operation, given the maximum value size; `None` if the operation has no body.
 #[must_use]
 pub fn body_bytes_max(operation: &Operation, value_bytes_max: usize) -> Option<usize> {
     match operation {
@@ -35,10 +34,10 @@ pub const fn is_json(operation: &Operation) -> bool {
     matches!(operation, Operation::Swap { .. } | Operation::Transact(_))
 }
 
-/// Adds what the body of its request says to an operation.
+/// Parses a request body into the operation.
 ///
 /// # Errors
-/// When the body is not what the operation takes, or a value is larger than `value_bytes_max`.
+/// If the body is invalid for the operation, or a value is larger than `value_bytes_max`.
 pub fn read_body(operation: &mut Operation, body: &[u8], value_bytes_max: usize) -> Result<(), Refusal> {
     match operation {
         Operation::Set { value, .. }
@@ -54,7 +53,7 @@ pub fn read_body(operation: &mut Operation, body: &[u8], value_bytes_max: usize)
     operation.check_size(value_bytes_max)
 }
 
-/// The body of an operation's request; empty where it has none.
+/// The request body for an operation; empty if it has none.
 pub(super) fn write(operation: &Operation) -> Bytes {
     match operation {
         Operation::Set { value, .. }
@@ -64,12 +63,12 @@ pub(super) fn write(operation: &Operation) -> Bytes {
         | Operation::Reply { reply: value, .. }
         | Operation::Extract { log: value, .. } => value.clone().into(),
         Operation::Swap { old, new, .. } => Swap::of(old.as_ref(), new.as_ref()).into_json(),
-        Operation::Transact(transaction) => Body::from(transaction).into_json(),
+        Operation::Transact(transaction) => JsonTransaction::from(transaction).into_json(),
         _ => Bytes::new(),
     }
 }
 
-/// How a value or a key that is no UTF-8 is written.
+/// The encoding of a key or value that is not valid UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "lowercase")]
@@ -78,17 +77,17 @@ pub enum Encoding {
     Base64,
 }
 
-/// The body of a swap. Fields are in the order of their names.
+/// The body of a compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Swap {
-    /// There when both values are in base64.
+    /// Present if both values are base64-encoded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,
-    /// The value to store if the expected one is there.
+    /// The value to store if the comparison succeeds.
     new_value: String,
-    /// The expected value; an empty one also stands for an absent key.
+    /// The expected value. An empty one also matches an absent key.
     old_value: String,
 }
 
@@ -133,18 +132,18 @@ fn swap_values(body: &[u8]) -> Result<(Value, Value), Refusal> {
     ))
 }
 
-/// A value from JSON.
+/// Decodes the JSON field `name` into a value.
 fn decoded(name: &str, text: &str, encoding: Option<Encoding>) -> Result<Value, Refusal> {
     match encoding {
         None => Ok(Value::from(text)),
         Some(Encoding::Base64) => BASE64_STANDARD
             .decode(text)
             .map(|bytes| Value::from(&bytes[..]))
-            .map_err(|error| Refusal::bad(format!("{name} is no base64: {error}"))),
+            .map_err(|error| Refusal::bad(format!("{name} is not valid base64: {error}"))),
     }
 }
 
-/// A value for JSON.
+/// Encodes a value for JSON: as text if it is valid UTF-8, otherwise as base64.
 fn encoded(value: &Value) -> (String, Option<Encoding>) {
     match std::str::from_utf8(value.as_ref()) {
         Ok(text) => (text.to_owned(), None),
@@ -156,26 +155,26 @@ fn encoded(value: &Value) -> (String, Option<Encoding>) {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Transaction"))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Body {
-    /// All of these must hold for `then`.
+pub(crate) struct JsonTransaction {
+    /// The comparisons that choose between `then` and `else`.
     #[serde(default)]
     #[cfg_attr(test, schemars(length(max = STEPS_MAX)))]
-    compare: Vec<Compared>,
-    /// What is done if all comparisons hold.
+    compare: Vec<JsonComparison>,
+    /// The operations to execute if all comparisons hold.
     #[serde(default)]
     #[cfg_attr(test, schemars(length(max = STEPS_MAX)))]
-    then: Vec<Done>,
-    /// What is done if one does not.
+    then: Vec<JsonStep>,
+    /// The operations to execute if a comparison fails.
     #[serde(default, rename = "else")]
     #[cfg_attr(test, schemars(length(max = STEPS_MAX)))]
-    otherwise: Vec<Done>,
+    otherwise: Vec<JsonStep>,
 }
 
-/// A comparison: one of `value`, `revision` and `exists`.
+/// A condition on a key. Set exactly one of `value`, `revision` and `exists`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Comparison"))]
 #[serde(deny_unknown_fields)]
-struct Compared {
+struct JsonComparison {
     key: String,
     /// The key has this value.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -189,11 +188,11 @@ struct Compared {
     exists: Option<bool>,
 }
 
-/// One of `set`, `delete` and `get`, each with a key.
+/// An operation of a transaction. Set exactly one of `set`, `delete` and `get` to a key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Operation"))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Done {
+struct JsonStep {
     #[serde(skip_serializing_if = "Option::is_none")]
     set: Option<String>,
     /// The value for `set`.
@@ -201,11 +200,11 @@ struct Done {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<Encoding>,
-    /// The value is removed after so many seconds.
+    /// TTL in seconds, after which the key is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(min = 1)))]
     ttl_seconds: Option<u32>,
-    /// The value is removed when this lease ends.
+    /// ID of a lease. The key is deleted when the lease expires or is revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(min = 1)))]
     lease: Option<u64>,
@@ -215,23 +214,23 @@ struct Done {
     get: Option<String>,
 }
 
-impl Body {
+impl JsonTransaction {
     fn into_json(self) -> Bytes {
         json(&self)
     }
 }
 
-impl From<&Transaction> for Body {
+impl From<&Transaction> for JsonTransaction {
     fn from(transaction: &Transaction) -> Self {
         Self {
-            compare: transaction.compare.iter().map(Compared::from).collect(),
-            then: transaction.then.iter().map(Done::from).collect(),
-            otherwise: transaction.otherwise.iter().map(Done::from).collect(),
+            compare: transaction.compare.iter().map(JsonComparison::from).collect(),
+            then: transaction.then.iter().map(JsonStep::from).collect(),
+            otherwise: transaction.otherwise.iter().map(JsonStep::from).collect(),
         }
     }
 }
 
-impl From<&Comparison> for Compared {
+impl From<&Comparison> for JsonComparison {
     fn from(comparison: &Comparison) -> Self {
         let mut compared = Self {
             key: comparison.key.as_ref().to_owned(),
@@ -249,7 +248,7 @@ impl From<&Comparison> for Compared {
     }
 }
 
-impl From<&Step> for Done {
+impl From<&Step> for JsonStep {
     fn from(step: &Step) -> Self {
         let key = |key: &Arc<str>| Some(key.as_ref().to_owned());
         match step {
@@ -283,12 +282,12 @@ impl From<&Step> for Done {
     }
 }
 
-/// Reads a transaction from JSON.
+/// Parses a transaction from JSON.
 ///
 /// # Errors
-/// When it is not the JSON of a transaction, or a key or value in it is not valid.
+/// If the JSON is not a transaction, or has an invalid key or value.
 pub fn transaction(json: &[u8], value_bytes_max: usize) -> Result<Transaction, Refusal> {
-    let body: Body = serde_json::from_slice(json).map_err(|error| {
+    let body: JsonTransaction = serde_json::from_slice(json).map_err(|error| {
         Refusal::bad(format!(
             r#"the body of a transaction is {{"compare":[{{"key":"…","value":"…"}}],"then":[{{"set":"…","value":"…"}}],"else":[{{"get":"…"}}]}}: {error}"#
         ))
@@ -300,11 +299,11 @@ pub fn transaction(json: &[u8], value_bytes_max: usize) -> Result<Transaction, R
     ] {
         if length > STEPS_MAX {
             return Err(Refusal::bad(format!(
-                "`{name}` lists {length}: at most {STEPS_MAX} are allowed"
+                "`{name}` has {length} entries: at most {STEPS_MAX} are allowed"
             )));
         }
     }
-    let steps = |list: Vec<Done>| {
+    let steps = |list: Vec<JsonStep>| {
         list.into_iter()
             .map(|one| step(one, value_bytes_max))
             .collect::<Result<Vec<_>, _>>()
@@ -320,14 +319,14 @@ pub fn transaction(json: &[u8], value_bytes_max: usize) -> Result<Transaction, R
     })
 }
 
-fn comparison(one: Compared) -> Result<Comparison, Refusal> {
+fn comparison(one: JsonComparison) -> Result<Comparison, Refusal> {
     let condition = match (one.value, one.revision, one.exists) {
         (Some(value), None, None) => Condition::Value(decoded("value", &value, one.encoding)?),
         (None, Some(revision), None) => Condition::Revision(revision),
         (None, None, Some(exists)) => Condition::Exists(exists),
         _ => {
             return Err(Refusal::bad(
-                "a comparison has one of `value`, `revision` and `exists`",
+                "a comparison needs exactly one of `value`, `revision` and `exists`",
             ));
         }
     };
@@ -337,7 +336,7 @@ fn comparison(one: Compared) -> Result<Comparison, Refusal> {
     })
 }
 
-fn step(one: Done, value_bytes_max: usize) -> Result<Step, Refusal> {
+fn step(one: JsonStep, value_bytes_max: usize) -> Result<Step, Refusal> {
     match (one.set, one.value, one.delete, one.get) {
         (Some(set), Some(value), None, None) => {
             let value = decoded("value", &value, one.encoding)?;
@@ -350,7 +349,7 @@ fn step(one: Done, value_bytes_max: usize) -> Result<Step, Refusal> {
                 (None, Some(lease)) => Lifetime::Lease(lease),
                 _ => {
                     return Err(Refusal::bad(
-                        "a value ends after `ttlSeconds` of at least 1, or with a `lease`",
+                        "set either `ttlSeconds` (at least 1) or `lease`, not both",
                     ));
                 }
             };
@@ -428,7 +427,7 @@ mod tests {
             (r#"{"oldValue":"a","newValue":"b","x":1}"#, "`x`"),
             (
                 r#"{"oldValue":"?","newValue":"","encoding":"base64"}"#,
-                "no base64",
+                "not valid base64",
             ),
             ("", "EOF"),
         ] {

@@ -40,9 +40,9 @@ pub(super) fn write(operation: &Operation) -> (Method, String) {
     }
 }
 
-/// What a request asks for, by its method and its path. What the query and the body tell is still empty.
+/// Parses the method and path into an operation. Fields that come from the query or the body are left empty.
 pub(super) fn read(method: &Method, path: &str) -> Result<Operation, Refusal> {
-    // RFC 9110, 9.3.2: HEAD is answered as GET, without the body. That is left out where the answer is sent.
+    // RFC 9110, 9.3.2: HEAD is served like GET. The server omits the body when it sends the response.
     let method = match *method {
         Method::HEAD => &Method::GET,
         _ => method,
@@ -90,13 +90,13 @@ pub(super) fn read(method: &Method, path: &str) -> Result<Operation, Refusal> {
         "/v1/outcome" => only(Method::GET, Operation::Outcome { ticket }),
         "/v1/cancel" => only(Method::POST, Operation::Cancel { ticket }),
         "/v1/outbox" => only(Method::GET, Operation::Outbox),
-        // GET is answered before an operation is looked for: it needs no token.
+        // The server handles GET of this path before it parses operations, because it needs no token.
         "/v1/openapi.json" => Err(not_allowed("/v1/openapi.json takes GET", "GET, HEAD")),
         _ => Err(no_such_path()),
     }
 }
 
-/// The operation of a path that takes one method.
+/// Returns `operation` if the request has the only method that the path allows.
 fn only(method: &Method, path: &str, wanted: Method, operation: Operation) -> Result<Operation, Refusal> {
     if *method == wanted {
         return Ok(operation);
@@ -122,7 +122,7 @@ fn of_range(method: &Method) -> Result<Operation, Refusal> {
     }
 }
 
-/// What is asked of a key; `rest` is the path after `/v1/kv/`.
+/// Parses an operation on a key; `rest` is the path after `/v1/kv/`.
 fn of_key(method: &Method, rest: &str) -> Result<Operation, Refusal> {
     let swap = rest.strip_suffix("/swap");
     let lifetime = Lifetime::Forever;
@@ -153,7 +153,7 @@ fn of_key(method: &Method, rest: &str) -> Result<Operation, Refusal> {
     }
 }
 
-/// What is asked of an address; `rest` is the path after `/v1/bus/`.
+/// Parses an operation on the event bus; `rest` is the path after `/v1/bus/`.
 fn of_bus(method: &Method, path: &str, rest: &str) -> Result<Operation, Refusal> {
     let message = Value::empty();
     if rest == "reply" {
@@ -198,7 +198,7 @@ fn of_journal(method: &Method, name: &str) -> Result<Operation, Refusal> {
     }
 }
 
-/// What is asked of a lease; `rest` is the path after `/v1/leases/`.
+/// Parses an operation on a lease; `rest` is the path after `/v1/leases/`.
 fn of_lease(method: &Method, path: &str, rest: &str) -> Result<Operation, Refusal> {
     if let Some(id) = rest.strip_suffix("/keepalive") {
         return only(
@@ -219,8 +219,7 @@ fn of_lease(method: &Method, path: &str, rest: &str) -> Result<Operation, Refusa
     }
 }
 
-/// The path is there, and takes other methods: those that `allow` lists, as the field `Allow` does (RFC 9110,
-/// 10.2.1).
+/// A refusal with status 405. `allow` is the value of the `Allow` header (RFC 9110, 10.2.1).
 fn not_allowed(sentence: impl Into<String>, allow: &'static str) -> Refusal {
     Refusal {
         allow: Some(allow),
@@ -228,21 +227,21 @@ fn not_allowed(sentence: impl Into<String>, allow: &'static str) -> Refusal {
     }
 }
 
-/// A key or another name from its place in the path; `what` says which, for people.
+/// Decodes and validates a key or name from the path. `what` names it in the error message.
 fn name_of(encoded: &str, what: &str) -> Result<Arc<str>, Refusal> {
     name(&unescaped(encoded, format_args!("the {what}"))?, what)
 }
 
 fn id_of(text: &str) -> Result<u64, Refusal> {
     text.parse()
-        .map_err(|_| Refusal::bad("a lease has a number: /v1/leases/{id}"))
+        .map_err(|_| Refusal::bad("the lease ID must be a number: /v1/leases/{id}"))
 }
 
 fn no_such_path() -> Refusal {
     Refusal::new(
         StatusCode::NOT_FOUND,
-        "there is no such path: keys are at /v1/kv/{key}, ranges of them at /v1/kv; there are /v1/txn, /v1/leases, \
+        "there is no such path: keys are at /v1/kv/{key}, key ranges at /v1/kv; the other paths are /v1/txn, /v1/leases, \
          /v1/watch/{prefix}, /v1/journal/{name}, /v1/bus/{address}/publish, send and subscribe, /v1/logs/{server}/extract, \
-         /v1/sessions, /v1/outcome, /v1/cancel and /v1/outbox besides; /v1/openapi.json describes them all",
+         /v1/sessions, /v1/outcome, /v1/cancel and /v1/outbox; /v1/openapi.json describes them all",
     )
 }

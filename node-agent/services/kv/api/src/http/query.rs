@@ -11,81 +11,82 @@ use crate::{
     LIMIT, LIMIT_MAX, Lifetime, Operation, Refusal, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Terms, Ticket, Token,
 };
 
-/// Which parameters there are, and who takes them.
+/// All query parameters and where they apply, for the error message about an unknown one.
 const PARAMETERS: &str = "consistent, blocking, timeoutMs, session, seq, first and floor; raw for values; wholeLines \
                           for logs; prefix, after and limit for ranges; from and exact for watching; from and limit for \
-                          journals; token for replies; ttlSeconds and lease for values that end by themselves";
+                          journals; token for replies; ttlSeconds and lease for keys that expire";
 
-/// How many characters of a bad value a refusal shows.
+/// Maximum number of characters of an invalid value to quote in an error message.
 const VALUE_CHARS_SHOWN: usize = 40;
 
-/// The parameters of one request. Those that were not given are as if their defaults were.
+/// The query parameters of one request. Omitted ones have their default values.
 // The comments describe the parameters in `docs/openapi.json`.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename_all = "camelCase"))]
 pub(crate) struct Query {
-    /// `false`: the answer of the member that is asked is enough.
+    /// `false` lets the receiving member respond without a quorum: reads may be stale, and writes may be queued as
+    /// offline writes.
     #[cfg_attr(test, schemars(extend("default" = true)))]
     consistent: Option<bool>,
-    /// `true`: the request has no timeout.
+    /// `true` disables the timeout.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     blocking: bool,
-    /// After how many milliseconds the request is given up: it then never takes place. 1000 by default, 50 for
-    /// writes that are not consistent. Not with `blocking`.
+    /// Timeout in milliseconds. A request that times out is never applied. The default is 1000, or 50 for writes with
+    /// `consistent=false`. Cannot be combined with `blocking`.
     #[cfg_attr(test, schemars(range(min = 1, max = TIMEOUT_MS_MAX)))]
     timeout_ms: Option<u64>,
-    /// The session in which the client numbers its requests. With `seq`: a request that is repeated with the same
-    /// numbers acts once.
+    /// ID of the client's session. Together with `seq` it makes the request idempotent: retries with the same two
+    /// numbers are applied only once.
     #[cfg_attr(test, schemars(range(min = 1)))]
     session: Option<u64>,
-    /// The number of the request in the session.
+    /// Sequence number of the request in the session.
     #[cfg_attr(test, schemars(range(min = 1)))]
     seq: Option<u64>,
-    /// `true`: the client has not sent this numbered request before.
+    /// `true` if this is the first attempt with this `session` and `seq`.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     first: bool,
-    /// The client still waits for this one of its requests, and for later ones only.
+    /// The lowest sequence number that the client is still waiting for. The store may drop the outcomes of lower ones.
     #[cfg_attr(test, schemars(extend("default" = 0)))]
     floor: u64,
-    /// `true`: the value alone is answered, as it was stored.
+    /// `true` returns only the stored bytes instead of JSON.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     raw: bool,
-    /// `true`: a last line without a line end is left for later.
+    /// `true` leaves an unterminated last line for a later call.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     whole_lines: bool,
-    /// How the keys begin.
+    /// The key prefix.
     #[cfg_attr(test, schemars(length(max = crate::KEY_BYTES_MAX)))]
     prefix: Option<Arc<str>>,
     /// Only keys that sort after this one are listed.
     #[cfg_attr(test, schemars(length(max = crate::KEY_BYTES_MAX)))]
     after: Option<Arc<str>>,
-    /// How many are listed at most.
+    /// Maximum number of results.
     #[cfg_attr(test, schemars(range(min = 1, max = LIMIT_MAX), extend("default" = LIMIT)))]
     limit: Option<u64>,
-    /// The first revision, or the number of the first entry.
+    /// The revision or journal entry number to start from.
     from: Option<u64>,
-    /// `true`: only the key of exactly this name is watched.
+    /// `true` watches only the key that equals the prefix.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     exact: bool,
     /// The token that came with the message.
     token: Option<Token>,
-    /// The value is removed after so many seconds. Not with `lease`.
+    /// TTL in seconds, after which the key is deleted. Cannot be combined with `lease`.
     #[cfg_attr(test, schemars(range(min = 1, max = TTL_SECONDS_MAX)))]
     ttl_seconds: Option<u64>,
-    /// The value is removed when this lease ends.
+    /// ID of a lease. The key is deleted when the lease expires or is revoked.
     #[cfg_attr(test, schemars(range(min = 1)))]
     lease: Option<u64>,
 }
 
 impl Query {
-    /// Reads the parameters; each at most once.
+    /// Parses a query string. Each parameter may occur only once.
     pub(super) fn read(query: &str) -> Result<Self, Refusal> {
         let (mut read, mut seen) = (Self::default(), Vec::new());
         for part in query.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             if seen.contains(&name) {
                 return Err(Refusal::bad(format!(
-                    "the query parameter `{name}` is there twice"
+                    "the query parameter `{name}` is given twice"
                 )));
             }
             seen.push(name);
@@ -115,14 +116,14 @@ impl Query {
             "lease" => self.lease = Some(number(name, value, 1..=u64::MAX)?),
             _ => {
                 return Err(Refusal::bad(format!(
-                    "there is no query parameter `{name}`: there are {PARAMETERS}"
+                    "there is no query parameter `{name}`: the parameters are {PARAMETERS}"
                 )));
             }
         }
         Ok(())
     }
 
-    /// The terms that the parameters name.
+    /// The request options that the parameters specify.
     pub(super) fn terms(&self) -> Result<Terms, Refusal> {
         let terms = Terms {
             local: self.consistent == Some(false),
@@ -135,8 +136,7 @@ impl Query {
         terms.numbered(self.session, self.seq)
     }
 
-    /// Moves the parameters that the operation takes into it, and refuses the others. Returns whether the value
-    /// alone is to be answered.
+    /// Moves the parameters that the operation accepts into it, and rejects all others. Returns the value of `raw`.
     pub(super) fn complete(&mut self, operation: &mut Operation, terms: &mut Terms) -> Result<bool, Refusal> {
         let mut raw = false;
         match operation {
@@ -152,7 +152,7 @@ impl Query {
             Operation::DeleteRange { prefix } => {
                 *prefix = self.prefix.take().ok_or_else(|| {
                     Refusal::bad(
-                        "say how the keys begin that are removed: `prefix`, which is empty for all keys",
+                        "`prefix` is required: the prefix of the keys to delete, or empty for all keys",
                     )
                 })?;
             }
@@ -170,8 +170,9 @@ impl Query {
             }
             Operation::Reply { token, .. } => {
                 let given = self.token.take();
-                *token =
-                    given.ok_or_else(|| Refusal::bad("say to whom: `token`, as the request named it"))?;
+                *token = given.ok_or_else(|| {
+                    Refusal::bad("`token` is required: use the one that came with the message")
+                })?;
             }
             Operation::Get { .. } | Operation::Send { .. } => raw = std::mem::take(&mut self.raw),
             Operation::Extract { whole_lines, .. } => {
@@ -203,13 +204,15 @@ impl Query {
             ("raw", self.raw),
         ];
         match left.into_iter().find(|(_, is_left)| *is_left) {
-            Some((name, _)) => Err(Refusal::bad(format!("this takes no `{name}`: leave it out"))),
+            Some((name, _)) => Err(Refusal::bad(format!(
+                "this operation takes no `{name}`: leave it out"
+            ))),
             None => Ok(()),
         }
     }
 }
 
-/// Appends the parameters for an operation on these terms to a path.
+/// Appends the query string for an operation and its options to a path.
 pub(super) fn write(operation: &Operation, terms: &Terms, path: &mut String) {
     let mut separator = '?';
     let mut put = |name: &str, value: &dyn Display| {
@@ -293,7 +296,7 @@ fn number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u64, Re
     }
 }
 
-/// The beginning of a bad value, for the sentence of a refusal.
+/// Truncates an invalid value for an error message.
 fn shown(value: &str) -> String {
     value
         .chars()

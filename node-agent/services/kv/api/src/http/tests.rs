@@ -1,4 +1,4 @@
-//! The heads of requests, and that what is written is read back.
+//! Tests of request parsing, and that every operation survives a round trip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +52,11 @@ fn bad_heads_are_refused_in_words() {
     assert_eq!(refused(Method::GET, "/v1/kv/", None).0, 400);
     assert_eq!(refused(Method::PATCH, "/v1/kv/k", None).0, 405);
     assert_eq!(refused(Method::POST, "/v1/kv/k", None).0, 405);
-    assert!(refused(Method::GET, "/v1/kv/%ff", None).1.contains("no UTF-8"));
+    assert!(
+        refused(Method::GET, "/v1/kv/%ff", None)
+            .1
+            .contains("not valid UTF-8")
+    );
     let long = format!("/v1/kv/{}", "k".repeat(crate::KEY_BYTES_MAX + 1));
     assert!(refused(Method::GET, &long, None).1.contains("1025 bytes"));
     assert!(

@@ -1,4 +1,4 @@
-//! Text in addresses, with its %-escapes.
+//! Percent-encoding of paths and query values.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -26,15 +26,15 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// A part of a path, or a parameter's value, as it stands in an address.
+/// Percent-encodes a path segment or query value.
 pub(super) fn escaped(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, ESCAPED)
 }
 
-/// A part of a path, or a parameter's value, with its %-escapes resolved; `what` names it in a refusal.
+/// Percent-decodes a path segment or query value. `what` names it in the error message.
 pub(super) fn unescaped(encoded: &str, what: impl Display) -> Result<Cow<'_, str>, Refusal> {
-    // The decoder leaves a `%` without two digits as it is. The key would then get another name than the
-    // client meant.
+    // The decoder passes a `%` without two hex digits through. Reject it, or the key would differ from what the client
+    // meant.
     let is_escape = |rest: &str| {
         let digits = rest.as_bytes().get(..2);
         digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
@@ -46,7 +46,7 @@ pub(super) fn unescaped(encoded: &str, what: impl Display) -> Result<Cow<'_, str
     }
     percent_decode_str(encoded)
         .decode_utf8()
-        .map_err(|_| Refusal::bad(format!("{what} is no UTF-8 once its %-escapes are resolved")))
+        .map_err(|_| Refusal::bad(format!("{what} is not valid UTF-8 after percent-decoding")))
 }
 
 #[cfg(test)]
@@ -62,7 +62,7 @@ mod tests {
             ("%4", "it has a `%`"),
             ("%%41", "it has a `%`"),
             ("%é", "it has a `%`"),
-            ("%ff", "no UTF-8"),
+            ("%ff", "not valid UTF-8"),
         ] {
             let refusal = unescaped(bad, "it").unwrap_err();
             assert!(refusal.sentence.contains(words), "{bad}: {refusal}");

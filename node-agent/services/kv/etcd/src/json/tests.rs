@@ -1,4 +1,4 @@
-//! JSON as clients write it and as the gateway answers, mostly the examples of etcd's documentation.
+//! JSON as clients send it and as the gateway returns it, mostly the examples from etcd's documentation.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -13,7 +13,7 @@ use crate::etcdserverpb::watch_create_request::FilterType;
 use crate::etcdserverpb::watch_request::RequestUnion;
 use crate::etcdserverpb::*;
 
-/// The message that this JSON stands for, which is also what it is written as.
+/// Asserts that the JSON parses to the message, and that the message serializes to the JSON.
 fn same<M: Message + PartialEq + std::fmt::Debug>(message: &M, json: &str) {
     assert_eq!(write(message), json);
     assert_eq!(read::<M>(json.as_bytes()).unwrap(), *message, "{json}");
@@ -230,7 +230,10 @@ fn readers_refuse_what_the_gateway_refuses() {
         refused::<RangeRequest>(json);
     }
     let two = r#"{"success":[{"request_range":{},"request_put":{}}]}"#;
-    assert!(refused::<TxnRequest>(two).starts_with("the field request_put excludes one before it"));
+    assert!(
+        refused::<TxnRequest>(two)
+            .starts_with("the field request_put conflicts with an earlier field of its oneof")
+    );
     refused::<TxnRequest>(r#"{"success":[null]}"#);
     refused::<TxnRequest>(&r#"{"success":[{"request_txn":"#.repeat(100_000));
 }

@@ -1,4 +1,4 @@
-//! Translates a message from protobuf to JSON while its bytes arrive, so that neither has to be whole in memory.
+//! Transcodes a message from protobuf to JSON incrementally, so that neither form has to be in memory as a whole.
 
 use base64::Engine as _;
 use base64::engine::general_purpose;
@@ -6,17 +6,18 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use super::{DEPTH_MAX, Field, Kind};
 
-/// The most bytes of a field's key and the number behind it.
+/// Maximum size of a field's tag and the varint after it.
 const HEAD_BYTES_MAX: usize = 20;
 
-/// Writes one message as JSON. The values of a list have to follow each other, as prost and all others write them.
+/// Writes one message as JSON. The values of a repeated field must be contiguous, as prost and other encoders write
+/// them.
 #[derive(Debug)]
 pub struct Writer {
     /// The objects that are not closed yet, the outermost first.
     open: Vec<Object>,
     /// Bytes of the whole message that are not read yet.
     left: usize,
-    /// Within a field of bytes: how many of them are not read yet.
+    /// Inside a `bytes` field: how many of its bytes remain to be read.
     base64_left: Option<usize>,
     depth_max: usize,
 }
@@ -30,7 +31,7 @@ struct Object {
 }
 
 impl Writer {
-    /// Begins a message with these fields, which has `bytes` in protobuf.
+    /// Starts a message with these fields. `bytes` is its encoded length in protobuf.
     pub fn begin(fields: &'static [Field], bytes: usize, json: &mut String) -> Self {
         let mut writer = Self {
             open: Vec::new(),
@@ -52,8 +53,8 @@ impl Writer {
         self.open.is_empty()
     }
 
-    /// Translates the next bytes of the message, and moves `protobuf` behind those that it has used. Pass the others again, with
-    /// those that follow. `None` if the bytes are no such message.
+    /// Transcodes the next bytes of the message, and advances `protobuf` past those it consumed. Pass the rest again
+    /// together with the following bytes. Returns `None` if the bytes do not match the message's fields.
     pub fn write(&mut self, protobuf: &mut &[u8], json: &mut String) -> Option<()> {
         while let Some(object) = self.open.last() {
             let rest = self.left - object.end;
@@ -82,7 +83,7 @@ impl Writer {
         self.open.push(Object { fields, end, last });
     }
 
-    /// Continues a field of which `left` bytes are missing. Returns how many it has used.
+    /// Continues a `bytes` field of which `left` bytes remain. Returns how many it consumed.
     fn write_base64(&mut self, protobuf: &[u8], left: usize, json: &mut String) -> usize {
         // Only the last group may have fewer than three bytes.
         let used = if protobuf.len() >= left {
@@ -98,8 +99,8 @@ impl Writer {
         used
     }
 
-    /// Writes a field, or the beginning of a message or of bytes. `arrived` is the start of the `rest` bytes that the object
-    /// still has. Returns how many are used; 0 if more must arrive first.
+    /// Writes a field, or the start of a nested message or `bytes` field. The current object has `rest` more bytes, of
+    /// which `arrived` are available. Returns how many were consumed; 0 if more input is needed.
     fn write_field(&mut self, arrived: &[u8], rest: usize, json: &mut String) -> Option<usize> {
         let mut unread = arrived;
         let (number, wire_type) = decode_key(&mut unread).ok()?;
@@ -164,7 +165,7 @@ impl Object {
     }
 }
 
-/// Writes a text, or a packed list of numbers.
+/// Writes a string, or a packed list of numbers.
 fn write_whole(kind: Kind, mut bytes: &[u8], json: &mut String) -> Option<()> {
     if matches!(kind, Kind::String) {
         json.push_str(&serde_json::to_string(str::from_utf8(bytes).ok()?).ok()?);
