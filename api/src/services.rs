@@ -110,6 +110,14 @@ pub enum Protocol {
 }
 
 impl ServiceKind {
+    /// The error message of an agent binary that was built without this service.
+    #[must_use]
+    pub fn missing_feature(self) -> String {
+        format!(
+            "this quorate-agent was built without the {self} service: use a build with the cargo feature `{self}`"
+        )
+    }
+
     /// The lowercase name that commands, metrics, logs and file names use.
     #[must_use]
     pub const fn name(self) -> &'static str {

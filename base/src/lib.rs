@@ -9,12 +9,14 @@ pub mod pem;
 mod reload;
 pub mod small_file;
 mod text;
+mod token;
 
 use std::io;
 
 pub use error::{append_causes, error_chain, is_disk_full, port_refused};
 pub use reload::Reloadable;
 pub use text::{printable, read_text, strip_bom};
+pub use token::{parse_token, read_token};
 
 /// Runs blocking work, such as disk I/O, on Tokio's blocking thread pool. With `--cfg simulation` it runs on the calling
 /// thread instead, which keeps the simulation deterministic.

@@ -552,4 +552,6 @@ fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, Ref
 #[cfg(test)]
 pub(crate) mod fake;
 #[cfg(test)]
+mod files_command_tests;
+#[cfg(test)]
 mod tests;

@@ -16,6 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use cli::group::MACHINE_DIR;
+use local::services::{self, LocalMember};
 use operator_api::Bytes;
 use operator_api::config::{AgentConfig, ServiceKind};
 use prometheus::Registry;
@@ -27,9 +29,7 @@ use tokio::time::sleep;
 
 use crate::admin::Lacks;
 use crate::config;
-use crate::group::MACHINE_DIR;
 use crate::neighbours::Neighbourhood;
-use crate::services::{self, LocalMember};
 use cache::Role;
 pub(crate) use cache::{Cache, news};
 use place::Place;

@@ -1,25 +1,24 @@
-//! `quorate-agent`: one replica of one service (`run`), a whole group on one machine (`local`), and the
-//! commands that look at a group and change it (`status`, `files`, `members`, `backup`, `restore`, `recover`).
+//! `quorate-agent`: the entry point, and the daemon that runs one member of one group (`run`).
+//!
+//! The other commands are in the crates `local` (`local`, `restore`) and `cli` (the clients of a running group). Each service
+//! is a cargo feature.
+
+#![cfg_attr(
+    not(all(feature = "tftp", feature = "kv", feature = "adc")),
+    allow(
+        dead_code,
+        reason = "the admin port and the adapters' interface have parts that only one service uses"
+    )
+)]
 
 mod admin;
-mod backup;
 mod config;
-mod files;
-mod group;
-mod hub;
 mod kubernetes;
-mod kv;
-mod local;
 mod machine;
-mod members;
 mod memory;
 mod neighbours;
-mod recover;
 mod run;
 mod services;
-mod status;
-mod table;
-mod target;
 mod telemetry;
 
 use std::io::Write;
@@ -28,7 +27,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
+use operator_api::ServiceKind;
 
 /// Quorate replicates small network services so that their clients do not notice when a machine dies.
 #[derive(Debug, Parser)]
@@ -47,31 +47,46 @@ enum Command {
     /// Show the members of a local group, or of this machine's groups.
     ///
     /// Exit status: 1 when no member answers; 3, without --json, when a group has no quorum.
-    Status(status::Args),
+    Status(cli::status::Args),
     /// Store, read, list and remove the files of a TFTP group.
-    Files(files::Args),
+    #[cfg(feature = "tftp")]
+    Files(cli::files::Args),
     /// List a chat hub's users and bans, and moderate it.
-    Adc(hub::Args),
+    #[cfg(feature = "adc")]
+    Adc(cli::adc::Args),
     /// List members, hand leadership over, remove or replace a member.
-    Members(members::Args),
+    Members(cli::members::Args),
     /// Read and change the key-value store.
     ///
     /// Exit status: 0 done, found or remembered; 1 nothing changed or not found; 2 wrong arguments; 3 timed
     /// out, and the request never takes place; 4 nobody knows yet whether it takes place; 5 refused, or no
     /// member reached.
-    Kv(kv::Args),
+    #[cfg(feature = "kv")]
+    Kv(cli::kv::Args),
     /// Write the whole state of a key-value store or a hub into a file, while it serves.
-    Backup(backup::Args),
+    Backup(cli::backup::Args),
     /// Start a new group on this machine that begins with a backup.
-    Restore(backup::RestoreArgs),
+    Restore(local::restore::RestoreArgs),
     /// Disaster recovery: make a new group from a surviving member of a group that has lost its quorum.
-    Recover(recover::Args),
+    Recover(cli::recover::Args),
     /// Render the templates of the member that started this process.
+    #[cfg(feature = "tftp")]
     #[command(hide = true)]
     RenderTemplates,
 }
 
+impl Command {
+    const fn is_template_worker(&self) -> bool {
+        match self {
+            #[cfg(feature = "tftp")]
+            Self::RenderTemplates => true,
+            _ => false,
+        }
+    }
+}
+
 fn main() -> ExitCode {
+    reject_command_of_missing_service();
     let cli = Cli::parse();
     let outcome = runtime(&cli.command).and_then(|runtime| {
         let outcome = runtime.block_on(dispatch(cli.command));
@@ -90,24 +105,44 @@ fn main() -> ExitCode {
     }
 }
 
+/// Exits with a usage error that names the cargo feature if the command belongs to a service that is not built in.
+fn reject_command_of_missing_service() {
+    let command = std::env::args_os().nth(1).unwrap_or_default();
+    let service = match command.to_str() {
+        Some("files") => ServiceKind::Tftp,
+        Some("kv") => ServiceKind::Kv,
+        Some("adc") => ServiceKind::Adc,
+        _ => return,
+    };
+    if let Err(error) = cli::services::require(service) {
+        Cli::command()
+            .error(clap::error::ErrorKind::InvalidSubcommand, error)
+            .exit();
+    }
+}
+
 async fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Local(args) => local::run(args).await.map(|()| ExitCode::SUCCESS),
         Command::Run(args) => run::run(args).await,
+        #[cfg(feature = "tftp")]
         Command::RenderTemplates => Ok(tftp::render_templates().map(|()| ExitCode::SUCCESS)?),
-        Command::Status(args) => status::run(args).await,
-        Command::Files(args) => files::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Adc(args) => hub::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Members(args) => members::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Kv(args) => kv::run(args).await,
-        Command::Backup(args) => backup::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Recover(args) => recover::run(args).await.map(|()| ExitCode::SUCCESS),
-        Command::Restore(args) => backup::restore(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Status(args) => cli::status::run(args).await,
+        #[cfg(feature = "tftp")]
+        Command::Files(args) => cli::files::run(args).await.map(|()| ExitCode::SUCCESS),
+        #[cfg(feature = "adc")]
+        Command::Adc(args) => cli::adc::run(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Members(args) => cli::members::run(args).await.map(|()| ExitCode::SUCCESS),
+        #[cfg(feature = "kv")]
+        Command::Kv(args) => cli::kv::run(args).await,
+        Command::Backup(args) => cli::backup::run(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Recover(args) => cli::recover::run(args).await.map(|()| ExitCode::SUCCESS),
+        Command::Restore(args) => local::restore::run(args).await.map(|()| ExitCode::SUCCESS),
     }
 }
 
 fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
-    if matches!(command, Command::RenderTemplates) {
+    if command.is_template_worker() {
         // The stacks of idle threads would count against the worker's memory limit.
         return Ok(tokio::runtime::Builder::new_current_thread().build()?);
     }
@@ -134,7 +169,7 @@ const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
+    use std::collections::BTreeSet;
 
     use super::*;
 
@@ -183,5 +218,25 @@ mod tests {
         }
         assert!(Cli::try_parse_from(["quorate-agent", "run"]).is_err());
         assert!(Cli::try_parse_from("quorate-agent files ls --dir d --admin h:1".split(' ')).is_err());
+    }
+
+    /// An argument of a command replaces a global one of the same name, which clap's own assertions do not
+    /// notice. Reading the global one then panics, because the other has another type.
+    #[test]
+    fn no_argument_takes_the_place_of_a_global_one() {
+        fn check(command: &clap::Command, globals: &BTreeSet<&str>) {
+            let mut below = globals.clone();
+            for argument in command.get_arguments() {
+                let id = argument.get_id().as_str();
+                assert!(!globals.contains(id), "`{id}` of `{}`", command.get_name());
+                if argument.is_global_set() {
+                    below.insert(id);
+                }
+            }
+            for command in command.get_subcommands() {
+                check(command, &below);
+            }
+        }
+        check(&Cli::command(), &BTreeSet::new());
     }
 }

@@ -24,12 +24,9 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admin::{self, Admin, Archived, Phase};
-use crate::backup;
 use crate::config::DataDir;
-use crate::group;
 use crate::kubernetes::Route;
 use crate::machine::{self, Cache, Machine};
-use crate::members;
 use crate::services::{self, Replaced};
 use crate::telemetry::{self, Metrics};
 use restart::restart;
@@ -39,7 +36,7 @@ use surroundings::{Start, Surroundings};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The service to run: `tftp`, `kv` or `adc`.
-    #[arg(value_name = "SERVICE", value_parser = members::service, required_unless_present = "config")]
+    #[arg(value_name = "SERVICE", value_parser = cli::services::parse, required_unless_present = "config")]
     service: Option<ServiceKind>,
     /// The member's configuration file, in JSON. Command-line options override it.
     #[arg(long, value_name = "FILE")]
@@ -47,12 +44,13 @@ pub(crate) struct Args {
     #[command(flatten)]
     machine: machine::Options,
     #[command(flatten)]
-    at_bootstrap: backup::AtBootstrap,
+    at_bootstrap: backup::BootstrapArgs,
 }
 
 /// Runs the member until it is asked to stop, or fails.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (mut config, machine) = machine::read(args.service, args.config.as_deref(), &args.machine)?;
+    cli::services::require(config.service.kind())?;
     args.at_bootstrap.apply(&mut config);
     addresses::leave_root(&config)?;
     telemetry::start_logging(config.log_format, &config.log_level)?;
@@ -268,7 +266,7 @@ fn archived(config: &AgentConfig, node: &Node, has_seeds: bool) -> Option<Arc<Ar
 fn token(config: &AgentConfig, machine: Option<&Machine>) -> anyhow::Result<Option<String>> {
     machine.map_or(Ok(()), |machine| machine.write_keys(&config.data_dir))?;
     let file = config.token_file.as_deref();
-    file.map(group::read_token).transpose().context("field tokenFile")
+    file.map(base::read_token).transpose().context("field tokenFile")
 }
 
 /// Waits until a member without data has room for its first files. Exiting instead would be a crash loop.

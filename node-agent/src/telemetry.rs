@@ -31,11 +31,7 @@ pub(crate) use process::resident_bytes;
 
 /// Starts logging to standard error, and makes panics log lines.
 pub(crate) fn start_logging(format: LogFormat, level: &str) -> anyhow::Result<()> {
-    // openraft logs each failed call to a peer that is down, many times a second. Our own lines say what
-    // matters about it. A filter that names openraft takes precedence.
-    let filter: Targets = format!("openraft=error,{level}")
-        .parse()
-        .with_context(|| format!("reading the log filter `{level}`"))?;
+    let filter = log_filter(level)?;
     let lines = fmt::layer()
         .with_writer(std::io::stderr)
         // Otherwise a line that cannot be written is reported by `eprintln!`, which panics. A full disk or a
@@ -55,6 +51,36 @@ pub(crate) fn start_logging(format: LogFormat, level: &str) -> anyhow::Result<()
     }));
     Ok(())
 }
+
+/// Parses a log filter such as `info,tftp=debug`.
+fn log_filter(directives: &str) -> anyhow::Result<Targets> {
+    // openraft logs each failed call to a peer that is down, many times a second. Our own lines say what
+    // matters about it. A filter that names openraft takes precedence.
+    let given: Targets = format!("openraft=error,{directives}")
+        .parse()
+        .with_context(|| format!("reading the log filter `{directives}`"))?;
+    let mut filter = given.clone();
+    for (alias, target) in LOG_TARGET_ALIASES {
+        let level_of = |name: &str| {
+            let matching = given.iter().filter(|(prefix, _)| name.starts_with(prefix));
+            matching
+                .max_by_key(|(prefix, _)| prefix.len())
+                .map(|(_, level)| level)
+        };
+        if let (None, Some(level)) = (level_of(target), level_of(alias)) {
+            filter = filter.with_target(target, level);
+        }
+    }
+    Ok(filter)
+}
+
+/// A directive that matches the first name also applies to the second, unless another directive matches the second. So
+/// `quorate_agent=debug` covers the parts of the agent that are in other crates.
+const LOG_TARGET_ALIASES: [(&str, &str); 3] = [
+    ("quorate_agent::backup", "backup"),
+    ("quorate_agent::outbound", "outbound"),
+    ("quorate_agent::services::tftp::sources", "tftp::sources"),
+];
 
 /// The metrics of one member.
 #[derive(Debug)]
@@ -396,5 +422,27 @@ mod tests {
         let series = series(&metrics.render(&status(Role::Leader), true).unwrap());
         assert_eq!(series["quorate_tftp_sessions{}"], 0.0);
         assert!(series["quorate_disk_size_bytes{}"] > series["quorate_disk_free_bytes{}"]);
+    }
+
+    #[test]
+    fn filter_for_the_agent_covers_its_library_crates() {
+        let shows_debug = |filter, target| {
+            log_filter(filter)
+                .unwrap()
+                .would_enable(target, &tracing::Level::DEBUG)
+        };
+        for target in ["backup::etcd", "outbound::retry", "tftp::sources::http"] {
+            assert!(shows_debug("info,quorate_agent=debug", target), "{target}");
+            assert!(!shows_debug("info", target), "{target}");
+        }
+        assert!(!shows_debug("info,quorate_agent=debug", "tftp::server"));
+        assert!(!shows_debug(
+            "quorate_agent=debug,outbound=warn",
+            "outbound::retry"
+        ));
+        assert!(!shows_debug(
+            "debug,quorate_agent::outbound=warn",
+            "outbound::retry"
+        ));
     }
 }

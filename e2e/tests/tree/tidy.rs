@@ -51,6 +51,9 @@ const IMPURE: [&str; 10] = [
 const IN_MEMBERS: &[&str] = &[
     "node-agent",
     "admin-client",
+    "backup",
+    "cli",
+    "local",
     "outbound",
     "address",
     "base",
@@ -97,10 +100,11 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 [
                     "address",
                     "admin-client",
-                    "etcd-snapshot",
+                    "backup",
+                    "cli",
                     "gossip",
                     "heap",
-                    "kv-client",
+                    "local",
                     "operator-api",
                     "outbound",
                     "replication",
@@ -108,6 +112,36 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 .into_iter()
                 .chain(services),
             ),
+        ),
+        (
+            "backup",
+            BTreeSet::from_iter(
+                [
+                    "admin-client",
+                    "etcd-snapshot",
+                    "operator-api",
+                    "outbound",
+                    "replication",
+                ]
+                .into_iter()
+                .chain(services),
+            ),
+        ),
+        (
+            "cli",
+            BTreeSet::from([
+                "adc",
+                "admin-client",
+                "backup",
+                "kv-client",
+                "operator-api",
+                "replication",
+                "tftp",
+            ]),
+        ),
+        (
+            "local",
+            BTreeSet::from(["admin-client", "backup", "cli", "operator-api", "replication"]),
         ),
         ("bench", BTreeSet::from(["e2e", "operator-api"])),
         ("linearizability", BTreeSet::new()),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use backup::{Purpose, discard};
 use futures::future::BoxFuture;
 use operator_api::config::ArchivedBackup;
 use replication::{BackupSource, Fetched};
@@ -13,7 +14,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Admin, Refusal};
-use crate::backup::{Purpose, discard, withdraw};
 
 /// A backup that may have to be fetched first.
 pub(crate) struct Archived {
@@ -75,7 +75,7 @@ impl Archived {
             let (from, file) = (self.from.clone(), self.file.clone());
             download
                 .task
-                .spawn(async move { withdraw(&from, &file, Purpose::Restore).await });
+                .spawn(async move { backup::fetch(&from, &file, Purpose::Restore).await });
         }
         let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
             return Err(Refusal::new(

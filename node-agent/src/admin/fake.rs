@@ -312,7 +312,7 @@ impl Setup {
             files: Some(Arc::new(files)),
             hub: None,
             archived: None,
-            read_backup: crate::backup::read,
+            read_backup: ::backup::read,
             sent_backup: None,
             metrics: Arc::new(Metrics::new(ServiceKind::Tftp, "tftp-0").unwrap()),
             token: self.token,

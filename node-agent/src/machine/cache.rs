@@ -3,6 +3,7 @@
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ValueEnum;
+use cli::group::MemberAddress;
 use operator_api::AgentConfig;
 use operator_api::config::{CacheConfig, CacheLimits, ServiceKind};
 use replication::{Line, Node, Seeds};
@@ -12,7 +13,6 @@ use tokio::time::{Duration, sleep};
 use super::place::with_port;
 use super::{Options, describe};
 use crate::config::check_cache;
-use crate::group::MemberAddress;
 
 /// The role of a machine in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

@@ -1,9 +1,8 @@
 //! Writes the members' addresses to a file for this machine's commands, as `quorate-agent local` does for its groups.
 
+use cli::group::{GroupDescription, MemberAddress};
 use operator_api::AgentConfig;
 use replication::Node;
-
-use crate::group::{GroupDescription, MemberAddress};
 
 /// Writes `group.json` into the data directory whenever the membership changes.
 pub(super) async fn follow(node: Node, config: AgentConfig) {

@@ -2,7 +2,6 @@
 //! status.
 
 mod desk;
-mod local;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +19,6 @@ use operator_api::config::{AdcConfig, AdcFloodLimits, AdcFrontends, AdcRate};
 use tokio::sync::oneshot;
 
 use super::{Member, Started, serve, start_node};
-pub(super) use local::{LocalArgs, local_config, machine_config, try_it};
 
 /// Starts the node and prepares the service.
 pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result<Started> {

@@ -2,7 +2,6 @@
 
 mod cache;
 mod gauges;
-mod local;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +17,6 @@ use tracing::warn;
 
 use super::{Member, Started, serve, start_node};
 use gauges::Gauges;
-pub(super) use local::{LocalArgs, local_config, machine_config, try_it};
 
 /// Starts the node and prepares the service.
 pub(super) async fn start(kv: &KvConfig, member: Member<'_>) -> anyhow::Result<Started> {

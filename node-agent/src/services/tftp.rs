@@ -2,7 +2,6 @@
 //! status.
 
 mod cache;
-mod local;
 mod naming;
 mod sources;
 
@@ -30,11 +29,9 @@ use tftp::transfer::Limits;
 use tftp::{HttpOptions, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule, Uploads, Web};
 
 use super::{Member, Started, serve, start_node};
-pub(super) use local::{LocalArgs, local_config, machine_config, try_it};
-use sources::{Sources, Untried};
-
 use crate::admin::files::{ByteStream, FileError, FileStore};
 use crate::kubernetes::Route;
+use sources::{Sources, Untried};
 
 /// Rows of the status page's table of running transfers.
 const TRANSFERS_SHOWN_MAX: usize = 200;
@@ -66,7 +63,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     let socket = socket.or_else(|| kept_port(config, tftp));
     let (store, files) = open_files(tftp, data_dir, &replica).await?;
     if let Some(backup) = &config.restore_from {
-        let content = backup.with_file_name(crate::backup::CONTENT);
+        let content = backup.with_file_name(backup::CONTENT);
         replica.keep_with(Arc::new(Restored::new(store.clone(), content)));
     }
     let cache = match cache {

@@ -1,0 +1,232 @@
+//! An archive: the backups of one group and its restored successors, in a directory or in a bucket.
+//!
+//! ```text
+//! 20261221T093615.250Z.backup                  the replicated state
+//! 20261221T093615.250Z_before-upgrade.backup   the same, with a name that the user gave it
+//! content/<64 hex digits>                      the bytes of a TFTP group's files, each content once, by its SHA-256
+//! content-<8 hex digits>/<64 hex digits>       the same, encrypted with the key that has this fingerprint
+//! meta/catalog.json                            which group wrote each backup (`catalog.rs`)
+//! meta/*.lock                                  the writer's lock (`lock.rs`)
+//! ```
+//!
+//! A backup of a TFTP group needs the content of its files. So the content goes first when a backup is written, and
+//! last when backups are removed.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use operator_api::config::ArchiveConfig;
+
+use super::chunks::{Pieces, peek};
+use super::contents::ContentDigest;
+use super::encryption::{self, Fingerprint, Key, OpenError};
+use super::lock::{Lock, Times};
+use super::names::Name;
+use super::storage::Storage;
+
+/// The options that name an archive.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct ArchiveArgs {
+    /// The group's archive: a directory, or `s3://BUCKET/PREFIX`. Each group needs one of its own.
+    #[arg(long, value_name = "PLACE")]
+    archive: Option<String>,
+    #[command(flatten)]
+    access: Access,
+}
+
+/// The options that open an archive.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(super) struct Access {
+    /// The address of a bucket's server, if it is not Amazon's: `https://minio.example:9000`.
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
+    s3_endpoint: Option<String>,
+    /// The region of the bucket; by default `AWS_DEFAULT_REGION`, or us-east-1.
+    #[arg(long, value_name = "REGION", env = "AWS_REGION")]
+    s3_region: Option<String>,
+    /// A directory with the files `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; by default, the environment variables
+    /// of these names count.
+    #[arg(long, value_name = "DIR")]
+    s3_credentials: Option<PathBuf>,
+    /// A file with the key that encrypts the archive: at least 32 characters, such as `openssl rand -hex 32` prints.
+    ///
+    /// Further lines hold older keys, which only decrypt.
+    #[arg(long, value_name = "FILE")]
+    archive_key: Option<PathBuf>,
+}
+
+impl ArchiveArgs {
+    /// The archive that was named, if any.
+    pub fn config(&self) -> Option<ArchiveConfig> {
+        Some(self.access.config(self.archive.clone()?))
+    }
+}
+
+impl Access {
+    /// The archive at `place`.
+    pub(super) fn config(&self, place: String) -> ArchiveConfig {
+        ArchiveConfig {
+            place,
+            endpoint: self.s3_endpoint.clone(),
+            region: self.s3_region.clone(),
+            credentials_dir: self.s3_credentials.clone(),
+            key_file: self.archive_key.clone(),
+        }
+    }
+}
+
+/// An archive, ready to be read and written.
+#[derive(Debug)]
+pub struct Archive {
+    pub(super) storage: Arc<Storage>,
+    /// The first one encrypts, all decrypt. None if the archive is not encrypted.
+    keys: Vec<Key>,
+}
+
+/// Which key a file is encrypted with; `None` if it is not encrypted.
+pub(super) type KeyId = Option<Fingerprint>;
+
+impl Archive {
+    /// Sends no request, and creates no directory.
+    pub fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
+        let keys = config.key_file.as_deref().map(Key::read_all).transpose()?;
+        Ok(Self {
+            storage: Arc::new(Storage::open(config)?),
+            keys: keys.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn place(&self) -> &str {
+        &self.storage.place
+    }
+
+    /// The key of what is written now.
+    pub(super) fn key(&self) -> KeyId {
+        self.keys.first().map(Key::fingerprint)
+    }
+
+    /// All keys that this process has.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
+        self.keys.iter().map(Key::fingerprint)
+    }
+
+    /// Runs `write` while no other process writes to the archive.
+    pub(super) async fn locked<T>(
+        &self,
+        write: impl AsyncFnOnce(&Lock) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let lock = Lock::take(Arc::clone(&self.storage), Times::USUAL).await?;
+        self.storage.remove_partials("", |file| file.ends_with(BACKUP));
+        for key in self.keys().map(Some).chain([None]) {
+            self.storage.remove_partials(&folder(key), |_| true);
+        }
+        let written = write(&lock).await;
+        lock.release().await;
+        written
+    }
+
+    /// The names of all backups, in no order.
+    pub(super) async fn backups(&self) -> anyhow::Result<Vec<Name>> {
+        let files = self.storage.list("").await?;
+        let names = files
+            .iter()
+            .filter_map(|file| file.strip_suffix(BACKUP)?.parse().ok());
+        Ok(names.collect())
+    }
+
+    /// A backup to restore. With a key it must be encrypted: without that rule, write access to the archive would be enough
+    /// to plant a backup.
+    pub(super) async fn backup(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
+        let (key, pieces) = self.inspect(name).await?;
+        ensure!(
+            key.is_some() || self.keys.is_empty(),
+            "the backup {name} is not encrypted, although the archive has a key: if it is older than the key, restore it \
+             without one"
+        );
+        Ok((key, pieces))
+    }
+
+    /// A backup, whether it is encrypted or not. Backups that are not encrypted begin with another mark, so the first bytes
+    /// tell. An error may be an [`OpenError`].
+    pub(super) async fn inspect(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
+        let file = format!("{name}{BACKUP}");
+        let pieces = self.storage.read(&file).await?;
+        let opened = async {
+            let (head, pieces) = peek(pieces, encryption::MAGIC.len())
+                .await
+                .map_err(OpenError::Read)?;
+            if !head.starts_with(encryption::MAGIC) {
+                return Ok::<_, OpenError>((None, pieces));
+            }
+            let (key, pieces) = encryption::open(&self.keys, &file, pieces).await?;
+            Ok((Some(key), pieces))
+        };
+        opened.await.with_context(|| self.storage.reading(&file))
+    }
+
+    pub(super) async fn put_backup(&self, name: &Name, pieces: Pieces) -> anyhow::Result<()> {
+        let file = format!("{name}{BACKUP}");
+        self.storage.write(&file, self.sealed(&file, pieces)).await
+    }
+
+    pub(super) async fn remove_backup(&self, lock: &Lock, name: &Name) -> anyhow::Result<()> {
+        lock.confirm().await?;
+        self.storage.remove(&format!("{name}{BACKUP}")).await
+    }
+
+    /// The content that is stored under a key.
+    pub(super) async fn contents(&self, key: KeyId) -> anyhow::Result<BTreeSet<ContentDigest>> {
+        let files = self.storage.list(&folder(key)).await?;
+        Ok(files.iter().filter_map(|file| file.parse().ok()).collect())
+    }
+
+    /// Content of a backup that has this key. The key decides about decryption, because a file may begin with any bytes.
+    pub(super) async fn content(&self, key: KeyId, hash: ContentDigest) -> anyhow::Result<Pieces> {
+        let file = format!("{}/{hash}", folder(key));
+        let pieces = self.storage.read(&file).await?;
+        if key.is_none() {
+            return Ok(pieces);
+        }
+        let opened = encryption::open(&self.keys, &hash.to_string(), pieces).await;
+        Ok(opened.with_context(|| self.storage.reading(&file))?.1)
+    }
+
+    pub(super) async fn put_content(&self, hash: ContentDigest, pieces: Pieces) -> anyhow::Result<()> {
+        let file = format!("{}/{hash}", folder(self.key()));
+        self.storage
+            .write(&file, self.sealed(&hash.to_string(), pieces))
+            .await
+    }
+
+    pub(super) async fn remove_content(
+        &self,
+        lock: &Lock,
+        key: KeyId,
+        hash: ContentDigest,
+    ) -> anyhow::Result<()> {
+        lock.confirm().await?;
+        self.storage.remove(&format!("{}/{hash}", folder(key))).await
+    }
+
+    fn sealed(&self, file: &str, pieces: Pieces) -> Pieces {
+        match self.keys.first() {
+            Some(key) => encryption::seal(key, file, pieces),
+            None => pieces,
+        }
+    }
+}
+
+/// Each key has a folder of its own, so that a backup never needs more than one key.
+fn folder(key: KeyId) -> String {
+    match key {
+        None => CONTENT.to_owned(),
+        Some(key) => format!("{CONTENT}-{key}"),
+    }
+}
+
+/// How the files of backups end.
+const BACKUP: &str = ".backup";
+
+/// The folder with the content of files. A group that begins with a backup looks for it beside the backup.
+pub const CONTENT: &str = "content";

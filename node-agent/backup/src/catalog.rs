@@ -1,0 +1,165 @@
+//! Finds out which group wrote each backup of an archive.
+//!
+//! A backup's header says so. `meta/catalog.json` caches that, which saves a request for each backup, and it still knows a
+//! backup whose key is gone. The list of files is the truth: a backup that the catalog lacks is read, and a catalog that is
+//! missing or damaged is rebuilt.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context;
+use futures::{StreamExt, stream};
+use jiff::Timestamp;
+use replication::{BackupCheck, BackupError};
+use serde::{Deserialize, Serialize};
+
+use super::archive::Archive;
+use super::chunks::{of, peek, whole};
+use super::encryption::{Fingerprint, OpenError};
+use super::history::{Entry, History, Origin, Unreadable};
+use super::names::Name;
+use super::note;
+use super::storage::META;
+
+/// What is known of an archive's backups.
+#[derive(Debug, Default)]
+pub(super) struct Catalog {
+    stored: Stored,
+    unreadable: BTreeMap<Name, Unreadable>,
+}
+
+/// The file. Unknown fields are ignored, so that later versions can add some.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Stored {
+    backups: BTreeMap<Name, Origin>,
+    /// Every key that the archive has had. Its content can so be removed after its last backup, and without the key.
+    keys: BTreeSet<Fingerprint>,
+}
+
+impl Catalog {
+    pub(super) async fn read(archive: &Archive) -> anyhow::Result<Self> {
+        let mut catalog = Self::default();
+        catalog.refresh(archive).await?;
+        Ok(catalog)
+    }
+
+    /// Catches up with what other writers did.
+    pub(super) async fn refresh(&mut self, archive: &Archive) -> anyhow::Result<()> {
+        let names: BTreeSet<_> = archive.backups().await?.into_iter().collect();
+        let cached = load(archive).await.unwrap_or_default();
+        self.stored.keys.extend(cached.keys);
+        self.stored.backups.extend(cached.backups);
+        self.stored.backups.retain(|name, _| names.contains(name));
+        self.unreadable.clear();
+        let unknown = names
+            .into_iter()
+            .filter(|name| !self.stored.backups.contains_key(name));
+        let read = stream::iter(unknown.collect::<Vec<_>>()).map(|name| async move {
+            let origin = read_origin(archive, &name).await;
+            (name, origin)
+        });
+        for (name, origin) in read
+            .buffer_unordered(HEADERS_AT_ONCE_MAX)
+            .collect::<Vec<_>>()
+            .await
+        {
+            match origin {
+                Ok(origin) => self.add(name, origin),
+                Err(error) => drop(self.unreadable.insert(name, unreadable(&error))),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, name: Name, origin: Origin) {
+        self.stored.keys.extend(origin.key);
+        self.stored.backups.insert(name, origin);
+    }
+
+    pub(super) fn forget(&mut self, name: &Name) {
+        self.stored.backups.remove(name);
+        self.unreadable.remove(name);
+    }
+
+    /// Writes the file; the caller holds the lock. A failure is only reported, because the file is a cache.
+    pub(super) async fn save(&self, archive: &Archive) {
+        archive.storage.remove_partials(META, |file| file == FILE);
+        let saved = async {
+            let text = serde_json::to_vec(&self.stored)?;
+            archive
+                .storage
+                .write(&format!("{META}/{FILE}"), of(text.into()))
+                .await
+        };
+        if let Err(error) = saved.await {
+            note(format_args!("the catalog is not updated: {error:#}"));
+        }
+    }
+
+    /// Every key that the archive is known to have had.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
+        self.stored.keys.iter().copied()
+    }
+
+    pub(super) fn history(&self) -> History {
+        let known = self
+            .stored
+            .backups
+            .iter()
+            .map(|(name, origin)| (name, Ok(origin.clone())));
+        let unknown = self.unreadable.iter().map(|(name, why)| (name, Err(why.clone())));
+        let entries = known.chain(unknown).map(|(name, origin)| Entry {
+            name: name.clone(),
+            origin,
+        });
+        History::new(entries.collect(), Timestamp::now())
+    }
+}
+
+/// Why reading a backup failed.
+pub(super) fn unreadable(error: &anyhow::Error) -> Unreadable {
+    let why = format!("{error:#}");
+    match error.downcast_ref() {
+        Some(OpenError::NoKey | OpenError::OtherKey) => Unreadable::OtherKey,
+        Some(OpenError::NotEncrypted | OpenError::CutOff | OpenError::Renamed) => Unreadable::Damaged(why),
+        None if error.is::<BackupError>() => Unreadable::Damaged(why),
+        Some(OpenError::Read(_)) | None => Unreadable::Failed(why),
+    }
+}
+
+async fn load(archive: &Archive) -> anyhow::Result<Stored> {
+    let pieces = archive.storage.read(&format!("{META}/{FILE}")).await?;
+    Ok(serde_json::from_slice(&whole(pieces, FILE_BYTES_MAX).await?)?)
+}
+
+async fn read_origin(archive: &Archive, name: &Name) -> anyhow::Result<Origin> {
+    let (key, pieces) = archive.inspect(name).await?;
+    let (head, _) = peek(pieces, HEAD_BYTES).await.context("reading its header")?;
+    let mut check = BackupCheck::default();
+    check.take(&head);
+    Ok(Origin::new(&check.unverified_header()?, key))
+}
+
+const FILE: &str = "catalog.json";
+
+/// Room for 400,000 backups.
+const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// How much of a backup is read for its header, which has a few hundred bytes.
+const HEAD_BYTES: usize = 16 << 10;
+
+/// Headers that are read at the same time.
+const HEADERS_AT_ONCE_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_text() {
+        let text = r#"{"backups":{"20261221T093615.000Z":{"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","index":9,"key":"024c4c3a"}},"keys":["024c4c3a"]}"#;
+        let stored: Stored = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&stored).unwrap(), text);
+        // A fingerprint becomes part of a path.
+        assert!(serde_json::from_str::<Stored>(&text.replace("024c4c3a", "/../../.")).is_err());
+    }
+}

@@ -1,0 +1,79 @@
+//! The content of a TFTP group's files, which a backup names by SHA-256 and does not hold.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::str::FromStr;
+use std::{fmt, io};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use operator_api::ServiceKind;
+use replication::Backup;
+use sha2::{Digest, Sha256};
+
+use super::chunks::{Pieces, drain};
+use super::services::tftp_contents;
+use super::storage::file_pieces;
+
+/// The SHA-256 of a file's content. Its 64 lowercase hexadecimal digits are the content's name in an archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ContentDigest(pub(super) [u8; 32]);
+
+impl fmt::Display for ContentDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+impl FromStr for ContentDigest {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        let digest = Self(hex::FromHex::from_hex(text)?);
+        anyhow::ensure!(digest.to_string() == text, "`{text}` is not in lower case");
+        Ok(digest)
+    }
+}
+
+/// One content that a backup needs.
+#[derive(Debug)]
+pub(super) struct Content {
+    pub(super) bytes: u64,
+    /// The path of a file that has it, for messages.
+    pub(super) path: String,
+}
+
+/// The content of all files of a TFTP group. Other services have none.
+pub(super) fn contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest, Content>> {
+    match backup.header.service == ServiceKind::Tftp.name() {
+        true => tftp_contents(backup),
+        false => Ok(BTreeMap::new()),
+    }
+}
+
+/// The same bytes; if they are not those of this hash, they end with an error.
+pub(super) fn exactly(hash: ContentDigest, pieces: Pieces) -> Pieces {
+    let checked = stream::try_unfold(
+        (pieces, Sha256::new()),
+        move |(mut pieces, mut hasher)| async move {
+            match pieces.try_next().await? {
+                Some(piece) => {
+                    hasher.update(&piece);
+                    Ok(Some((piece, (pieces, hasher))))
+                }
+                None if ContentDigest(hasher.finalize().into()) == hash => Ok(None),
+                None => Err(io::Error::other(format!(
+                    "the bytes do not have the SHA-256 {hash}"
+                ))),
+            }
+        },
+    );
+    checked.boxed()
+}
+
+/// Reads a file, and fails unless it has this hash.
+pub(super) async fn verify_file(hash: ContentDigest, file: &Path) -> io::Result<()> {
+    drain(exactly(hash, file_pieces(tokio::fs::File::open(file).await?))).await
+}
+
+/// The largest state of a TFTP group that is read into memory, in bytes: more than any has without its content.
+pub(super) const STATE_BYTES_MAX: usize = 2 << 30;

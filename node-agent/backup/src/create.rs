@@ -1,0 +1,204 @@
+//! Takes a backup into an archive, and then applies retention.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+use operator_api::admin::BackupDone;
+use replication::{Backup, BackupHeader};
+
+use super::archive::Archive;
+use super::catalog::Catalog;
+use super::chunks::{checked, drain, of, whole};
+use super::contents::{ContentDigest, STATE_BYTES_MAX, contents, exactly};
+use super::history::{Keep, Origin};
+use super::lock::Lock;
+use super::members::Givers;
+use super::names::{self, Name};
+use super::{note, prune};
+
+/// The options of a backup into an archive.
+#[derive(Debug, clap::Args)]
+pub struct CreateArgs {
+    /// Give the backup a name. It then stays until --remove.
+    #[arg(long, value_name = "NAME", requires = "archive", value_parser = names::checked)]
+    name: Option<String>,
+    #[command(flatten)]
+    keep: Keep,
+    /// Write into an archive that holds backups of another group. Those stay until --remove.
+    #[arg(long, requires = "archive")]
+    adopt_archive: bool,
+    /// Do not read back the TFTP files that the archive already has. This saves traffic, but misses damage.
+    #[arg(long, env = "QUORATE_TRUST_CONTENT", value_parser = clap::builder::BoolishValueParser::new())]
+    trust_content: bool,
+}
+
+impl CreateArgs {
+    /// Takes a backup into the archive, then removes those that are not to be kept any longer.
+    pub(super) async fn run(&self, archive: &Archive, givers: &Givers) -> anyhow::Result<BackupDone> {
+        let admit = |catalog: &Catalog| match self.adopt_archive {
+            true => Ok(()),
+            false => catalog.history().admit(givers.group, archive.place()),
+        };
+        // A group that is refused does not even write a lock.
+        let mut catalog = Catalog::read(archive).await?;
+        admit(&catalog)?;
+        let write = async |lock: &Lock| {
+            catalog.refresh(archive).await?;
+            admit(&catalog)?;
+            let name = Name::new(Timestamp::now(), self.name.clone());
+            let (header, bytes) = self.take(archive, lock, givers, &name).await?;
+            catalog.add(name.clone(), Origin::new(&header, archive.key()));
+            catalog.save(archive).await;
+            let expired = catalog.history().expired(self.keep, givers.group, &name);
+            prune::remove(archive, lock, &mut catalog, &expired)
+                .await
+                .with_context(|| format!("the backup {name} was taken, but retention failed"))?;
+            let history = catalog.history();
+            let others = history
+                .entries()
+                .iter()
+                .filter(|entry| !entry.is_of(givers.group));
+            if let others @ 1.. = others.count() {
+                note(format_args!(
+                    "retention leaves out {others} backups that are unreadable or of other groups: see --list and --remove"
+                ));
+            }
+            Ok(fit_report(BackupDone {
+                name: name.to_string(),
+                index: header.index,
+                bytes,
+                removed: expired.iter().map(Name::to_string).collect(),
+                removed_count: expired.len(),
+                oldest_kept: history.scheduled(givers.group).min().map(Name::to_string),
+            }))
+        };
+        archive.locked(write).await
+    }
+
+    /// Writes the backup and reads it back. Returns its header, and its size with all content in bytes.
+    async fn take(
+        &self,
+        archive: &Archive,
+        lock: &Lock,
+        givers: &Givers,
+        name: &Name,
+    ) -> anyhow::Result<(BackupHeader, u64)> {
+        let taken = if givers.service.state_is_everything() {
+            let put = givers.state(async |pieces, seen| {
+                archive.put_backup(name, pieces).await?;
+                seen.whole()
+            });
+            put.await?
+        } else {
+            let (bytes, backup) = self.state_with_contents(archive, givers).await?;
+            let size = bytes.len() as u64 + contents(&backup)?.values().map(|one| one.bytes).sum::<u64>();
+            // Another writer would have removed the new content as unused.
+            lock.confirm().await?;
+            archive.put_backup(name, of(bytes)).await?;
+            (backup.header, size)
+        };
+        let read_back = async {
+            let (_, pieces) = archive.backup(name).await?;
+            anyhow::Ok(drain(checked(pieces, givers.group).0).await?)
+        };
+        if let Err(error) = read_back.await {
+            // It would be the newest one, which a restore chooses.
+            archive.remove_backup(lock, name).await.ok();
+            return Err(error.context(format!("reading the new backup {name} back")));
+        }
+        lock.confirm().await?;
+        Ok(taken)
+    }
+
+    /// Takes a TFTP group's state, and makes sure that the archive has all of its content. If a file is replaced or removed
+    /// before its content was read, the state is taken again.
+    async fn state_with_contents(
+        &self,
+        archive: &Archive,
+        givers: &Givers,
+    ) -> anyhow::Result<(Bytes, Backup)> {
+        let there = &archive.contents(archive.key()).await?;
+        let mut sound = match self.trust_content {
+            true => there.clone(),
+            false => BTreeSet::new(),
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            let state = givers.state(async |pieces, _| Ok(whole(pieces, STATE_BYTES_MAX).await?));
+            let bytes = state.await?;
+            let backup = Backup::decode(&bytes)?;
+            let mut wanted = contents(&backup)?;
+            wanted.retain(|hash, _| !sound.contains(hash));
+            let stored = stream::iter(&wanted).map(|(hash, content)| async move {
+                let stored = store(archive, givers, *hash, there.contains(hash)).await;
+                let stored = stored.with_context(|| format!("the file {}", content.path))?;
+                anyhow::Ok(stored.then_some(*hash))
+            });
+            let stored: Vec<_> = stored
+                .buffer_unordered(CONTENTS_AT_ONCE_MAX)
+                .try_collect()
+                .await?;
+            if stored.iter().all(Option::is_some) {
+                return Ok((bytes, backup));
+            }
+            sound.extend(stored.into_iter().flatten());
+        }
+        bail!("the group's files changed {ATTEMPTS_MAX} times while they were read: try it again")
+    }
+}
+
+/// Makes sure that the archive has this content undamaged. Returns false if it has not, and no member has it any more.
+async fn store(
+    archive: &Archive,
+    givers: &Givers,
+    hash: ContentDigest,
+    is_there: bool,
+) -> anyhow::Result<bool> {
+    if is_there {
+        let verified =
+            async { anyhow::Ok(drain(exactly(hash, archive.content(archive.key(), hash).await?)).await?) };
+        match verified.await {
+            Ok(()) => return Ok(true),
+            Err(error) => note(format_args!("repairing content in the archive: {error:#}")),
+        }
+    }
+    let put = async |pieces| archive.put_content(hash, exactly(hash, pieces)).await;
+    givers.content(hash, put).await
+}
+
+/// Cuts the list of removed backups so that the report fits a pod's termination message.
+fn fit_report(mut done: BackupDone) -> BackupDone {
+    done.removed.truncate(REMOVED_LISTED_MAX);
+    done
+}
+
+/// 128 names of 23 bytes in JSON leave 1,152 of a termination message's 4,096 bytes for the other fields, which need 450 at
+/// most. Backups with a given name are never removed by retention.
+const REMOVED_LISTED_MAX: usize = 128;
+
+/// How often a backup starts over because files changed.
+const ATTEMPTS_MAX: usize = 5;
+
+/// Contents that are verified or sent at the same time.
+const CONTENTS_AT_ONCE_MAX: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn largest_report_fits_a_termination_message() {
+        let name = |given| Name::new(Timestamp::MAX, given).to_string();
+        let done = fit_report(BackupDone {
+            name: name(Some("n".repeat(253))),
+            index: u64::MAX,
+            bytes: u64::MAX,
+            removed: vec![name(None); 1000],
+            removed_count: usize::MAX,
+            oldest_kept: Some(name(None)),
+        });
+        assert!(!done.removed.is_empty() && serde_json::to_vec(&done).unwrap().len() < 4096);
+    }
+}

@@ -1,0 +1,106 @@
+//! Files that survive a power cut, and that have their name only when they are complete.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use base::atomic::{FileMode, Fsync, StagedFile, parent, sync_parent};
+use futures::TryStreamExt;
+use tokio::io::AsyncWriteExt;
+
+use super::chunks::Pieces;
+
+/// Writes a file, and the directories that lead to it. Only its owner may read it, because a backup holds secrets.
+pub(super) async fn write_file(file: &Path, mut pieces: Pieces) -> io::Result<()> {
+    let dir = parent(file);
+    create_dirs(dir)?;
+    // Two writers of one file must not share the temporary one.
+    let temporary = file.with_added_extension(format!("{:08x}{PARTIAL}", rand::random::<u32>()));
+    let (staged, out) = StagedFile::create_new(temporary, FileMode::OwnerOnly)?;
+    let mut out = tokio::fs::File::from_std(out);
+    while let Some(piece) = pieces.try_next().await? {
+        out.write_all(&piece).await?;
+    }
+    // Tokio writes in the background. Only `flush` reports that the last write failed; `sync_all` does not.
+    out.flush().await?;
+    out.sync_all().await?;
+    staged.commit(file, Fsync::IfSupported)
+}
+
+/// Removes a file durably. A file that does not exist counts as removed.
+pub(super) fn remove_file(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(file, Fsync::IfSupported)),
+    }
+}
+
+/// The names in a directory. One that does not exist has none.
+pub(super) fn list(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().into_string().ok()));
+    names.filter_map(Result::transpose).collect()
+}
+
+/// Removes what killed writers left in `dir` of the files whose names `is_ours` accepts. This only frees space, so
+/// errors are ignored.
+pub(super) fn remove_partials(dir: &Path, is_ours: impl Fn(&str) -> bool) {
+    for name in list(dir).unwrap_or_default() {
+        let parts = name.strip_suffix(PARTIAL).and_then(|name| name.rsplit_once('.'));
+        if parts.is_some_and(|(file, random)| u32::from_str_radix(random, 16).is_ok() && is_ours(file)) {
+            fs::remove_file(dir.join(name)).ok();
+        }
+    }
+}
+
+/// Removes what killed writers of `file` left.
+pub(super) fn remove_partials_of(file: &Path) {
+    remove_partials(parent(file), |name| file.file_name() == Some(name.as_ref()));
+}
+
+fn create_dirs(dir: &Path) -> io::Result<()> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
+    fs::create_dir_all(dir)?;
+    missing
+        .into_iter()
+        .try_for_each(|dir| sync_parent(dir, Fsync::IfSupported))
+}
+
+/// How the names of temporary files end.
+const PARTIAL: &str = ".partial";
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt, stream};
+
+    use super::super::chunks::of;
+    use super::*;
+
+    #[tokio::test]
+    async fn failed_write_leaves_the_old_file_and_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a/b/kv.backup");
+        write_file(&file, of("old".into())).await.unwrap();
+        let broken = of("new".into()).chain(stream::iter([Err(io::Error::other("broke off"))]));
+        write_file(&file, broken.boxed()).await.unwrap_err();
+        assert_eq!(fs::read(&file).unwrap(), b"old");
+        assert_eq!(list(parent(&file)).unwrap(), ["kv.backup"]);
+    }
+
+    #[test]
+    fn only_our_own_partial_files_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let kept = ["kv.backup", "kv.backup.old.partial", "other.0123abcd.partial"];
+        for name in kept.iter().chain(&["kv.backup.0123abcd.partial"]) {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        remove_partials_of(&dir.path().join("kv.backup"));
+        let mut left = list(dir.path()).unwrap();
+        left.sort();
+        assert_eq!(left, kept);
+    }
+}

@@ -1,0 +1,141 @@
+//! Takes a backup out of an archive, for a group that begins with it. Readers take no lock.
+
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use base::atomic::{Fsync, StagedFile};
+use futures::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+use operator_api::config::ArchivedBackup;
+use replication::Backup;
+
+use super::archive::{Archive, CONTENT, KeyId};
+use super::catalog::Catalog;
+use super::chunks::drain;
+use super::contents::{ContentDigest, contents, exactly, verify_file};
+use super::names::Name;
+use super::{disk, note};
+
+/// What a backup is fetched for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A group begins with it.
+    Restore,
+    /// A group begins with it, and is removed again.
+    Trial,
+    /// It is only verified, so the content of files is not stored.
+    Check,
+}
+
+/// Writes a backup into `file`, and the content of a TFTP group's files into the folder [`CONTENT`] beside it. Everything
+/// is verified, and the file appears last. Returns the backup's name; `None` if it is optional and the archive has none.
+pub async fn fetch(from: &ArchivedBackup, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
+    let archive = Archive::open(&from.archive)?;
+    let before = from.before.as_deref().map(time).transpose()?;
+    let history = Catalog::read(&archive).await?.history();
+    if from.optional && history.entries().is_empty() {
+        return Ok(None);
+    }
+    let matching = history.matching(from.name.as_deref(), before, archive.place())?;
+    match matching.expect_one_choice() {
+        Err(doubt) if purpose != Purpose::Restore => note(format_args!("a restore would stop here: {doubt}")),
+        chosen => chosen?,
+    }
+    let name = matching.newest()?;
+    let staged = StagedFile::at(file.with_added_extension("fetched"));
+    let fetched = download(&archive, name, staged.path(), purpose).await;
+    let fetched = fetched.and_then(|()| Ok(staged.commit(file, Fsync::IfSupported)?));
+    fetched.with_context(|| format!("fetching the backup {name}"))?;
+    Ok(Some(name.to_string()))
+}
+
+/// Removes what [`fetch`] wrote. A folder [`CONTENT`] that existed before stays: it may be a member's or an archive's.
+pub fn discard(file: &Path) {
+    std::fs::remove_file(file).ok();
+    let beside = file.with_file_name(CONTENT);
+    if beside.join(OWN_FOLDER).exists() {
+        std::fs::remove_dir_all(beside).ok();
+    }
+}
+
+async fn download(archive: &Archive, name: &Name, file: &Path, purpose: Purpose) -> anyhow::Result<()> {
+    let (key, pieces) = archive.backup(name).await?;
+    disk::remove_partials_of(file);
+    let written = disk::write_file(file, pieces).await;
+    written.with_context(|| format!("copying it to {}", file.display()))?;
+    let wanted = contents(&Backup::read(file)?)?;
+    let beside = file.with_file_name(CONTENT);
+    let beside = (purpose != Purpose::Check && !wanted.is_empty()).then_some(beside.as_path());
+    if let Some(dir) = beside {
+        prepare(dir).with_context(|| format!("creating {}", dir.display()))?;
+    }
+    stream::iter(wanted)
+        .map(|(hash, content)| async move {
+            let fetched = fetch_content(archive, key, hash, beside).await;
+            fetched.with_context(|| format!("its file {}", content.path))
+        })
+        .buffer_unordered(CONTENTS_AT_ONCE_MAX)
+        .try_collect()
+        .await
+}
+
+fn prepare(dir: &Path) -> std::io::Result<()> {
+    if !dir.exists() {
+        std::fs::create_dir(dir)?;
+        std::fs::write(dir.join(OWN_FOLDER), "")?;
+    } else if dir.join(OWN_FOLDER).exists() {
+        disk::remove_partials(dir, |_| true);
+    }
+    Ok(())
+}
+
+/// Verifies content, and stores it in `dir` if there is one. What an earlier attempt stored is not fetched again.
+async fn fetch_content(
+    archive: &Archive,
+    key: KeyId,
+    hash: ContentDigest,
+    dir: Option<&Path>,
+) -> anyhow::Result<()> {
+    let Some(file) = dir.map(|dir| dir.join(hash.to_string())) else {
+        return Ok(drain(exactly(hash, archive.content(key, hash).await?)).await?);
+    };
+    if verify_file(hash, &file).await.is_ok() {
+        return Ok(());
+    }
+    let written = disk::write_file(&file, exactly(hash, archive.content(key, hash).await?)).await;
+    written.with_context(|| format!("copying it to {}", file.display()))
+}
+
+pub(super) fn time(text: &str) -> anyhow::Result<Timestamp> {
+    text.parse().map_err(|_| {
+        anyhow!(
+            "`{}` is no time such as 2026-12-21T09:36:15Z",
+            text.escape_debug()
+        )
+    })
+}
+
+/// The file that marks a folder [`CONTENT`] as created here.
+const OWN_FOLDER: &str = ".fetched";
+
+/// Contents that are fetched at the same time.
+const CONTENTS_AT_ONCE_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_content_folder_that_was_created_here_is_discarded() {
+        for existed in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let content = dir.path().join(CONTENT);
+            if existed {
+                std::fs::create_dir(&content).unwrap();
+            }
+            prepare(&content).unwrap();
+            discard(&dir.path().join("backup"));
+            assert_eq!(content.exists(), existed);
+        }
+    }
+}

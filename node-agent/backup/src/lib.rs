@@ -1,0 +1,151 @@
+//! Backups of a group: single files, and archives in a directory or an S3 bucket, with encryption and retention.
+//!
+//! `create.rs` writes to an archive, `fetch.rs` reads from it, and `history.rs` makes their decisions. `restore.rs` reads
+//! the file that a group is restored from. Only `services.rs` and `etcd.rs` decode a service's state.
+
+// This is the first of the agent's crates to be compiled, so the message comes before any consequential error.
+#[cfg(not(any(feature = "tftp", feature = "kv", feature = "adc")))]
+compile_error!("quorate-agent needs at least one service: build it with `--features tftp`, `kv` or `adc`");
+
+mod archive;
+mod bootstrap;
+mod bucket;
+mod catalog;
+mod chunks;
+mod contents;
+mod create;
+mod disk;
+mod encryption;
+#[cfg(feature = "kv")]
+mod etcd;
+mod fetch;
+mod history;
+mod listing;
+mod lock;
+mod members;
+mod names;
+mod prune;
+mod restore;
+mod services;
+mod storage;
+
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use admin_client::leader::Leader;
+use anyhow::{Context, ensure};
+use operator_api::admin::BackupDone;
+use operator_api::config::ServiceKind;
+use replication::BackupHeader;
+
+pub use archive::{Archive, ArchiveArgs, CONTENT};
+pub use bootstrap::BootstrapArgs;
+use catalog::Catalog;
+pub use create::CreateArgs;
+pub use fetch::{Purpose, discard, fetch};
+use lock::Lock;
+use members::Givers;
+pub use restore::{convert_etcd_snapshot, load, read, reader, service_of, verify_contents_beside};
+pub use services::verify_state;
+
+/// Writes a backup of the group to `file`. Returns its header, and its size in bytes.
+///
+/// Call [`check_file_target`] first. If the group has a leader, the backup includes every write that was acknowledged
+/// before the call.
+pub async fn save_to_file(group: &Leader, file: &Path) -> anyhow::Result<(BackupHeader, u64)> {
+    let givers = Givers::of(group).await?;
+    // --admin may point to a group of another service.
+    expect_no_files(givers.service)?;
+    disk::remove_partials_of(file);
+    let written = givers.state(async |pieces, seen| {
+        disk::write_file(file, pieces)
+            .await
+            .with_context(|| format!("writing {}", file.display()))?;
+        seen.whole()
+    });
+    written.await
+}
+
+/// Checks, without a request, that a backup of a `service` group can be written to `file`.
+pub fn check_file_target(service: ServiceKind, file: &Path) -> anyhow::Result<()> {
+    expect_no_files(service)?;
+    expect_ordinary_file(file)
+}
+
+/// Writes a backup of the group to the archive, and then applies retention.
+pub async fn save_to_archive(
+    group: &Leader,
+    archive: &Archive,
+    args: &CreateArgs,
+) -> anyhow::Result<BackupDone> {
+    args.run(archive, &Givers::of(group).await?).await
+}
+
+/// Prints the archive's backups to standard output, oldest first.
+pub async fn print_list(archive: &Archive, json: bool) -> anyhow::Result<()> {
+    let history = Catalog::read(archive).await?.history();
+    match json {
+        true => listing::print_json(&history),
+        false => Ok(listing::print(&history)?),
+    }
+}
+
+/// Removes the newest backup that matches `name`, and the content that only it needs. Returns its full name.
+pub async fn remove(archive: &Archive, name: &str) -> anyhow::Result<String> {
+    let mut catalog = Catalog::read(archive).await?;
+    let matching = catalog.history().matching(Some(name), None, archive.place())?;
+    let name = matching.newest()?;
+    let remove = async |lock: &Lock| {
+        catalog.refresh(archive).await?;
+        prune::remove(archive, lock, &mut catalog, std::slice::from_ref(name)).await
+    };
+    archive.locked(remove).await?;
+    Ok(name.to_string())
+}
+
+/// Describes a backup in one line: its service, group, member and log index.
+pub fn describe(header: &BackupHeader) -> String {
+    let BackupHeader {
+        service,
+        group_id,
+        member,
+        index,
+        ..
+    } = header;
+    if member == ETCD_MEMBER && group_id.is_nil() {
+        return format!("the keys of an etcd at revision {index}");
+    }
+    format!("{service} group {group_id} as {member} held it at log index {index}")
+}
+
+fn expect_no_files(service: ServiceKind) -> anyhow::Result<()> {
+    ensure!(
+        service.state_is_everything(),
+        "a {service} group has files besides its state, which one backup file does not hold: name an --archive for them"
+    );
+    Ok(())
+}
+
+/// The backup is renamed to `file`. That would replace a device, a pipe or `/dev/stdout`, and their reader would get nothing.
+fn expect_ordinary_file(file: &Path) -> anyhow::Result<()> {
+    let Ok(there) = std::fs::metadata(file) else {
+        return Ok(());
+    };
+    let output = std::fs::metadata("/proc/self/fd/1");
+    let is_output = output.is_ok_and(|output| (output.dev(), output.ino()) == (there.dev(), there.ino()));
+    ensure!(
+        there.is_file() && !is_output,
+        "{} is a directory, a device, a pipe or this command's output: name an ordinary file",
+        file.display()
+    );
+    Ok(())
+}
+
+/// Tells the user something that does not stop the command.
+fn note(words: std::fmt::Arguments<'_>) {
+    writeln!(std::io::stderr(), "quorate-agent: {words}").ok();
+}
+
+/// The member name in the header of a backup that was converted from an etcd snapshot.
+const ETCD_MEMBER: &str = "etcd";

@@ -1,0 +1,132 @@
+//! Removes backups from an archive, and then the content that no other backup needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use operator_api::ServiceKind;
+use replication::Backup;
+
+use super::archive::{Archive, KeyId};
+use super::catalog::{Catalog, unreadable};
+use super::chunks::whole;
+use super::contents::{ContentDigest, STATE_BYTES_MAX, contents};
+use super::history::{Entry, Unreadable};
+use super::lock::Lock;
+use super::names::Name;
+use super::note;
+
+/// Removes these backups and their content. `catalog` was refreshed while `lock` was held.
+pub(super) async fn remove(
+    archive: &Archive,
+    lock: &Lock,
+    catalog: &mut Catalog,
+    names: &[Name],
+) -> anyhow::Result<()> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    for name in names {
+        archive.remove_backup(lock, name).await?;
+        catalog.forget(name);
+    }
+    for (key, hashes) in unused(archive, catalog).await? {
+        for hash in hashes {
+            archive.remove_content(lock, key, hash).await?;
+        }
+    }
+    catalog.save(archive).await;
+    Ok(())
+}
+
+/// By key, the content that provably belongs to no backup, whichever group wrote it.
+async fn unused(
+    archive: &Archive,
+    catalog: &Catalog,
+) -> anyhow::Result<BTreeMap<KeyId, BTreeSet<ContentDigest>>> {
+    let readable: BTreeSet<KeyId> = archive.keys().map(Some).chain([None]).collect();
+    let all: BTreeSet<KeyId> = catalog.keys().map(Some).chain(readable.iter().copied()).collect();
+    let mut unused = BTreeMap::new();
+    for key in all {
+        unused.insert(key, archive.contents(key).await?);
+    }
+    for Entry { name, origin } in catalog.history().entries().iter().rev() {
+        if unused.values().all(BTreeSet::is_empty) {
+            break;
+        }
+        if origin
+            .as_ref()
+            .is_ok_and(|origin| origin.service != ServiceKind::Tftp.name())
+        {
+            continue;
+        }
+        match (
+            needed(archive, name).await.map_err(|error| unreadable(&error)),
+            origin,
+        ) {
+            (Ok((key, hashes)), _) => {
+                let stored = unused.entry(key).or_default();
+                stored.retain(|hash| !hashes.contains(hash));
+            }
+            (Err(Unreadable::OtherKey), Ok(origin)) => drop(unused.remove(&origin.key)),
+            (Err(Unreadable::OtherKey), Err(_)) => unused.retain(|key, _| readable.contains(key)),
+            (Err(why), _) => {
+                note(format_args!(
+                    "no content is removed while the backup {name} cannot be read: {why}"
+                ));
+                return Ok(BTreeMap::new());
+            }
+        }
+    }
+    Ok(unused)
+}
+
+/// The key of a backup, and the content that it needs.
+async fn needed(archive: &Archive, name: &Name) -> anyhow::Result<(KeyId, BTreeSet<ContentDigest>)> {
+    let (key, pieces) = archive.inspect(name).await?;
+    let backup = Backup::decode(&whole(pieces, STATE_BYTES_MAX).await?)?;
+    Ok((key, contents(&backup)?.into_keys().collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use operator_api::config::ArchiveConfig;
+
+    use super::super::chunks::of;
+    use super::super::lock::Times;
+    use super::*;
+
+    #[tokio::test]
+    async fn content_stays_while_a_backup_is_unreadable_or_the_lock_is_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = ArchiveConfig {
+            place: dir.path().display().to_string(),
+            ..ArchiveConfig::default()
+        };
+        let archive = Archive::open(&config).unwrap();
+        let names =
+            ["20261220T000000.000Z", "20261221T000000.000Z"].map(|name| name.parse::<Name>().unwrap());
+        for name in &names {
+            archive.put_backup(name, of("damaged".into())).await.unwrap();
+        }
+        let hash = ContentDigest([7; 32]);
+        archive.put_content(hash, of("abc".into())).await.unwrap();
+        let mut catalog = Catalog::read(&archive).await.unwrap();
+        let left = async || {
+            (
+                archive.backups().await.unwrap().len(),
+                archive.contents(None).await.unwrap().len(),
+            )
+        };
+
+        let lost = Lock::take(archive.storage.clone(), Times::USUAL).await.unwrap();
+        let lock = Lock::take(archive.storage.clone(), Times::STEALING)
+            .await
+            .unwrap();
+        remove(&archive, &lost, &mut catalog, &names).await.unwrap_err();
+        archive.remove_content(&lost, None, hash).await.unwrap_err();
+        assert_eq!(left().await, (2, 1));
+        remove(&archive, &lock, &mut catalog, &names[..1]).await.unwrap();
+        assert_eq!(left().await, (1, 1));
+        remove(&archive, &lock, &mut catalog, &names[1..]).await.unwrap();
+        assert_eq!(left().await, (0, 0));
+    }
+}

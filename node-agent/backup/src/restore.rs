@@ -1,0 +1,112 @@
+//! Reads and verifies the file that a group is restored from: a backup, or an etcd snapshot.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::path::Path;
+
+use anyhow::Context;
+use jiff::Timestamp;
+use operator_api::config::{AgentConfig, ServiceConfig, ServiceKind};
+use replication::{Backup, BackupError, BackupHeader, ReadBackup, TakenBackup};
+
+use super::archive::CONTENT;
+use super::contents::{contents, verify_file};
+use super::note;
+use super::services::read_etcd_snapshot;
+
+/// What happens to a snapshot of an etcd with authentication enabled. Its users cannot be imported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EtcdUsers {
+    /// The snapshot is refused, because the new store would be open.
+    Refuse,
+    /// The keys are imported without the users.
+    Drop,
+}
+
+/// Reads the whole file and verifies its checksum.
+pub fn load(file: &Path) -> anyhow::Result<Backup> {
+    checked(file, read)
+}
+
+/// How the member with this configuration reads the file that its group begins with. A store that asks for tokens stays
+/// closed without etcd's users.
+pub fn reader(config: &AgentConfig) -> ReadBackup {
+    match &config.service {
+        ServiceConfig::Kv(kv) if kv.tokens_file.is_some() => read_dropping_users,
+        _ => read,
+    }
+}
+
+/// Reads a file that a new group can begin with: a backup, or a snapshot of etcd without authentication, whose leases begin at
+/// `now_ms` (milliseconds since the Unix epoch).
+pub fn read(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
+    read_with(file, now_ms, EtcdUsers::Refuse)
+}
+
+/// The service that the backup is of.
+pub fn service_of(header: &BackupHeader) -> anyhow::Result<ServiceKind> {
+    let known = ServiceKind::ALL
+        .into_iter()
+        .find(|kind| kind.name() == header.service);
+    known.with_context(|| format!("this program knows no {} service", header.service))
+}
+
+fn read_dropping_users(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
+    read_with(file, now_ms, EtcdUsers::Drop)
+}
+
+fn read_with(file: &Path, now_ms: u64, users: EtcdUsers) -> Result<Backup, BackupError> {
+    let unreadable = |reason: String| BackupError::Unreadable {
+        file: file.display().to_string(),
+        reason,
+    };
+    let mut mark = Vec::new();
+    File::open(file)
+        .and_then(|file| file.take(Backup::MARK.len() as u64).read_to_end(&mut mark))
+        .map_err(|error| unreadable(error.to_string()))?;
+    if mark == super::encryption::MAGIC {
+        let advice = "it is encrypted: name its folder as the archive, and the archive's key";
+        return Err(unreadable(advice.to_owned()));
+    }
+    match mark == Backup::MARK {
+        true => Backup::read(file),
+        false => read_etcd_snapshot(file, now_ms, users).map_err(|error| unreadable(format!("{error:#}"))),
+    }
+}
+
+fn checked(file: &Path, read: ReadBackup) -> anyhow::Result<Backup> {
+    let now_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
+    read(file, now_ms).with_context(|| format!("{} is not used", file.display()))
+}
+
+/// Writes the keys of an etcd's snapshot as a backup, which members read although they ask for no tokens.
+pub fn convert_etcd_snapshot(snapshot: &Path, file: &Path) -> anyhow::Result<()> {
+    let Backup { header, state } = checked(snapshot, read_dropping_users)?;
+    anyhow::ensure!(
+        service_of(&header)? == ServiceKind::Kv,
+        "--drop-users is for a snapshot of etcd, and this is a backup of a {} group",
+        header.service
+    );
+    let state = Box::new(move |to: &mut dyn Write| std::io::copy(&mut state.open(), to).map(drop));
+    let written = TakenBackup::new(&header, state).and_then(|taken| taken.write(&mut File::create(file)?));
+    written.with_context(|| format!("writing {}", file.display()))?;
+    note(format_args!(
+        "etcd's users and roles are dropped: a store without tokens is open to every client"
+    ));
+    Ok(())
+}
+
+/// Verifies the content of a TFTP group's files, which members look for beside the backup.
+pub async fn verify_contents_beside(backup: &Backup, file: &Path) -> anyhow::Result<()> {
+    for (hash, content) in contents(backup)? {
+        let stored = file.with_file_name(CONTENT).join(hash.to_string());
+        verify_file(hash, &stored).await.with_context(|| {
+            format!(
+                "the backup's file {} must be beside it, in {}",
+                content.path,
+                stored.display()
+            )
+        })?;
+    }
+    Ok(())
+}

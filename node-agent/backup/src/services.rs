@@ -1,0 +1,59 @@
+//! Everything in this crate that decodes a service's state, and so depends on that service's cargo feature.
+
+use std::collections::BTreeMap;
+
+use operator_api::ServiceKind;
+use replication::{Backup, State};
+
+use super::contents::{Content, ContentDigest};
+#[cfg(feature = "kv")]
+pub(super) use super::etcd::read as read_etcd_snapshot;
+
+/// Decodes the state as a member would. A valid checksum does not prove that this version can read it.
+pub fn verify_state(service: ServiceKind, backup: &Backup) -> anyhow::Result<()> {
+    match service {
+        #[cfg(feature = "tftp")]
+        ServiceKind::Tftp => decode::<tftp::state::TftpState>(backup).map(drop),
+        #[cfg(feature = "kv")]
+        ServiceKind::Kv => decode::<kv::state::KvState>(backup).map(drop),
+        #[cfg(feature = "adc")]
+        ServiceKind::Adc => decode::<adc::state::AdcState>(backup).map(drop),
+        #[cfg(not(all(feature = "tftp", feature = "kv", feature = "adc")))]
+        other => anyhow::bail!(other.missing_feature()),
+    }
+}
+
+fn decode<S: State>(backup: &Backup) -> anyhow::Result<S> {
+    Ok(S::read(&mut *backup.state.open())?)
+}
+
+/// The content that the files of a TFTP backup refer to.
+#[cfg(feature = "tftp")]
+pub(super) fn tftp_contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest, Content>> {
+    let state: tftp::state::TftpState = decode(backup)?;
+    let all = state.files().map(|(path, version)| {
+        let content = Content {
+            bytes: version.size,
+            path: path.to_string(),
+        };
+        (ContentDigest(version.content.0), content)
+    });
+    Ok(all.collect())
+}
+
+#[cfg(not(feature = "tftp"))]
+pub(super) fn tftp_contents(_: &Backup) -> anyhow::Result<BTreeMap<ContentDigest, Content>> {
+    anyhow::bail!(ServiceKind::Tftp.missing_feature())
+}
+
+#[cfg(not(feature = "kv"))]
+pub(super) fn read_etcd_snapshot(
+    _: &std::path::Path,
+    _: u64,
+    _: super::restore::EtcdUsers,
+) -> anyhow::Result<Backup> {
+    anyhow::bail!(
+        "it was not written by `quorate-agent backup`, and cannot be read as an etcd snapshot: {}",
+        ServiceKind::Kv.missing_feature()
+    )
+}

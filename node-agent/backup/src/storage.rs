@@ -1,0 +1,146 @@
+//! Where the files of an archive are stored. Nothing here knows what they hold.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, anyhow};
+use futures::StreamExt;
+use operator_api::config::ArchiveConfig;
+use tokio_util::io::ReaderStream;
+
+use super::bucket::Bucket;
+use super::chunks::Pieces;
+use super::disk;
+
+/// A directory or a bucket. Names are relative to it, with `/` between folders.
+#[derive(Debug)]
+pub(super) struct Storage {
+    /// As the user named it, for messages.
+    pub(super) place: String,
+    kind: Kind,
+}
+
+#[derive(Debug)]
+enum Kind {
+    Directory(PathBuf),
+    Bucket(Box<Bucket>),
+}
+
+impl Storage {
+    /// Sends no request, and creates no directory.
+    pub(super) fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
+        let place = config.place.clone();
+        // Messages and reports show the place, so it must hold no secret.
+        if has_credentials(&place) {
+            return Err(anyhow!(
+                "the archive's URL holds credentials: write s3://BUCKET/PREFIX, and pass them with --s3-credentials"
+            ));
+        }
+        let kind = match place.strip_prefix("s3://") {
+            Some(bucket) => Bucket::open(bucket, config).map(|bucket| Kind::Bucket(Box::new(bucket))),
+            None if place.is_empty() || place.contains("://") => {
+                Err(anyhow!("name a directory, or a bucket as s3://BUCKET/PREFIX"))
+            }
+            None => Ok(Kind::Directory(PathBuf::from(&place))),
+        };
+        let kind = kind.with_context(|| format!("the archive {place}"))?;
+        Ok(Self { place, kind })
+    }
+
+    /// The names in a folder, in no order. The empty name is the top folder.
+    pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        let listed = match &self.kind {
+            Kind::Bucket(bucket) => bucket.list(folder).await,
+            Kind::Directory(dir) => disk::list(&dir.join(folder)).map_err(Into::into),
+        };
+        listed.with_context(|| format!("listing the archive {}", self.place))
+    }
+
+    pub(super) async fn read(&self, name: &str) -> anyhow::Result<Pieces> {
+        let pieces = match &self.kind {
+            Kind::Bucket(bucket) => bucket.get(name).await,
+            Kind::Directory(dir) => tokio::fs::File::open(dir.join(name))
+                .await
+                .map(file_pieces)
+                .map_err(Into::into),
+        };
+        pieces.with_context(|| self.reading(name))
+    }
+
+    /// The context of an error while `name` is read.
+    pub(super) fn reading(&self, name: &str) -> String {
+        format!("reading {name} of the archive {}", self.place)
+    }
+
+    /// Writes or replaces a file. It appears when it is complete.
+    pub(super) async fn write(&self, name: &str, pieces: Pieces) -> anyhow::Result<()> {
+        let written = match &self.kind {
+            Kind::Bucket(bucket) => bucket.put(name, pieces).await,
+            Kind::Directory(dir) => disk::write_file(&dir.join(name), pieces)
+                .await
+                .map_err(Into::into),
+        };
+        written.with_context(|| format!("writing {name} into the archive {}", self.place))
+    }
+
+    /// A file that does not exist counts as removed.
+    pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
+        let removed = match &self.kind {
+            Kind::Bucket(bucket) => bucket.remove(name).await,
+            Kind::Directory(dir) => disk::remove_file(&dir.join(name)).map_err(Into::into),
+        };
+        removed.with_context(|| format!("removing {name} from the archive {}", self.place))
+    }
+
+    /// Removes what killed writers left in a folder of a directory, of the files whose names `is_ours` accepts.
+    pub(super) fn remove_partials(&self, folder: &str, is_ours: impl Fn(&str) -> bool) {
+        if let Kind::Directory(dir) = &self.kind {
+            disk::remove_partials(&dir.join(folder), is_ours);
+        }
+    }
+}
+
+/// The bytes of a file.
+pub(super) fn file_pieces(file: tokio::fs::File) -> Pieces {
+    ReaderStream::with_capacity(file, READ_BYTES).boxed()
+}
+
+/// The folder for what is neither a backup nor content.
+pub(super) const META: &str = "meta";
+
+/// How much of a file is read at once.
+const READ_BYTES: usize = 256 << 10;
+
+/// Whether a place is a URL with `USER:PASSWORD@` or `USER@`. A secret key may hold slashes, and a prefix an `@`.
+fn has_credentials(place: &str) -> bool {
+    let userinfo = place.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
+    userinfo.is_some_and(|(before, _)| {
+        before
+            .split_once('/')
+            .is_none_or(|(first, _)| first.contains(':'))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_in_the_place_are_refused_and_not_shown() {
+        for place in [
+            "s3://key:secret@bucket/kv",
+            "s3://key:a/secret@bucket",
+            "https://secret@host/kv",
+        ] {
+            let config = ArchiveConfig {
+                place: place.to_owned(),
+                ..ArchiveConfig::default()
+            };
+            let error = format!("{:#}", Storage::open(&config).err().unwrap());
+            assert!(
+                error.contains("holds credentials") && !error.contains("secret"),
+                "{error}"
+            );
+        }
+        assert!(!has_credentials("s3://bucket/site@1") && !has_credentials("/backups/a:b@c"));
+    }
+}

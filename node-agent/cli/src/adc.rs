@@ -1,0 +1,254 @@
+//! `quorate-agent adc`: who is on a hub, and orders as operators give them. All of it is recorded in the
+//! hub's audit.
+
+use std::io::{BufRead as _, Write as _};
+
+use adc::date::utc;
+use adc::session::bot::parse_duration;
+use admin_client::leader::Leader;
+use anyhow::{Context, anyhow};
+use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubOrder, HubUser};
+use operator_api::config::ServiceKind;
+
+use crate::table;
+use crate::target::Target;
+
+/// What `quorate-agent adc` takes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Clone, clap::Subcommand)]
+enum Command {
+    /// List the users.
+    Users,
+    /// List the bans.
+    Bans,
+    /// List what operators did.
+    Audit,
+    /// Disconnect a user, who may come back.
+    Kick {
+        /// The user's nick.
+        nick: String,
+        /// The reason that the user is told.
+        #[arg(default_value = "no reason was given")]
+        reason: String,
+    },
+    /// Ban a nick, a client, an address or a network.
+    Ban {
+        /// A nick, `cid:CID`, an address, or a network such as 10.0.0.0/8. With a nick, the client that has
+        /// it now is banned, too.
+        target: String,
+        /// The reason that the banned are told.
+        #[arg(default_value = "no reason was given")]
+        reason: String,
+        /// How long the ban lasts: 90s, 30m, 2h, 7d, 1w. By default it lasts until it is lifted.
+        #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
+        seconds: Option<u64>,
+    },
+    /// Lift a ban, and all others of the same nick.
+    Unban {
+        /// The number of the ban, as `adc bans` lists it.
+        id: u64,
+    },
+    /// Silence a nick in the main chat.
+    Mute {
+        /// The nick.
+        nick: String,
+        /// How long the mute lasts: 90s, 30m, 2h, 7d, 1w. By default it lasts until it is lifted.
+        #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
+        seconds: Option<u64>,
+    },
+    /// Let a nick speak again.
+    Unmute {
+        /// The nick.
+        nick: String,
+    },
+    /// Send a user to another hub.
+    Redirect {
+        /// The user's nick.
+        nick: String,
+        /// The address of the other hub, such as `adc://host:port`. Several, separated by commas, leave the
+        /// choice to the user.
+        address: String,
+        /// The reason that the user is told.
+        #[arg(default_value = "you are expected elsewhere")]
+        reason: String,
+        /// Tell the user's client that the hub has moved for good, so that it may forget this address.
+        #[arg(long)]
+        permanent: bool,
+    },
+    /// Set the topic, or clear it.
+    Topic {
+        /// The new topic; without it the topic is cleared.
+        topic: Option<String>,
+    },
+    /// List, register and remove registered users.
+    Account {
+        #[command(subcommand)]
+        command: Account,
+    },
+}
+
+#[derive(Debug, Clone, clap::Subcommand)]
+enum Account {
+    /// List the registered users.
+    Ls,
+    /// Register a nick, or change its class and password.
+    ///
+    /// The password is read from standard input, so that no list of processes shows it.
+    Put {
+        /// The nick.
+        nick: String,
+        /// The user's rights.
+        #[arg(value_parser = ["registered", "operator", "owner"])]
+        class: String,
+    },
+    /// Remove a registered user.
+    Rm {
+        /// The user's nick.
+        nick: String,
+    },
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    let ms = parse_duration(text).ok_or("a time is a number with s, m, h, d or w: 30m")?;
+    Ok(ms / 1000)
+}
+
+/// Carries the command out on the leader.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let leader = args.target.leader(ServiceKind::Adc)?;
+    let text = match args.command {
+        Command::Users => render_users(&list(&leader, "users").await?),
+        Command::Bans => render_bans(&list(&leader, "bans").await?),
+        Command::Audit => render_audit(&list(&leader, "audit").await?),
+        Command::Account { command: Account::Ls } => render_accounts(&list(&leader, "accounts").await?),
+        command => {
+            let order = order(command)?;
+            let done = leader
+                .ask(|client, _| {
+                    let order = order.clone();
+                    async move { client.hub_order(&order).await }
+                })
+                .await?;
+            format!("{}\n", base::printable(&done.done))
+        }
+    };
+    std::io::stdout().write_all(text.as_bytes())?;
+    Ok(())
+}
+
+async fn list<T: serde::de::DeserializeOwned>(leader: &Leader, what: &'static str) -> anyhow::Result<Vec<T>> {
+    leader
+        .ask(|client, _| async move { client.hub_list(what).await })
+        .await
+}
+
+fn order(command: Command) -> anyhow::Result<HubOrder> {
+    Ok(match command {
+        Command::Kick { nick, reason } => HubOrder::Kick { nick, reason },
+        Command::Ban {
+            target,
+            reason,
+            seconds,
+        } => HubOrder::Ban {
+            target,
+            seconds,
+            reason,
+        },
+        Command::Unban { id } => HubOrder::Unban { id },
+        Command::Mute { nick, seconds } => HubOrder::Mute { nick, seconds },
+        Command::Unmute { nick } => HubOrder::Unmute { nick },
+        Command::Redirect {
+            nick,
+            address,
+            reason,
+            permanent,
+        } => HubOrder::Redirect {
+            nick,
+            address,
+            reason,
+            permanent,
+        },
+        Command::Topic { topic } => HubOrder::Topic { topic },
+        Command::Account {
+            command: Account::Put { nick, class },
+        } => HubOrder::PutAccount {
+            nick,
+            class,
+            password: read_password()?,
+        },
+        Command::Account {
+            command: Account::Rm { nick },
+        } => HubOrder::RemoveAccount { nick },
+        Command::Users | Command::Bans | Command::Audit | Command::Account { .. } => {
+            return Err(anyhow!("this command is no order"));
+        }
+    })
+}
+
+fn read_password() -> anyhow::Result<String> {
+    let mut line = String::new();
+    std::io::stdin()
+        .lock()
+        .read_line(&mut line)
+        .context("reading the password from standard input")?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+fn render_users(users: &[HubUser]) -> String {
+    let rows: Vec<_> = users
+        .iter()
+        .map(|user| {
+            let member = user.member.map_or("away".to_owned(), |member| member.to_string());
+            let addresses = [Some(user.address.as_str()), user.second_address.as_deref()];
+            [
+                user.sid.clone(),
+                user.nick.clone(),
+                user.class.clone(),
+                addresses.into_iter().flatten().collect::<Vec<_>>().join(","),
+                member,
+                user.cid.clone(),
+            ]
+        })
+        .collect();
+    table::render(["SID", "NICK", "CLASS", "ADDRESS", "MEMBER", "CID"], &rows)
+}
+
+fn render_bans(bans: &[HubBan]) -> String {
+    let rows: Vec<_> = bans
+        .iter()
+        .map(|ban| {
+            let until = ban.until_unix_seconds;
+            [
+                ban.id.to_string(),
+                ban.target.clone(),
+                until.map_or("for ever".to_owned(), utc),
+                ban.by.clone(),
+                ban.reason.clone(),
+            ]
+        })
+        .collect();
+    table::render(["ID", "TARGET", "UNTIL", "BY", "REASON"], &rows)
+}
+
+fn render_accounts(accounts: &[HubAccount]) -> String {
+    let rows: Vec<_> = accounts
+        .iter()
+        .map(|account| [account.nick.clone(), account.class.clone()])
+        .collect();
+    table::render(["NICK", "CLASS"], &rows)
+}
+
+fn render_audit(audit: &[HubAudit]) -> String {
+    let rows: Vec<_> = audit
+        .iter()
+        .map(|entry| [utc(entry.unix_seconds), entry.by.clone(), entry.what.clone()])
+        .collect();
+    table::render(["TIME", "BY", "WHAT"], &rows)
+}

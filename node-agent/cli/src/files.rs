@@ -1,0 +1,394 @@
+//! `quorate-agent files`: puts files into a group, and takes them out.
+//!
+//! Requests go to the leader and are repeated while there is none. Repeating is safe: a put replaces the file
+//! as a whole, a get goes on where it stopped as long as the file is still the same.
+
+mod export;
+pub mod import;
+
+use std::fs;
+use std::io::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
+use anyhow::{Context, ensure};
+use base::atomic::{FileMode, Fsync, StagedFile};
+use base::printable;
+use futures::StreamExt;
+use operator_api::admin::{FileInfo, NameExplained};
+use operator_api::config::ServiceKind;
+use tokio_util::io::ReaderStream;
+
+use crate::table;
+use crate::target::Target;
+
+/// What `quorate-agent files` takes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Clone, clap::Subcommand)]
+enum Command {
+    /// Store a file.
+    Put {
+        /// The file to read.
+        file: PathBuf,
+        /// The name that clients ask for; by default the file's own.
+        name: Option<String>,
+    },
+    /// Read a file.
+    Get {
+        /// The file's name in the group.
+        name: String,
+        /// The file to write; by default standard output.
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
+    /// List all files.
+    Ls {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Write the group's files below a directory, or into an archive.
+    Export {
+        /// The directory, which is made if it is not there, or an archive whose name ends with `.tar`.
+        #[arg(value_name = "DIR|FILE.tar")]
+        target: PathBuf,
+        /// How the names of the files begin; by default all.
+        #[arg(long, default_value = "")]
+        prefix: String,
+    },
+    /// Say which file a client gets for a name, and which rules lead there.
+    Explain {
+        /// The name as the client writes it.
+        name: String,
+        /// The client's address.
+        #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
+        from: IpAddr,
+    },
+    /// Remove a file.
+    Rm {
+        /// The file's name in the group.
+        name: String,
+    },
+    /// Store every file below a directory, under its path from there.
+    Import {
+        /// The directory.
+        #[arg(value_name = "DIR")]
+        root: PathBuf,
+    },
+}
+
+/// Carries the command out on the leader.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let leader = args.target.leader(ServiceKind::Tftp)?;
+    let mut out = std::io::stdout();
+    match args.command {
+        Command::Put { file, name } => {
+            let name = name.map_or_else(|| own_name(&file), Ok)?;
+            let info = put(&leader, &file, &name, None).await?;
+            writeln!(
+                out,
+                "{} ({} bytes, version {})",
+                info.path, info.size, info.version
+            )?;
+        }
+        Command::Get {
+            name,
+            output: Some(file),
+        } => get_into_file(&leader, &name, &file).await?,
+        Command::Get { name, output: None } => get(&leader, &name, Box::new(out)).await?,
+        Command::Ls { json } => out.write_all(list(&leader, json).await?.as_bytes())?,
+        Command::Export { target, prefix } => {
+            let exported = export::export(&leader, &target, &prefix).await?;
+            writeln!(out, "{} files, {} bytes", exported.files, exported.bytes)?;
+        }
+        Command::Explain { name, from } => {
+            let explained = leader.ask(|client, _| {
+                let name = name.clone();
+                async move { client.explain(&name, from).await }
+            });
+            let NameExplained { steps, file } = explained.await?;
+            for step in steps {
+                writeln!(out, "{}", printable(&step))?;
+            }
+            match file {
+                Some(file) => writeln!(out, "{from} gets {}", printable(&file))?,
+                None => anyhow::bail!("{from} gets no file"),
+            }
+        }
+        Command::Rm { name } => remove(&leader, &name, None).await?,
+        Command::Import { root } => {
+            let imported = import::import(&leader, &root, None).await?;
+            for left_out in &imported.left_out {
+                writeln!(std::io::stderr(), "left out: {left_out}")?;
+            }
+            let files = imported.stored + imported.same;
+            writeln!(
+                out,
+                "{files} files, {} bytes, {} unchanged",
+                imported.bytes, imported.same
+            )?;
+            ensure!(
+                imported.failed == 0,
+                "{} files or directories could not be read or stored; the rest is stored",
+                imported.failed
+            );
+        }
+    }
+    Ok(())
+}
+
+/// What `files ls` prints.
+async fn list(leader: &Leader, json: bool) -> anyhow::Result<String> {
+    let (files, is_filtered) = leader
+        .ask(|client, _| async move { client.files().await })
+        .await?;
+    if is_filtered {
+        writeln!(std::io::stderr(), "quorate-agent: {FILTERED}")?;
+    }
+    Ok(if json {
+        format!("{}\n", serde_json::to_string(&files)?)
+    } else {
+        render(&files)
+    })
+}
+
+/// Stores one file under a name, by hand or for a source.
+pub async fn put(
+    leader: &Leader,
+    file: &Path,
+    name: &str,
+    source: Option<&'static str>,
+) -> anyhow::Result<FileInfo> {
+    let reading = || format!("reading {}", file.display());
+    let metadata = fs::metadata(file).with_context(reading)?;
+    ensure!(
+        metadata.is_file(),
+        "{} is no regular file; `files import` takes directories",
+        file.display()
+    );
+    let outcome = leader.ask(|client, _| async move {
+        let invalid = |error: std::io::Error| ClientError::Invalid(format!("{}: {error}", reading()));
+        let opened = tokio::fs::File::open(file).await.map_err(invalid)?;
+        let length = opened.metadata().await.map_err(invalid)?.len();
+        let bytes = ReaderStream::with_capacity(opened, PIECE_BYTES);
+        client.put_file(name, source, length, bytes).await
+    });
+    outcome
+        .await
+        .with_context(|| format!("storing {} as {name}", file.display()))
+}
+
+/// Removes a file, by hand or for a source. For a source it is no error when the file is not there, or when
+/// somebody else put it.
+pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -> anyhow::Result<()> {
+    leader
+        .ask(|client, attempt| async move {
+            match client.remove_file(name, source).await {
+                // An earlier attempt may have removed the file although its answer was lost.
+                Err(error) if error.is_not_found() && (attempt > 0 || source.is_some()) => Ok(()),
+                outcome => outcome,
+            }
+        })
+        .await
+        .with_context(|| format!("removing {name}"))
+}
+
+/// Downloads the file `name` to the path `file`.
+pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Result<()> {
+    let writing = || format!("writing {}", file.display());
+    // Devices and pipes are written directly, because they cannot be replaced. A regular file gets its name
+    // only when it is whole.
+    if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
+        let device = fs::OpenOptions::new()
+            .write(true)
+            .open(file)
+            .with_context(writing)?;
+        return get(leader, name, Box::new(device)).await;
+    }
+    let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
+    let (staged, out) = StagedFile::create(temporary, FileMode::Default).with_context(writing)?;
+    get(leader, name, Box::new(out)).await?;
+    staged.commit(file, Fsync::No).with_context(writing)
+}
+
+/// A file that is being received.
+struct Arriving {
+    out: Box<dyn Write + Send>,
+    /// Bytes written so far, over all attempts.
+    written: u64,
+    /// The `ETag` of the content that these bytes belong to.
+    tag: Option<String>,
+}
+
+/// Writes a file to `out`. After a broken connection it goes on where it stopped.
+async fn get(leader: &Leader, name: &str, out: Box<dyn Write + Send>) -> anyhow::Result<()> {
+    let arriving = Arc::new(Mutex::new(Arriving {
+        out,
+        written: 0,
+        tag: None,
+    }));
+    let outcome = leader.ask(|client, _| {
+        let arriving = Arc::clone(&arriving);
+        async move { receive(&client, name, &arriving).await }
+    });
+    outcome.await.with_context(|| format!("reading {name}"))
+}
+
+async fn receive(client: &AdminClient, name: &str, arriving: &Mutex<Arriving>) -> Result<(), ClientError> {
+    let response = client.get_file(name).await?;
+    let tag = response
+        .headers()
+        .get(hyper::header::ETAG)
+        .and_then(|tag| tag.to_str().ok())
+        .map(str::to_owned);
+    let mut skip = arriving
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .resume(tag)?;
+    let address = client.address();
+    let mut pieces = response.pieces();
+    while let Some(piece) = pieces.next().await {
+        let mut piece = piece.map_err(|source| ClientError::Unreachable {
+            address: address.to_owned(),
+            source,
+        })?;
+        let known = skip.min(u64::try_from(piece.len()).unwrap_or(u64::MAX));
+        skip -= known;
+        let piece = piece.split_off(usize::try_from(known).unwrap_or(piece.len()));
+        arriving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .write(&piece)?;
+    }
+    arriving
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .out
+        .flush()
+        .map_err(cannot_write)
+}
+
+impl Arriving {
+    /// How many bytes of an answer with this tag are written already.
+    fn resume(&mut self, tag: Option<String>) -> Result<u64, ClientError> {
+        if self.written > 0 && (self.tag.is_none() || self.tag != tag) {
+            return Err(ClientError::Invalid(
+                "the file changed while it was read: read it again".to_owned(),
+            ));
+        }
+        self.tag = tag;
+        Ok(self.written)
+    }
+
+    fn write(&mut self, piece: &[u8]) -> Result<(), ClientError> {
+        self.out.write_all(piece).map_err(cannot_write)?;
+        self.written += u64::try_from(piece.len()).unwrap_or(u64::MAX);
+        Ok(())
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+fn cannot_write(error: std::io::Error) -> ClientError {
+    ClientError::Invalid(format!("the output cannot be written: {error}"))
+}
+
+fn own_name(file: &Path) -> anyhow::Result<String> {
+    let name = file.file_name().and_then(|name| name.to_str());
+    name.map(str::to_owned).with_context(|| {
+        format!(
+            "{} has no name that can be used: give one as NAME",
+            file.display()
+        )
+    })
+}
+
+fn render(files: &[FileInfo]) -> String {
+    let row = |file: &FileInfo| {
+        let digest: String = file.sha256.chars().take(DIGEST_CHARS).collect();
+        [
+            file.path.clone(),
+            file.size.to_string(),
+            file.version.to_string(),
+            digest,
+        ]
+    };
+    if files.iter().all(|file| file.source.is_none()) {
+        let rows: Vec<_> = files.iter().map(row).collect();
+        return table::render(["NAME", "BYTES", "VERSION", "SHA256"], &rows);
+    }
+    let rows: Vec<_> = files
+        .iter()
+        .map(|file| {
+            let [path, size, version, digest] = row(file);
+            [
+                path,
+                size,
+                version,
+                digest,
+                file.source.clone().unwrap_or_default(),
+            ]
+        })
+        .collect();
+    table::render(["NAME", "BYTES", "VERSION", "SHA256", "SOURCE"], &rows)
+}
+
+/// Explains a list of files that may be incomplete.
+const FILTERED: &str = "access rules may hide files from you: name the group's token with --token-file";
+
+/// Bytes that are read from a file at once.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Characters of a digest that the table shows. The JSON has all of them.
+const DIGEST_CHARS: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn without_a_leader_the_command_gives_up_and_says_so() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        drop(listener);
+        let leader = Leader::new(vec![address.clone()], None, Duration::ZERO).unwrap();
+        let error = remove(&leader, "a", None).await.unwrap_err();
+        let text = format!("{error:#}");
+        assert!(
+            text.contains("no leader served the request within 0 s") && text.contains(&address),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn changed_file_is_not_mixed_with_the_former_one() {
+        let mut arriving = Arriving {
+            out: Box::new(Vec::new()),
+            written: 0,
+            tag: None,
+        };
+        assert_eq!(arriving.resume(Some("\"1\"".to_owned())).unwrap(), 0);
+        arriving.write(b"abc").unwrap();
+        assert_eq!(arriving.resume(Some("\"1\"".to_owned())).unwrap(), 3);
+        assert!(
+            arriving
+                .resume(Some("\"2\"".to_owned()))
+                .unwrap_err()
+                .to_string()
+                .contains("changed")
+        );
+    }
+}

@@ -1,0 +1,403 @@
+//! The description of a local group: how `quorate-agent status`, `files` and `members` find the processes
+//! that `quorate-agent local` started.
+//!
+//! `local` keeps `group.json` in its directory. A pointer file among the user's run-time files names that
+//! directory, so that the commands need no arguments. Both files are written under another name and then
+//! renamed, so that a reader never sees half of one.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::io::Read;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use base::atomic::Fsync;
+use base::small_file;
+use operator_api::ServiceKind;
+use rustix::fs::OFlags;
+use rustix::process::{Pid, test_kill_process};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// What `<dir>/group.json` holds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupDescription {
+    /// Every member of every service that runs here, in the order in which they are shown.
+    pub members: Vec<MemberAddress>,
+    /// The file with the token that changing requests carry; a relative path starts at the group's directory.
+    pub token_file: PathBuf,
+    /// Who wrote the file that this was read from; nobody if it was made here.
+    #[serde(skip)]
+    pub writer: Option<u32>,
+}
+
+/// One member of a local group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberAddress {
+    /// The service that the member runs.
+    pub service: ServiceKind,
+    /// Unique in the directory.
+    pub name: String,
+    /// `host:port` of its admin port.
+    pub admin_address: String,
+    /// `host:port` where clients reach the leader of its group.
+    pub client_address: String,
+}
+
+/// What a pointer file holds: the directory of a local group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Pointer {
+    dir: PathBuf,
+}
+
+/// The name of the description inside the group's directory.
+const DESCRIPTION_FILE: &str = "group.json";
+
+/// Where members on machines of their own keep their data, a directory for each service (Filesystem Hierarchy Standard 3.0
+/// §5.8).
+pub const MACHINE_DIR: &str = "/var/lib/quorate";
+
+/// Limit for all of these files. They have a few kilobytes, so a larger file is not ours.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+impl GroupDescription {
+    /// Reads `<dir>/group.json`.
+    pub fn read(dir: &Path) -> anyhow::Result<Self> {
+        let path = dir.join(DESCRIPTION_FILE);
+        ensure!(
+            path.exists(),
+            "{} is missing: no local group was started there; start one with `quorate-agent local --dir {}`",
+            path.display(),
+            dir.display()
+        );
+        let (mut description, writer): (Self, _) = read_json(&path)?;
+        description.writer = Some(writer);
+        if description.token_file.is_relative() {
+            description.token_file = dir.join(&description.token_file);
+        }
+        Ok(description)
+    }
+
+    /// Writes `<dir>/group.json`.
+    pub fn write(&self, dir: &Path) -> anyhow::Result<()> {
+        write_json(&dir.join(DESCRIPTION_FILE), self)
+    }
+
+    /// Reads the group's token from its file.
+    ///
+    /// The administrator's commands also read descriptions that the service's user wrote. That user must not make them send
+    /// a secret file of somebody else to the addresses beside it.
+    pub fn token(&self) -> anyhow::Result<String> {
+        let path = &self.token_file;
+        let (bytes, owner) = read_owned(path)?;
+        let reader = rustix::process::geteuid().as_raw();
+        if let Some(writer) = self.writer.filter(|writer| *writer != reader) {
+            ensure!(
+                owner == writer,
+                "{} is not of the user who runs the group: name it with --token-file if it is the right one",
+                path.display()
+            );
+        }
+        Ok(base::parse_token(path, bytes)?)
+    }
+}
+
+/// The directory to use: the given one, else that of the group that was started last.
+pub fn resolve_dir(dir: Option<&Path>) -> anyhow::Result<PathBuf> {
+    match dir {
+        Some(dir) => Ok(dir.to_owned()),
+        None => known()
+            .into_iter()
+            .next()
+            .context("no local group is running; start one with `quorate-agent local`, or name its directory with --dir DIR"),
+    }
+}
+
+/// Finds the group that runs `service`, and its directory. Without `dir` these are looked for among the
+/// announced groups, in the order of [`announced`].
+pub fn find(dir: Option<&Path>, service: ServiceKind) -> anyhow::Result<(PathBuf, GroupDescription)> {
+    let first = resolve_dir(dir)?;
+    let dirs = if dir.is_some() {
+        vec![first.clone()]
+    } else {
+        known()
+    };
+    find_among(dirs, service)?.with_context(|| {
+        format!(
+            "the local group in {} runs no {service} service; name the directory of one that does with --dir DIR",
+            first.display()
+        )
+    })
+}
+
+fn find_among(
+    dirs: Vec<PathBuf>,
+    service: ServiceKind,
+) -> anyhow::Result<Option<(PathBuf, GroupDescription)>> {
+    let is_only = dirs.len() == 1;
+    for dir in dirs {
+        match GroupDescription::read(&dir) {
+            Ok(group) if group.members.iter().any(|member| member.service == service) => {
+                return Ok(Some((dir, group)));
+            }
+            Err(error) if is_only => return Err(error),
+            // Another group may have the service.
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
+/// The directories that have a group: first those of announced groups that run, then those of members on machines of
+/// their own, then those of announced groups that were killed.
+fn known() -> Vec<PathBuf> {
+    known_in(&pointer_dir(), Path::new(MACHINE_DIR))
+}
+
+/// The directories of this machine's members, one for each service.
+pub fn machine_dirs() -> Vec<PathBuf> {
+    let dirs = known().into_iter();
+    dirs.filter(|dir| dir.starts_with(MACHINE_DIR)).collect()
+}
+
+fn known_in(pointers: &Path, machine: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(machine).into_iter().flatten().flatten();
+    let mut members: Vec<_> = entries.map(|entry| entry.path()).collect();
+    members.sort();
+    let (running, killed): (Vec<_>, Vec<_>) = announced(pointers)
+        .into_iter()
+        .partition(|(is_running, _)| *is_running);
+    let dir_of = |(_, dir)| dir;
+    let dirs = running.into_iter().map(dir_of).chain(members);
+    // The directory of a group that was killed may be gone, while its pointer file is still there.
+    dirs.chain(killed.into_iter().map(dir_of))
+        .filter(|dir| dir.join(DESCRIPTION_FILE).exists())
+        .collect()
+}
+
+/// Tells the user's other commands that a local group runs in `dir`, for as long as this process lives.
+pub fn announce(dir: &Path) -> anyhow::Result<()> {
+    announce_in(&pointer_dir(), dir)
+}
+
+/// Removes the pointer file that [`announce`] wrote.
+pub fn withdraw() {
+    // A pointer file that stays behind does no harm: commands that follow it end with a clear error.
+    fs::remove_file(pointer(&pointer_dir(), std::process::id())).ok();
+}
+
+/// `${XDG_RUNTIME_DIR}`, or the system's temporary directory.
+fn pointer_dir() -> PathBuf {
+    // The session decides where a user's run-time files belong, and not our configuration. An empty or
+    // relative value does not count (XDG Base Directory Specification, "Environment variables").
+    std::env::var_os("XDG_RUNTIME_DIR")
+        .filter(|value: &OsString| Path::new(value).is_absolute() && Path::new(value).is_dir())
+        .map_or_else(std::env::temp_dir, PathBuf::from)
+}
+
+/// The pointer file of the `local` with this process id.
+fn pointer(base: &Path, process: u32) -> PathBuf {
+    let user = rustix::process::getuid().as_raw();
+    base.join(format!("quorate-local-{user}-{process}.json"))
+}
+
+/// The process id in the name of a pointer file.
+fn process_of(name: &OsStr) -> Option<u32> {
+    let user = rustix::process::getuid().as_raw();
+    let rest = name.to_str()?.strip_prefix(&format!("quorate-local-{user}-"))?;
+    rest.strip_suffix(".json")?.parse().ok()
+}
+
+fn is_alive(process: u32) -> bool {
+    let pid = i32::try_from(process).ok().and_then(Pid::from_raw);
+    pid.is_some_and(|pid| test_kill_process(pid).is_ok())
+}
+
+/// Whether the `local` of an announced group still runs, and the group's directory: first those that run, and of these the
+/// newest first.
+fn announced(base: &Path) -> Vec<(bool, PathBuf)> {
+    let entries = fs::read_dir(base).into_iter().flatten().flatten();
+    let mut found: Vec<_> = entries
+        .filter_map(|entry| {
+            let process = process_of(&entry.file_name())?;
+            let metadata = entry.metadata().ok()?;
+            // Everybody can write to the temporary directory. A pointer file of another user could make us
+            // send our token to that user.
+            let is_ours = metadata.is_file()
+                && metadata.uid() == rustix::process::getuid().as_raw()
+                && metadata.mode() & 0o022 == 0;
+            let (pointer, _): (Pointer, _) = is_ours.then(|| read_json(&entry.path()).ok()).flatten()?;
+            Some((is_alive(process), metadata.modified().ok()?, pointer.dir))
+        })
+        .collect();
+    found.sort_by(|one, other| other.cmp(one));
+    found
+        .into_iter()
+        .map(|(is_running, _, dir)| (is_running, dir))
+        .collect()
+}
+
+fn announce_in(base: &Path, dir: &Path) -> anyhow::Result<()> {
+    // A `local` that was killed could not remove its pointer file.
+    for entry in fs::read_dir(base).into_iter().flatten().flatten() {
+        if process_of(&entry.file_name()).is_some_and(|process| !is_alive(process)) {
+            fs::remove_file(entry.path()).ok();
+        }
+    }
+    let dir = std::path::absolute(dir).with_context(|| format!("finding the directory {}", dir.display()))?;
+    write_json(&pointer(base, std::process::id()), &Pointer { dir })
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<(T, u32)> {
+    let (bytes, owner) = read_owned(path)?;
+    let value = serde_json::from_slice(&bytes).with_context(|| format!("reading {}", path.display()))?;
+    Ok((value, owner))
+}
+
+/// Reads a file that another user may have put there, and says who owns it.
+fn read_owned(path: &Path) -> anyhow::Result<(Vec<u8>, u32)> {
+    let reading = || format!("reading {}", path.display());
+    // Without this flag a named pipe would hold the reader up.
+    let flags = OFlags::NONBLOCK.bits().cast_signed();
+    let mut options = fs::OpenOptions::new();
+    let file = options.read(true).custom_flags(flags).open(path);
+    let file = file.with_context(reading)?;
+    let metadata = file.metadata().with_context(reading)?;
+    ensure!(
+        metadata.is_file() && metadata.len() <= FILE_BYTES_MAX,
+        "{} has {} bytes: it is not what a member writes there",
+        path.display(),
+        metadata.len()
+    );
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .with_context(reading)?;
+    Ok((bytes, metadata.uid()))
+}
+
+fn write_json<T: Serialize>(path: &Path, value: &T) -> anyhow::Result<()> {
+    let writing = || format!("writing {}", path.display());
+    let mut bytes = serde_json::to_vec_pretty(value).with_context(writing)?;
+    bytes.push(b'\n');
+    small_file::replace(path, &bytes, Fsync::No).with_context(writing)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn description() -> GroupDescription {
+        GroupDescription {
+            members: vec![MemberAddress {
+                service: ServiceKind::Tftp,
+                name: "tftp-0".to_owned(),
+                admin_address: "127.0.0.1:9401".to_owned(),
+                client_address: "127.0.0.1:6969".to_owned(),
+            }],
+            token_file: PathBuf::from("token"),
+            writer: None,
+        }
+    }
+
+    #[test]
+    fn description_is_read_back_with_the_token_file_in_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        description().write(dir.path()).unwrap();
+        let read = GroupDescription::read(dir.path()).unwrap();
+        assert_eq!(read.members, description().members);
+        assert_eq!(read.token_file, dir.path().join("token"));
+        fs::write(dir.path().join("token"), "  abc\n").unwrap();
+        assert_eq!(read.token().unwrap(), "abc");
+    }
+
+    #[test]
+    fn description_of_another_user_leads_to_no_file_but_his() {
+        let dir = tempfile::tempdir().unwrap();
+        description().write(dir.path()).unwrap();
+        fs::write(dir.path().join("token"), "abc").unwrap();
+        let mut read = GroupDescription::read(dir.path()).unwrap();
+        assert_eq!(read.token().unwrap(), "abc");
+        read.writer = read.writer.map(|own| own + 1);
+        let error = read.token().unwrap_err().to_string();
+        assert!(error.contains("--token-file"), "{error}");
+    }
+
+    #[test]
+    fn directory_without_a_group_says_how_to_start_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = GroupDescription::read(dir.path()).unwrap_err();
+        assert!(error.to_string().contains("quorate-agent local --dir"), "{error}");
+    }
+
+    fn describe(dir: &Path, service: ServiceKind) {
+        let mut group = description();
+        group.members[0].service = service;
+        group.write(dir).unwrap();
+    }
+
+    #[test]
+    fn running_group_that_has_the_service_is_found() {
+        let base = tempfile::tempdir().unwrap();
+        let (tftp, kv) = (base.path().join("tftp"), base.path().join("kv"));
+        for (dir, service, process) in [
+            (&tftp, ServiceKind::Tftp, std::process::id()),
+            // A `local` that does not run: Linux gives no process such a high id (`PID_MAX_LIMIT`).
+            (&kv, ServiceKind::Kv, 1 << 30),
+        ] {
+            fs::create_dir(dir).unwrap();
+            describe(dir, service);
+            write_json(&pointer(base.path(), process), &Pointer { dir: dir.clone() }).unwrap();
+        }
+        let found = |service| {
+            find_among(known_in(base.path(), Path::new("/gone")), service)
+                .unwrap()
+                .map(|(dir, _)| dir)
+        };
+        assert_eq!(found(ServiceKind::Tftp), Some(tftp));
+        assert_eq!(found(ServiceKind::Kv), Some(kv));
+        assert_eq!(found(ServiceKind::Adc), None);
+    }
+
+    #[test]
+    fn killed_groups_do_not_stand_before_members_that_run_here() {
+        let base = tempfile::tempdir().unwrap();
+        let (killed, machine) = (base.path().join("killed"), base.path().join("machine"));
+        let member = machine.join("tftp");
+        for dir in [&killed, &member] {
+            fs::create_dir_all(dir).unwrap();
+            describe(dir, ServiceKind::Tftp);
+        }
+        // Linux gives no process such high ids (`PID_MAX_LIMIT`).
+        for (process, dir) in [(1 << 30, killed.clone()), (1 << 29, "/gone".into())] {
+            write_json(&pointer(base.path(), process), &Pointer { dir }).unwrap();
+        }
+        assert_eq!(known_in(base.path(), &machine), [member, killed]);
+    }
+
+    #[test]
+    fn announcement_of_a_dead_process_goes_with_the_next_one() {
+        let base = tempfile::tempdir().unwrap();
+        // Linux gives no process such a high id (`PID_MAX_LIMIT`).
+        let dead = pointer(base.path(), 1 << 30);
+        write_json(&dead, &Pointer { dir: "/gone".into() }).unwrap();
+        assert_eq!(announced(base.path()), [(false, "/gone".into())]);
+        announce_in(base.path(), base.path()).unwrap();
+        assert!(!dead.exists());
+        assert_eq!(announced(base.path()), [(true, base.path().to_owned())]);
+    }
+
+    #[test]
+    fn pointer_that_others_may_write_is_not_followed() {
+        let base = tempfile::tempdir().unwrap();
+        announce_in(base.path(), base.path()).unwrap();
+        let pointer = pointer(base.path(), std::process::id());
+        fs::set_permissions(&pointer, fs::Permissions::from_mode(0o666)).unwrap();
+        assert!(announced(base.path()).is_empty());
+    }
+}

@@ -1,0 +1,517 @@
+//! `quorate-agent kv`: the key-value store from the command line, for people and scripts.
+
+mod command;
+mod descendants;
+mod locks;
+mod streams;
+
+use std::io::{IsTerminal as _, Read as _, Write as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use admin_client::AdminClient;
+use anyhow::{Context, ensure};
+use base::printable;
+use futures::future::join_all;
+use kv_client::{Answer, Client, Options, Terms};
+use operator_api::MemberStatus;
+use operator_api::admin::Role;
+use operator_api::config::ServiceKind;
+
+use crate::group;
+use crate::table::last_column;
+use command::{Command, Hold, Holding, Lease};
+use locks::Waiting;
+
+/// What `quorate-agent kv` takes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The directory of a local group; by default that of the newest one with a key-value store.
+    #[arg(long, value_name = "DIR", global = true)]
+    dir: Option<PathBuf>,
+    /// A member's address for clients, instead of a local group; several may be given.
+    #[arg(long = "endpoint", value_name = "URL", conflicts_with = "dir", global = true)]
+    endpoints: Vec<String>,
+    /// The file with the token of the store.
+    #[arg(long, value_name = "FILE", global = true)]
+    token_file: Option<PathBuf>,
+    /// Certificates to trust, PEM; by default those of the system.
+    #[arg(long, value_name = "FILE", global = true)]
+    ca_file: Option<PathBuf>,
+    /// The name that the members' certificates carry, where it is not the endpoint's host.
+    #[arg(long, value_name = "NAME", global = true)]
+    server_name: Option<String>,
+    /// The certificate that this client shows, PEM, for a store that asks for one.
+    #[arg(
+        long,
+        alias = "cert",
+        value_name = "FILE",
+        requires = "key_file",
+        global = true
+    )]
+    cert_file: Option<PathBuf>,
+    /// The private key of that certificate, PEM.
+    #[arg(
+        long,
+        alias = "key",
+        value_name = "FILE",
+        requires = "cert_file",
+        global = true
+    )]
+    key_file: Option<PathBuf>,
+    /// Accept one member's answer: without a quorum it reads what it knows, and remembers writes until a
+    /// quorum stores them.
+    #[arg(long, global = true)]
+    local: bool,
+    /// Wait for an answer without a time limit.
+    #[arg(long, global = true)]
+    blocking: bool,
+    /// Milliseconds until the request times out, and never takes place; by default 1000. A write with --local
+    /// is remembered instead, by default after 50.
+    #[arg(long, value_name = "MS", conflicts_with = "blocking", global = true)]
+    timeout_ms: Option<u32>,
+    /// Print the whole answer as JSON.
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// Nothing was changed, or nothing is there.
+const EXIT_NOT_VALID: u8 = 1;
+/// The request timed out, and never takes place.
+const EXIT_TIMEOUT: u8 = 3;
+/// Nobody knows yet whether the request takes place.
+const EXIT_UNKNOWN: u8 = 4;
+/// The request was refused, or no member was reached.
+const EXIT_FAILED: u8 = 5;
+
+/// Carries the command out.
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    match carry_out(args).await {
+        Ok(code) => Ok(code),
+        Err(error) => {
+            writeln!(std::io::stderr(), "quorate-agent: {error:#}")?;
+            Ok(ExitCode::from(EXIT_FAILED))
+        }
+    }
+}
+
+async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
+    let options = options(&args).await?;
+    let client = match (&args.cert_file, &args.key_file) {
+        (Some(cert_file), Some(key_file)) => Client::with_certificate(options, cert_file, key_file)?,
+        _ => Client::new(options)?,
+    };
+    let terms = args.terms();
+    let answer = match &args.command {
+        Command::Get { key } => client.get(key, terms).await,
+        Command::Set { key, value, lifetime } => {
+            let value = given(value.as_deref())?;
+            client.set_for(key, value, (*lifetime).into(), terms).await
+        }
+        Command::Range {
+            prefix, after, limit, ..
+        } => client.range(prefix, after.as_deref(), *limit, terms).await,
+        Command::Txn { transaction } => {
+            let json = String::from_utf8(given(transaction.as_deref())?);
+            let json = json.context("the transaction is no UTF-8")?;
+            client.transact(&json, terms).await
+        }
+        Command::Extract { server, whole_lines } => {
+            client.extract(server, stdin()?, *whole_lines, terms).await
+        }
+        Command::Lease { command } => lease(&client, command, terms).await,
+        Command::Swap {
+            key,
+            old,
+            new,
+            lifetime,
+        } => {
+            let new = given(Some(new))?;
+            client.swap_for(key, old, new, (*lifetime).into(), terms).await
+        }
+        Command::Delete { key, recurse: false } => client.delete(key, terms).await,
+        Command::Delete { key, recurse: true } => delete_all(&client, key, terms).await,
+        Command::Outcome { ticket } => client.outcome(*ticket, terms).await,
+        Command::Cancel { ticket } => client.cancel(*ticket, terms).await,
+        Command::Append { journal, value } => client.append(journal, given(value.as_deref())?, terms).await,
+        Command::Entries { journal, from, limit } => client.entries(journal, *from, *limit, terms).await,
+        Command::Publish { address, message } => client.publish(address, given(message.as_deref())?).await,
+        Command::Send { address, message } => client.send(address, given(message.as_deref())?, terms).await,
+        Command::Reply { token, reply } => client.reply(token, given(reply.as_deref())?).await,
+        Command::Watch {
+            prefix,
+            exact,
+            from,
+            count,
+        } => {
+            let watch = client.watch(prefix, *exact, *from).await?;
+            return streams::changes(watch, *count, args.json).await;
+        }
+        Command::Subscribe { address, count } => {
+            let subscription = client.subscribe(address).await?;
+            return streams::messages(subscription, *count, args.json).await;
+        }
+        Command::Hold(command) => return hold(&client, command, &args).await,
+        Command::Outbox => {
+            let outbox = client.outbox().await?;
+            writeln!(std::io::stdout(), "{outbox}")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
+    let answer = answer?;
+    if let Some(rest) = rest(&answer).filter(|_| !args.json) {
+        writeln!(std::io::stderr(), "quorate-agent: {rest}")?;
+    }
+    report(&answer, Shows::of(&args.command), args.json)
+}
+
+/// How to go on after an answer that stopped at its limit; none if it did not.
+fn rest(answer: &Answer) -> Option<String> {
+    if !answer.more {
+        return None;
+    }
+    if let Some(entry) = answer.entries.last() {
+        let next = entry.index + 1;
+        return Some(format!("there are more entries: go on with `--from {next}`"));
+    }
+    let last = answer.items.last()?.key.as_ref()?;
+    if answer.lease.is_some() {
+        return Some("the lease has more keys than these".to_owned());
+    }
+    Some(format!(
+        "there are more keys: go on with `--after` and the last one, {last:?}"
+    ))
+}
+
+/// Removes all keys that begin with a prefix, as many at a time as the store takes.
+async fn delete_all(client: &Client, prefix: &str, terms: Terms) -> Result<Answer, kv_client::Error> {
+    let mut deleted = 0;
+    loop {
+        let answer = client.delete_range(prefix, terms).await;
+        deleted += answer
+            .as_ref()
+            .ok()
+            .and_then(|answer| answer.deleted)
+            .unwrap_or_default();
+        match answer {
+            Ok(answer) if answer.more => {}
+            Ok(mut answer) if answer.deleted.is_some() => {
+                (answer.valid, answer.deleted) = (deleted > 0, Some(deleted));
+                return Ok(answer);
+            }
+            // The last request failed or timed out, so that keys may be left.
+            stopped => {
+                if deleted > 0 {
+                    writeln!(
+                        std::io::stderr(),
+                        "quorate-agent: {deleted} keys were removed before"
+                    )
+                    .ok();
+                }
+                return stopped;
+            }
+        }
+    }
+}
+
+async fn lease(client: &Client, command: &Lease, terms: Terms) -> Result<Answer, kv_client::Error> {
+    match command {
+        Lease::Grant { seconds } => {
+            client
+                .grant_lease(Duration::from_secs((*seconds).into()), terms)
+                .await
+        }
+        Lease::Show { id } => client.lease(*id, terms).await,
+        Lease::Keepalive { id } => client.keep_alive(*id, terms).await,
+        Lease::Revoke { id } => client.revoke_lease(*id, terms).await,
+    }
+}
+
+async fn hold(client: &Client, command: &Hold, args: &Args) -> anyhow::Result<ExitCode> {
+    match command {
+        Hold::Lock {
+            name,
+            holding,
+            command,
+        } => locks::lock(client, name, command, args.waiting(*holding)?).await,
+        Hold::Elect {
+            name,
+            value: Some(value),
+            holding,
+            ..
+        } => locks::elect(client, name, value, args.waiting(*holding)?).await,
+        Hold::Elect {
+            name, value: None, ..
+        } => locks::listen(client, name, args.json).await,
+    }
+}
+
+/// Which part of an answer is printed, unless `--json` asks for all of it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shows {
+    /// The value, and a line break for people at a terminal.
+    Line,
+    /// The value as it was stored.
+    Bytes,
+    /// Keys without values.
+    Keys,
+    /// Everything but a single value: numbers, journal entries, and rows with keys.
+    Rest,
+}
+
+impl Shows {
+    fn of(command: &Command) -> Self {
+        match command {
+            Command::Get { .. } | Command::Swap { .. } | Command::Send { .. }
+                if std::io::stdout().is_terminal() =>
+            {
+                Self::Line
+            }
+            Command::Get { .. } | Command::Swap { .. } | Command::Send { .. } | Command::Extract { .. } => {
+                Self::Bytes
+            }
+            Command::Range { keys_only: true, .. } => Self::Keys,
+            _ => Self::Rest,
+        }
+    }
+}
+
+/// Prints an answer. Returns the exit status.
+fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode> {
+    let mut out = std::io::stdout();
+    if json {
+        writeln!(out, "{}", serde_json::to_string(answer)?)?;
+    } else if let Some(outcome) = answer.outcome {
+        let outcome = serde_json::to_value(outcome)?;
+        writeln!(out, "{}", outcome.as_str().unwrap_or_default())?;
+    } else if !answer.timeout && !answer.unknown {
+        out.write_all(&printed(answer, shows))?;
+    }
+    let code = code(answer);
+    if !json {
+        match (code, answer.ticket) {
+            (EXIT_TIMEOUT, _) => writeln!(
+                std::io::stderr(),
+                "quorate-agent: timed out; it did not take place, and never will"
+            )?,
+            (EXIT_UNKNOWN, Some(ticket)) => writeln!(
+                std::io::stderr(),
+                "quorate-agent: nobody knows yet what became of it; `quorate-agent kv outcome {ticket}` tells, and \
+                 `kv cancel {ticket}` settles it"
+            )?,
+            _ => {}
+        }
+    }
+    Ok(ExitCode::from(code))
+}
+
+/// The part of an answer that is printed without `--json`.
+fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
+    let mut text = Vec::new();
+    match shows {
+        Shows::Bytes => return answer.bytes(),
+        Shows::Line => {
+            text = answer.bytes();
+            if answer.valid || !text.is_empty() {
+                text.push(b'\n');
+            }
+            return text;
+        }
+        Shows::Keys | Shows::Rest => {}
+    }
+    // An answer has one of these at most.
+    let numbers = [answer.lease, answer.deleted, answer.delivered, answer.index];
+    let number = numbers.into_iter().flatten().next();
+    if let Some(number) = number.filter(|_| answer.entries.is_empty()) {
+        text.extend(format!("{number}\n").bytes());
+    }
+    for entry in &answer.entries {
+        text.extend(format!("{}\t", entry.index).bytes());
+        text.extend(last_column(&entry.bytes()));
+        text.push(b'\n');
+    }
+    for row in answer.items.iter().chain(&answer.results) {
+        if let Some(key) = &row.key {
+            text.extend(printable(key).bytes());
+        }
+        if shows != Shows::Keys {
+            if row.key.is_some() {
+                text.push(b'\t');
+            }
+            text.extend(last_column(&row.bytes()));
+        }
+        text.push(b'\n');
+    }
+    text
+}
+
+fn code(answer: &Answer) -> u8 {
+    match answer {
+        Answer { unknown: true, .. } => EXIT_UNKNOWN,
+        // This includes a write that a member only remembers, because there is no quorum.
+        Answer { valid: true, .. } => 0,
+        Answer {
+            timeout: true,
+            outcome: None,
+            ..
+        } => EXIT_TIMEOUT,
+        Answer { outcome: Some(_), .. } => 0,
+        _ => EXIT_NOT_VALID,
+    }
+}
+
+/// A value from the command line; from standard input where there is none, or `-`.
+fn given(value: Option<&str>) -> anyhow::Result<Vec<u8>> {
+    match value {
+        None | Some("-") => stdin(),
+        Some(value) => Ok(value.as_bytes().to_vec()),
+    }
+}
+
+fn stdin() -> anyhow::Result<Vec<u8>> {
+    let mut value = Vec::new();
+    let reading = std::io::stdin()
+        .lock()
+        .take(VALUE_BYTES_MAX + 1)
+        .read_to_end(&mut value);
+    reading.context("reading the value from standard input")?;
+    ensure!(
+        value.len() as u64 <= VALUE_BYTES_MAX,
+        "the value has more than {VALUE_BYTES_MAX} bytes, which is more than any store takes"
+    );
+    Ok(value)
+}
+
+impl Args {
+    fn terms(&self) -> Terms {
+        let mut terms = Terms::default();
+        if self.local {
+            terms = terms.local();
+        }
+        if self.blocking {
+            terms = terms.blocking();
+        }
+        if let Some(ms) = self.timeout_ms {
+            terms = terms.within(Duration::from_millis(ms.into()));
+        }
+        terms
+    }
+
+    /// How to wait for a lock. `--timeout-ms` counts for the whole time, not for a single request.
+    fn waiting(&self, holding: Holding) -> anyhow::Result<Waiting> {
+        ensure!(!self.local, "only a quorum can give a lock: leave --local out");
+        let terms = if self.blocking {
+            Terms::DEFAULT.blocking()
+        } else {
+            Terms::DEFAULT
+        };
+        Ok(Waiting {
+            ttl: Duration::from_secs(holding.ttl.into()),
+            patience: self.timeout_ms.map(|ms| Duration::from_millis(ms.into())),
+            terms,
+        })
+    }
+}
+
+async fn options(args: &Args) -> anyhow::Result<Options> {
+    Ok(Options {
+        endpoints: if args.endpoints.is_empty() {
+            local_endpoints(args).await?
+        } else {
+            args.endpoints.clone()
+        },
+        token: args.token_file.as_deref().map(base::read_token).transpose()?,
+        ca_file: args.ca_file.clone(),
+        server_name: args.server_name.clone(),
+    })
+}
+
+/// The members' own addresses, the leader's first: it answers without asking another one.
+async fn local_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
+    let (dir, description) = group::find(args.dir.as_deref(), ServiceKind::Kv)?;
+    let members = description.members.into_iter();
+    let members: Vec<_> = members
+        .filter(|member| member.service == ServiceKind::Kv)
+        .collect();
+    let client = AdminClient::new("", None);
+    let asked = members.iter().map(|member| {
+        let client = client.at(&member.admin_address);
+        async move { client.status().await.ok() }
+    });
+    let mut answered: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    answered.sort_by_key(|status| status.role != Role::Leader);
+    let endpoints: Vec<_> = answered.iter().filter_map(own_address).collect();
+    ensure!(
+        !endpoints.is_empty(),
+        "no member of the group in {} answers; see `quorate-agent status`",
+        dir.display()
+    );
+    Ok(endpoints)
+}
+
+fn own_address(status: &MemberStatus) -> Option<String> {
+    let detail = status.detail.as_ref()?;
+    let address = detail.service_detail.get("memberAddress")?.as_str()?;
+    Some(format!("http://{address}"))
+}
+
+/// The largest value that is read from standard input. No store takes more.
+const VALUE_BYTES_MAX: u64 = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_status_tells_scripts_what_came_of_it() {
+        let read = |json: &str| code(&serde_json::from_str(json).unwrap());
+        assert_eq!(read(r#"{"valid":true,"timeout":false}"#), 0);
+        assert_eq!(read(r#"{"valid":true,"timeout":true,"remembered":true}"#), 0);
+        assert_eq!(
+            read(r#"{"valid":false,"timeout":false,"value":"x"}"#),
+            EXIT_NOT_VALID
+        );
+        assert_eq!(read(r#"{"valid":false,"timeout":true}"#), EXIT_TIMEOUT);
+        assert_eq!(
+            read(r#"{"valid":false,"timeout":false,"unknown":true,"ticket":"1.2"}"#),
+            EXIT_UNKNOWN
+        );
+        assert_eq!(read(r#"{"valid":false,"timeout":true,"outcome":"cancelled"}"#), 0);
+    }
+
+    #[test]
+    fn lists_that_stop_at_their_limit_say_how_to_go_on() {
+        let rest = |json: &str| rest(&serde_json::from_str(json).unwrap()).unwrap_or_default();
+        let keys = r#"{"valid":true,"timeout":false,"value":"","items":[{"key":"a","value":""}]}"#;
+        assert_eq!(rest(keys), "");
+        let cut = keys.replace("]}", r#"],"more":true}"#);
+        assert_eq!(
+            rest(&cut),
+            "there are more keys: go on with `--after` and the last one, \"a\""
+        );
+        let entries =
+            r#"{"valid":true,"timeout":false,"more":true,"entries":[{"index":7,"unixMs":1,"value":""}]}"#;
+        assert_eq!(rest(entries), "there are more entries: go on with `--from 8`");
+    }
+
+    #[test]
+    fn values_are_printed_as_stored_and_as_lines_to_people() {
+        let print = |json: &str, shows| printed(&serde_json::from_str(json).unwrap(), shows);
+        let bytes = r#"{"valid":true,"timeout":false,"value":"/w==","encoding":"base64"}"#;
+        assert_eq!(print(bytes, Shows::Bytes), [0xff]);
+        assert_eq!(print(bytes, Shows::Line), [0xff, b'\n']);
+        let absent = r#"{"valid":false,"timeout":false,"value":""}"#;
+        assert_eq!(print(absent, Shows::Line), b"");
+        let range =
+            r#"{"valid":true,"timeout":false,"items":[{"key":"a","value":"1"},{"key":"b","value":""}]}"#;
+        assert_eq!(print(range, Shows::Rest), b"a\t1\nb\t\n");
+        assert_eq!(print(range, Shows::Keys), b"a\nb\n");
+        let odd = r#"{"valid":true,"timeout":false,"items":[{"key":"a\tb\n","value":"ü\t\u001b[2J\n"}]}"#;
+        assert_eq!(print(odd, Shows::Rest), "a\\tb\\n\tü\t\\u{1b}[2J\\n\n".as_bytes());
+        let removed = r#"{"valid":true,"timeout":false,"value":"","deleted":3}"#;
+        assert_eq!(print(removed, Shows::Rest), b"3\n");
+    }
+}

@@ -1,0 +1,19 @@
+//! The commands of `quorate-agent` that are clients of a running group. Each has a module with `Args` and `run`.
+//!
+//! [`group`] finds the groups on this machine. Requests go to the admin API, except those of `kv`, which uses the store's
+//! client API.
+
+#[cfg(feature = "adc")]
+pub mod adc;
+pub mod backup;
+#[cfg(feature = "tftp")]
+pub mod files;
+pub mod group;
+#[cfg(feature = "kv")]
+pub mod kv;
+pub mod members;
+pub mod recover;
+pub mod services;
+pub mod status;
+mod table;
+mod target;

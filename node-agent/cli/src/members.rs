@@ -1,0 +1,191 @@
+//! `quorate-agent members`: the membership of a group, seen and changed by hand.
+
+use std::fmt::Write as _;
+use std::io::Write;
+
+use admin_client::ClientError;
+use admin_client::leader::Leader;
+use anyhow::{Context, anyhow, bail, ensure};
+use operator_api::MemberStatus;
+use operator_api::admin::GroupMember;
+use operator_api::config::ServiceKind;
+use operator_api::membership::recovery::check_removal;
+
+use crate::target::Target;
+use crate::{services, table};
+
+/// What `quorate-agent members` takes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    /// The service of the group: `tftp`, `kv` or `adc`.
+    #[arg(long, value_name = "SERVICE", default_value = "tftp", value_parser = services::parse, global = true)]
+    service: ServiceKind,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Clone, clap::Subcommand)]
+enum Command {
+    /// List the members as the leader knows them.
+    Ls {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Hand leadership over, without any client noticing.
+    Transfer {
+        /// The node id of the new leader; without it the leader chooses a member that has caught up.
+        id: Option<u64>,
+    },
+    /// Remove a member for good. Its node id is never used again.
+    Remove {
+        /// The node id of the member, as `members ls` lists it.
+        id: u64,
+    },
+    /// Remove a member whose machine is gone, so that a new machine takes its place.
+    Replace {
+        /// The name of the member, as `members ls` lists it.
+        name: String,
+    },
+}
+
+/// Carries the command out on the leader.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let leader = args.target.leader(args.service)?;
+    let mut out = std::io::stdout();
+    match args.command {
+        Command::Ls { json } => {
+            let (status, members) = members(&leader).await?;
+            let text = if json {
+                format!("{}\n", serde_json::to_string(&members)?)
+            } else {
+                render(&status, &members)
+            };
+            out.write_all(text.as_bytes())?;
+        }
+        Command::Transfer { id } => {
+            let (before, _) = members(&leader).await?;
+            if id.is_some() && before.node_id == id {
+                writeln!(out, "{} leads already", before.name)?;
+                return Ok(());
+            }
+            leader
+                .ask(|client, attempt| {
+                    let former = before.admin_address.clone();
+                    async move {
+                        // When an attempt went unanswered and another member leads now, it was successful.
+                        // Asking that member too would move leadership once more.
+                        if id.is_none() && attempt > 0 && client.address() != former {
+                            return Ok(());
+                        }
+                        client.transfer(id).await
+                    }
+                })
+                .await?;
+            let (after, _) = members(&leader).await?;
+            writeln!(out, "{} leads now, in term {}", after.name, after.term)?;
+        }
+        Command::Remove { id } => {
+            let (status, members) = members(&leader).await?;
+            let Some(member) = members.iter().find(|member| member.node_id == id) else {
+                bail!("the group has no member with the node id {id}; `quorate-agent members ls` lists them");
+            };
+            remove(&leader, &status, member).await?;
+        }
+        Command::Replace { name } => replace(&leader, &name).await?,
+    }
+    Ok(())
+}
+
+/// Removes a member, unless the group of the leader with this `status` needs it for its quorum.
+async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) -> anyhow::Result<()> {
+    check_removal(status, member).map_err(|why| anyhow!(why))?;
+    let id = member.node_id;
+    leader
+        .ask(|client, _| async move { client.remove(id).await })
+        .await?;
+    writeln!(
+        std::io::stdout(),
+        "{} (node id {id}) is no member any more",
+        member.name
+    )?;
+    Ok(())
+}
+
+async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
+    let (status, members) = members(leader).await?;
+    let Some(member) = members.iter().find(|member| member.name == name) else {
+        bail!("the group has no member {name}; `quorate-agent members ls` lists them");
+    };
+    ensure!(
+        member.away.is_some(),
+        "{name} still answers its leader: stop its agent first, or it joins again"
+    );
+    remove(leader, &status, member).await?;
+    writeln!(
+        std::io::stdout(),
+        "Members left: {}. If the new machine does not run yet, start it with the same configuration: it joins by itself.",
+        members.len() - 1
+    )?;
+    Ok(())
+}
+
+/// The leader's own status, and its members.
+async fn members(leader: &Leader) -> anyhow::Result<(MemberStatus, Vec<GroupMember>)> {
+    let status = leader
+        .ask(|client, _| async move {
+            let status = client.status().await?;
+            if status.leads() {
+                return Ok(status);
+            }
+            // This member led a moment ago. The error makes `ask` look for the leader again.
+            Err(ClientError::NotLeader {
+                address: client.address().to_owned(),
+                leader: None,
+            })
+        })
+        .await?;
+    let members = status
+        .detail
+        .as_ref()
+        .context("the leader's status lists no members")?
+        .members
+        .clone();
+    Ok((status, members))
+}
+
+fn render(leader: &MemberStatus, members: &[GroupMember]) -> String {
+    let last = leader.detail.as_ref().map_or(0, |detail| detail.last_log_index);
+    let rows: Vec<_> = members
+        .iter()
+        .map(|member| {
+            let part = match (Some(member.node_id) == leader.node_id, member.voter) {
+                _ if member.away.is_some() => "down",
+                (true, _) => "leader",
+                (false, true) => "voter",
+                (false, false) => "learner",
+            };
+            let lag = member
+                .matched_index
+                .map(|matched| last.saturating_sub(matched).to_string());
+            [
+                member.node_id.to_string(),
+                member.name.clone(),
+                part.to_owned(),
+                lag.unwrap_or_else(|| "-".to_owned()),
+                member.peer_address.clone(),
+                member.admin_address.clone(),
+            ]
+        })
+        .collect();
+    let mut text = table::render(["ID", "NAME", "PART", "LAG", "PEERS", "ADMIN"], &rows);
+    for member in members {
+        if let Some(away) = &member.away {
+            let (name, seconds, reason) = (&member.name, away.seconds, &away.reason);
+            _ = writeln!(text, "{name} has not answered for {seconds} s: {reason}");
+        }
+    }
+    text
+}

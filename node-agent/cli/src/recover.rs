@@ -1,0 +1,128 @@
+//! `quorate-agent recover`: disaster recovery. A surviving member becomes a new group with its data.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::time::Duration;
+
+use admin_client::leader::Leader;
+use admin_client::{AdminClient, ClientError};
+use anyhow::{Context, anyhow, bail};
+use futures::future::{join_all, try_join_all};
+use operator_api::admin::Recover;
+use operator_api::membership::recovery;
+use operator_api::{MemberStatus, ServiceKind};
+use tokio::time::{Instant, sleep};
+
+use crate::services;
+use crate::target::Target;
+
+/// What `quorate-agent recover` takes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The service of the group: `tftp`, `kv` or `adc`.
+    #[arg(value_name = "SERVICE", value_parser = services::parse)]
+    service: ServiceKind,
+    /// The survivor that becomes the new group; by default the one with the newest log.
+    #[arg(long, value_name = "NAME")]
+    member: Option<String>,
+    /// Recover although members that do not answer may still have their data: they are switched off or gone for good.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Checks that the group has lost its quorum, recovers it, and waits until the new group has a leader.
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let answers = ask_all(&args.target.leader(args.service)?, args.service).await;
+    let quorum = recovery::quorum(answers.iter().map(|(_, status)| status));
+    let outage = quorum.recoverable(args.force).map_err(|why| anyhow!(why))?;
+    let client = |member: &MemberStatus| {
+        let found = answers.iter().find(|(_, status)| status == member);
+        &found.expect("every survivor has answered").0
+    };
+    let holdings = outage.survivors.iter().map(|survivor| async {
+        let holdings = client(survivor).holdings().await;
+        holdings.with_context(|| format!("asking {} what it holds", survivor.name))
+    });
+    let holdings = try_join_all(holdings).await?;
+    let survivor = outage.choose(&holdings, args.member.as_deref());
+    let survivor = survivor.map_err(|why| anyhow!(why))?;
+    let (client, name) = (client(survivor), &survivor.name);
+    let request = Recover {
+        group_id: outage.group_id.to_owned(),
+    };
+    match client.recover(&request).await {
+        // The member may have restarted before its response was sent.
+        Ok(()) | Err(ClientError::Unreachable { .. }) => {}
+        Err(error) => return Err(error).with_context(|| format!("asking {name} to recover")),
+    }
+    let group = recovered(client, survivor).await?;
+    let missing = recovery::missing_files_advice(&client.holdings().await?);
+    write!(
+        std::io::stdout(),
+        "{name} leads the new group {group}, with all that it held of the group {}.\n\
+         The other machines join it when their agents run; `quorate-agent status` shows them.\n{missing}",
+        outage.group_id
+    )?;
+    Ok(())
+}
+
+/// The statuses of the known members, and of all members that those know.
+async fn ask_all(group: &Leader, service: ServiceKind) -> Vec<(AdminClient, MemberStatus)> {
+    let ask = async |clients: Vec<AdminClient>| {
+        let asked = clients.into_iter().map(|client| async move {
+            let status = client.status().await.ok()?;
+            (status.service == service).then_some((client, status))
+        });
+        join_all(asked).await.into_iter().flatten().collect::<Vec<_>>()
+    };
+    let known = group.clients();
+    let mut answers = ask(known.clone()).await;
+    let details = answers.iter().filter_map(|(_, status)| status.detail.as_ref());
+    let further: BTreeSet<_> = details
+        .flat_map(|detail| &detail.members)
+        .filter(|member| !answers.iter().any(|(_, status)| status.name == member.name))
+        .map(|member| member.admin_address.as_str())
+        .filter(|address| !known.iter().any(|client| client.address() == *address))
+        .collect();
+    let further = further
+        .into_iter()
+        .map(|address| group.client_at(address))
+        .collect();
+    answers.extend(ask(further).await);
+    answers
+}
+
+/// Waits until the survivor leads a new group, and returns that group's UUID.
+async fn recovered(client: &AdminClient, survivor: &MemberStatus) -> anyhow::Result<String> {
+    let give_up = Instant::now() + RECOVERY_TIMEOUT;
+    while Instant::now() < give_up {
+        if let Ok(status) = client.status().await {
+            match recovery::outcome(survivor, &status) {
+                Some(Ok(group)) => return Ok(group.to_owned()),
+                Some(Err(alarm)) => bail!("{}: {alarm}", survivor.name),
+                None => {}
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    bail!(
+        "{} does not lead a new group after {} s: see its log. A recovery that has begun continues at its next start",
+        survivor.name,
+        RECOVERY_TIMEOUT.as_secs()
+    )
+}
+
+/// The survivor reads its state twice and writes it once: this is enough for the largest store on a slow disk.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn commands_know_the_alarm_of_a_failed_recovery() {
+        assert_eq!(super::recovery::RECOVERY_FAILED, replication::RECOVERY_FAILED);
+    }
+}

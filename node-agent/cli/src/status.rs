@@ -1,0 +1,479 @@
+//! `quorate-agent status`: what the members of a local group, or of this machine's groups, say of themselves.
+
+mod advice;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use admin_client::AdminClient;
+use futures::future::join_all;
+use operator_api::MemberStatus;
+use operator_api::admin::{ListedCache, Phi, Role};
+use serde::Serialize;
+
+use crate::group::{self, GroupDescription, MemberAddress};
+use crate::table;
+
+/// What `quorate-agent status` takes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Print one line of JSON.
+    #[arg(long)]
+    json: bool,
+    /// The directory of the group; by default that of the newest local group, or those of all of this machine's members.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+/// What `--json` prints.
+#[derive(Debug, Serialize)]
+struct Listing<'a> {
+    members: &'a [MemberStatus],
+}
+
+/// Asks every member and prints what they answer. The exit code is 1 when none does, and [`EXIT_NO_QUORUM`] when too few do.
+pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let dir = group::resolve_dir(args.dir.as_deref())?;
+    let is_machine = dir.starts_with(group::MACHINE_DIR);
+    let dirs = match args.dir {
+        None if is_machine => group::machine_dirs(),
+        _ => vec![dir.clone()],
+    };
+    let (mut members, mut caches, mut notes) = (Vec::new(), Vec::new(), String::new());
+    let mut lacks_quorum = false;
+    for dir in &dirs {
+        let group = ask(&GroupDescription::read(dir)?).await?;
+        let (rows, news) = self::caches(&group);
+        notes += &(alarms(&group) + &news + &advice::advice(&group) + &set_aside(dir));
+        let is_down = group.iter().all(|member| member.pid.is_none());
+        lacks_quorum |= is_down || advice::lacks_quorum(&group);
+        members.extend(group);
+        caches.extend(rows);
+    }
+    let is_running = members.iter().any(|member| member.pid.is_some());
+    let members = [members, caches].concat();
+    let text = if args.json {
+        let members = &without_details(members);
+        format!("{}\n", serde_json::to_string(&Listing { members })?)
+    } else {
+        render(&members) + &notes
+    };
+    std::io::stdout().write_all(text.as_bytes())?;
+    if is_running {
+        // A program that reads the JSON judges the group by itself.
+        let code = if lacks_quorum && !args.json {
+            EXIT_NO_QUORUM
+        } else {
+            0
+        };
+        return Ok(ExitCode::from(code));
+    }
+    let start = if is_machine {
+        "start its agents".to_owned()
+    } else {
+        format!("start it with `quorate-agent local --dir {}`", dir.display())
+    };
+    writeln!(
+        std::io::stderr(),
+        "quorate-agent: no member of the group in {} answers; {start}",
+        dir.display()
+    )?;
+    Ok(ExitCode::FAILURE)
+}
+
+/// The exit code when too few members of a group answer to elect a leader. 2 is for wrong arguments.
+const EXIT_NO_QUORUM: u8 = 3;
+
+/// A line if the member in `dir` keeps data of a group that disaster recovery has replaced.
+fn set_aside(dir: &Path) -> String {
+    let kept = dir.join(replication::SET_ASIDE_DIR);
+    if !kept.read_dir().is_ok_and(|mut groups| groups.next().is_some()) {
+        return String::new();
+    }
+    format!(
+        "{} holds this machine's data from before a disaster recovery, perhaps with writes that the group lacks\n",
+        kept.display()
+    )
+}
+
+/// A line for each member that needs help, and for each trouble between members.
+pub fn alarms<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String {
+    let mut lines = Vec::new();
+    let mut troubles = BTreeSet::new();
+    for member in members {
+        let Some(detail) = &member.detail else { continue };
+        let alarm = detail.alarm.iter();
+        lines.extend(alarm.map(|alarm| format!("{} needs help: {alarm}\n", member.name)));
+        // Most of them are seen by several members.
+        troubles.extend(
+            detail
+                .neighbours
+                .iter()
+                .flat_map(|neighbours| &neighbours.troubles),
+        );
+    }
+    lines.extend(troubles.iter().map(|trouble| format!("{trouble}\n")));
+    lines.concat()
+}
+
+/// A row for each cache that the members list, and a line for each that is behind or silent. What the member says counts that
+/// heard a cache last.
+fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
+    let mut listed: BTreeMap<&str, (&MemberStatus, &ListedCache)> = BTreeMap::new();
+    for member in members {
+        let neighbours = member.detail.iter().flat_map(|detail| &detail.neighbours);
+        for cache in neighbours.flat_map(|neighbours| &neighbours.caches) {
+            let known = listed.entry(&cache.name).or_insert((member, cache));
+            if cache.silent_ms < known.1.silent_ms {
+                *known = (member, cache);
+            }
+        }
+    }
+    // On a cache's own machine, it answers beside the members.
+    let has_answered = |name: &str| {
+        members
+            .iter()
+            .any(|row| row.role == Role::Cache && row.name == name)
+    };
+    let rows = listed.values().filter(|(_, cache)| !has_answered(&cache.name));
+    let rows = rows.map(|(member, cache)| MemberStatus {
+        role: Role::Cache,
+        ..down(&MemberAddress {
+            service: member.service,
+            name: cache.name.clone(),
+            admin_address: cache.admin_address.clone(),
+            client_address: cache.client_address.clone(),
+        })
+    });
+    let news = listed.values().filter_map(|(_, cache)| {
+        let ListedCache {
+            name, lacks_bytes, ..
+        } = cache;
+        match (cache.silent_ms / 1000, lacks_bytes) {
+            (seconds @ CACHE_SILENT_SECONDS.., _) => Some(format!(
+                "the cache {name} has not asked for {seconds} s: its line may be down\n"
+            )),
+            (_, 0) => None,
+            _ => Some(format!(
+                "the cache {name} has yet to fetch {} KiB\n",
+                lacks_bytes.div_ceil(1024)
+            )),
+        }
+    });
+    (rows.collect(), news.collect())
+}
+
+/// Caches ask every minute at least.
+const CACHE_SILENT_SECONDS: u64 = 60;
+
+fn without_details(mut members: Vec<MemberStatus>) -> Vec<MemberStatus> {
+    members.iter_mut().for_each(|member| member.detail = None);
+    members
+}
+
+/// Asks every member at once. Those that do not answer are listed without a process id.
+pub(crate) async fn ask(group: &GroupDescription) -> anyhow::Result<Vec<MemberStatus>> {
+    let client = AdminClient::new("", None);
+    let answers = join_all(group.members.iter().map(|member| {
+        let client = client.at(&member.admin_address);
+        async move { client.status().await.ok() }
+    }))
+    .await;
+    Ok(listing(&group.members, answers))
+}
+
+/// One row for every member of the description, in its order.
+fn listing(members: &[MemberAddress], answers: Vec<Option<MemberStatus>>) -> Vec<MemberStatus> {
+    // Another program may have taken the port of a member that is down.
+    let is_own = |member: &MemberAddress, status: &MemberStatus| {
+        status.name == member.name && status.service == member.service
+    };
+    let mut rows: Vec<MemberStatus> = members
+        .iter()
+        .zip(answers)
+        .map(|(member, answer)| match answer {
+            Some(status) if is_own(member, &status) => status,
+            _ => down(member),
+        })
+        .collect();
+    // The others know the node id of a member that is down.
+    let known: Vec<_> = rows
+        .iter()
+        .filter_map(|row| Some((row.service, row.term, row.detail.as_ref()?.members.clone())))
+        .collect();
+    for row in rows.iter_mut().filter(|row| row.pid.is_none()) {
+        let newest = known
+            .iter()
+            .filter(|(service, ..)| *service == row.service)
+            .max_by_key(|(_, term, _)| *term);
+        row.node_id = newest.and_then(|(.., members)| {
+            // A member that lost its disk comes back under a new id: the highest one is the present one.
+            members
+                .iter()
+                .filter(|member| member.name == row.name)
+                .map(|member| member.node_id)
+                .max()
+        });
+    }
+    rows
+}
+
+/// The row of a member that does not answer.
+fn down(member: &MemberAddress) -> MemberStatus {
+    MemberStatus {
+        service: member.service,
+        name: member.name.clone(),
+        node_id: None,
+        pid: None,
+        role: Role::default(),
+        term: 0,
+        commit_index: 0,
+        applied_index: 0,
+        client_address: member.client_address.clone(),
+        admin_address: member.admin_address.clone(),
+        detail: None,
+    }
+}
+
+/// How suspicious this member's silence is to the leader; none if nobody says that.
+fn suspicion(members: &[MemberStatus], member: &MemberStatus) -> Option<Phi> {
+    let others = members
+        .iter()
+        .filter(|other| other.service == member.service && other.name != member.name);
+    let leader = others
+        .filter(|other| other.leads())
+        .max_by_key(|other| other.term)?;
+    let neighbours = leader.detail.as_ref()?.neighbours.as_ref()?;
+    let mut seen = neighbours.members.iter();
+    seen.find(|seen| seen.name == member.name).map(|seen| seen.phi)
+}
+
+/// The table for people; also what `local` shows. It has the suspicions if `members` have their details.
+pub fn render(members: &[MemberStatus]) -> String {
+    let dash = || "-".to_owned();
+    let suspicions: BTreeMap<_, _> = members
+        .iter()
+        .filter_map(|member| Some((&member.name, suspicion(members, member)?)))
+        .collect();
+    let phi = |name| match suspicions.get(name) {
+        Some(phi) => phi.to_string(),
+        None if suspicions.is_empty() => String::new(),
+        None => dash(),
+    };
+    let rows: Vec<_> = members
+        .iter()
+        .map(|member| {
+            let is_cache = member.role == Role::Cache;
+            // The log of a cache is its own.
+            let alive = |text: String| {
+                if member.pid.is_some() && !is_cache {
+                    text
+                } else {
+                    dash()
+                }
+            };
+            [
+                member.service.to_string(),
+                member.name.clone(),
+                member.node_id.map_or_else(dash, |id| id.to_string()),
+                member.pid.map_or_else(dash, |pid| pid.to_string()),
+                if member.pid.is_some() || is_cache {
+                    member.role.to_string()
+                } else {
+                    "down".to_owned()
+                },
+                alive(member.term.to_string()),
+                alive(member.commit_index.to_string()),
+                alive(member.applied_index.to_string()),
+                member.client_address.clone(),
+                member.admin_address.clone(),
+                phi(&member.name),
+            ]
+        })
+        .collect();
+    table::render(
+        [
+            "SERVICE",
+            "NAME",
+            "ID",
+            "PID",
+            "ROLE",
+            "TERM",
+            "COMMIT",
+            "APPLIED",
+            "CLIENTS",
+            "ADMIN",
+            if suspicions.is_empty() { "" } else { "PHI" },
+        ],
+        &rows,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use operator_api::admin::{GroupMember, MemberDetail, Neighbour, Neighbours};
+    use operator_api::config::ServiceKind;
+
+    use super::*;
+
+    fn address(number: u16) -> MemberAddress {
+        MemberAddress {
+            service: ServiceKind::Tftp,
+            name: format!("tftp-{number}"),
+            admin_address: format!("127.0.0.1:{}", 9401 + number),
+            client_address: "127.0.0.1:6969".to_owned(),
+        }
+    }
+
+    fn rows() -> Vec<MemberStatus> {
+        let member = |node_id, number| GroupMember {
+            node_id,
+            name: format!("tftp-{number}"),
+            peer_address: String::new(),
+            admin_address: String::new(),
+            voter: true,
+            matched_index: None,
+            away: None,
+        };
+        let mut leader = down(&address(0));
+        (leader.node_id, leader.pid, leader.role) = (Some(2), Some(4711), Role::Leader);
+        (leader.term, leader.commit_index, leader.applied_index) = (3, 99, 99);
+        leader.detail = Some(MemberDetail {
+            version: String::new(),
+            group_id: None,
+            leader_id: Some(2),
+            serving: true,
+            leading: None,
+            ready: true,
+            first_log_index: 1,
+            last_log_index: 99,
+            snapshot_index: 0,
+            members: vec![member(2, 0), member(5, 1), member(9, 1)],
+            alarm: Some("UDP port 69 cannot be opened".to_owned()),
+            peer_certificates: None,
+            succession: None,
+            process: None,
+            neighbours: None,
+            service_detail: serde_json::Value::Null,
+        });
+        let mut stranger = leader.clone();
+        stranger.name = "other".to_owned();
+        listing(
+            &[address(0), address(1), address(2)],
+            vec![Some(leader), None, Some(stranger)],
+        )
+    }
+
+    #[test]
+    fn json_is_what_the_design_shows() {
+        let json = serde_json::to_string(&Listing {
+            members: &without_details(rows()),
+        })
+        .unwrap();
+        let first = r#"{"members":[{"service":"tftp","name":"tftp-0","nodeId":2,"pid":4711,"role":"leader","term":3,"commitIndex":99,"appliedIndex":99,"clientAddress":"127.0.0.1:6969","adminAddress":"127.0.0.1:9401"},"#;
+        assert!(json.starts_with(first), "{json}");
+        assert!(
+            json.contains(r#""name":"tftp-1","nodeId":9,"pid":null"#),
+            "{json}"
+        );
+    }
+
+    #[test]
+    fn caches_are_listed_as_the_last_asked_member_knows_them() {
+        let cache = |name: &str, lacks_bytes, silent_ms| ListedCache {
+            name: name.to_owned(),
+            admin_address: "10.0.0.4:9401".to_owned(),
+            client_address: "10.0.0.4:69".to_owned(),
+            lacks_bytes,
+            silent_ms,
+        };
+        let mut members = rows();
+        members[1].detail = members[0].detail.clone();
+        for (member, caches) in [
+            (0, vec![cache("edge-1", 9999, 50_000), cache("edge-2", 1, 70_000)]),
+            (1, vec![cache("edge-1", 1025, 0), cache("edge-3", 0, 0)]),
+        ] {
+            let neighbours = Neighbours {
+                caches,
+                ..Neighbours::default()
+            };
+            members[member].detail.as_mut().unwrap().neighbours = Some(neighbours);
+        }
+        let (rows, news) = caches(&members);
+        expect![[r#"
+            SERVICE  NAME    ID  PID  ROLE   TERM  COMMIT  APPLIED  CLIENTS      ADMIN
+            tftp     edge-1  -   -    cache  -     -       -        10.0.0.4:69  10.0.0.4:9401
+            tftp     edge-2  -   -    cache  -     -       -        10.0.0.4:69  10.0.0.4:9401
+            tftp     edge-3  -   -    cache  -     -       -        10.0.0.4:69  10.0.0.4:9401
+        "#]]
+        .assert_eq(&render(&rows));
+        expect![[r#"
+            the cache edge-1 has yet to fetch 2 KiB
+            the cache edge-2 has not asked for 70 s: its line may be down
+        "#]]
+        .assert_eq(&news);
+    }
+
+    #[test]
+    fn members_that_are_down_and_strangers_are_told_apart_from_members() {
+        expect![[r#"
+            SERVICE  NAME    ID  PID   ROLE    TERM  COMMIT  APPLIED  CLIENTS         ADMIN
+            tftp     tftp-0  2   4711  leader  3     99      99       127.0.0.1:6969  127.0.0.1:9401
+            tftp     tftp-1  9   -     down    -     -       -        127.0.0.1:6969  127.0.0.1:9402
+            tftp     tftp-2  -   -     down    -     -       -        127.0.0.1:6969  127.0.0.1:9403
+        "#]]
+        .assert_eq(&render(&rows()));
+        assert_eq!(
+            alarms(&rows()),
+            "tftp-0 needs help: UDP port 69 cannot be opened\n"
+        );
+    }
+
+    #[test]
+    fn quorum_at_risk_and_lost_quorum_name_their_commands() {
+        let mut members = rows();
+        let detail = members[0].detail.as_mut().unwrap();
+        detail.group_id = Some("g".to_owned());
+        detail.members[2].name = "tftp-2".to_owned();
+        detail.members[2].away = Some(operator_api::admin::Away {
+            seconds: 40,
+            reason: "no route to host".to_owned(),
+        });
+        assert!(!advice::lacks_quorum(&members));
+        expect![[r#"
+            tftp: the leader has not reached tftp-2 for 40 s: no route to host. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
+            tftp: 2 of 3 voters answer: one more failure or restart stops the group
+        "#]].assert_eq(&advice::advice(&members));
+        members[0].detail.as_mut().unwrap().serving = false;
+        assert!(advice::lacks_quorum(&members));
+        expect![[r#"
+            tftp: there is no quorum: 1 of 3 voters answer with their data. Bring back tftp-1, tftp-2. If that is impossible, keep the data of tftp-0 and run `quorate-agent recover tftp --force`
+        "#]].assert_eq(&advice::advice(&members));
+    }
+
+    #[test]
+    fn leader_says_how_suspicious_a_silence_is() {
+        let mut members = rows();
+        let seen = Neighbour {
+            name: "tftp-1".to_owned(),
+            address: "127.0.0.1:7402".to_owned(),
+            state: "suspected".to_owned(),
+            phi: Phi::new(9.126),
+            silent_ms: 1500,
+        };
+        members[0].detail.as_mut().unwrap().neighbours = Some(Neighbours {
+            members: vec![seen],
+            ..Neighbours::default()
+        });
+        expect![[r#"
+            SERVICE  NAME    ID  PID   ROLE    TERM  COMMIT  APPLIED  CLIENTS         ADMIN           PHI
+            tftp     tftp-0  2   4711  leader  3     99      99       127.0.0.1:6969  127.0.0.1:9401  -
+            tftp     tftp-1  9   -     down    -     -       -        127.0.0.1:6969  127.0.0.1:9402  9.13
+            tftp     tftp-2  -   -     down    -     -       -        127.0.0.1:6969  127.0.0.1:9403  -
+        "#]]
+        .assert_eq(&render(&members));
+    }
+}

@@ -1,0 +1,62 @@
+//! Plain tables for the terminal.
+
+use base::printable;
+
+/// Rows of cells as text: columns are as wide as their widest cell, two spaces apart.
+pub(crate) fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLUMNS]]) -> String {
+    let rows: Vec<_> = rows
+        .iter()
+        .map(|row| row.each_ref().map(|cell| printable(cell)))
+        .collect();
+    let mut widths = head.map(|cell| cell.chars().count());
+    for row in &rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    let mut text = String::new();
+    let mut push = |cells: [&str; COLUMNS]| {
+        let mut line = String::new();
+        for (cell, width) in cells.into_iter().zip(widths) {
+            line.push_str(cell);
+            line.push_str(&" ".repeat(width - cell.chars().count() + 2));
+        }
+        text.push_str(line.trim_end());
+        text.push('\n');
+    };
+    push(head);
+    for row in &rows {
+        push(row.each_ref().map(String::as_str));
+    }
+    text
+}
+
+/// A value as the last column of a row whose columns are separated by tabs. Its own tabs stay, and so do bytes that are not
+/// UTF-8, since programs read these rows too.
+#[cfg(feature = "kv")]
+pub(crate) fn last_column(value: &[u8]) -> Vec<u8> {
+    let mut shown = Vec::with_capacity(value.len());
+    for chunk in value.utf8_chunks() {
+        let parts: Vec<_> = chunk.valid().split('\t').map(printable).collect();
+        shown.extend(parts.join("\t").bytes());
+        shown.extend(chunk.invalid());
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_line_up_and_control_characters_are_shown() {
+        let rows = [
+            ["tftp-0".to_owned(), "1".to_owned()],
+            ["\u{202e}\n".to_owned(), "22".to_owned()],
+        ];
+        assert_eq!(
+            render(["NAME", "ID"], &rows),
+            "NAME        ID\ntftp-0      1\n\\u{202e}\\n  22\n"
+        );
+    }
+}

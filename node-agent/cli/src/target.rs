@@ -1,0 +1,51 @@
+//! Which group a command means: the local one, one in a directory, or the one of a given member.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use admin_client::leader::Leader;
+use operator_api::ServiceKind;
+
+use crate::group;
+
+/// The arguments that name a group.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Target {
+    /// The directory of a local group; by default that of the newest one with this service.
+    #[arg(long, value_name = "DIR", global = true)]
+    dir: Option<PathBuf>,
+    /// The admin address of any member, for a group that is not local.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "dir", global = true)]
+    admin: Option<String>,
+    /// The file with the group's token; by default that of the local group.
+    #[arg(long, value_name = "FILE", global = true)]
+    token_file: Option<PathBuf>,
+    /// Seconds to wait while the group has no leader.
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS, global = true)]
+    wait: u32,
+}
+
+impl Target {
+    /// The leader of the group that runs `service`.
+    pub(crate) fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
+        let wait = Duration::from_secs(self.wait.into());
+        let given = self.token_file.as_deref().map(base::read_token).transpose()?;
+        if let Some(admin) = &self.admin {
+            return Leader::new(vec![admin.clone()], given, wait);
+        }
+        let (_, description) = group::find(self.dir.as_deref(), service)?;
+        let token = match given {
+            Some(token) => token,
+            None => description.token()?,
+        };
+        let members = description
+            .members
+            .into_iter()
+            .filter(|member| member.service == service);
+        let members: Vec<String> = members.map(|member| member.admin_address).collect();
+        Leader::new(members, Some(token), wait)
+    }
+}
+
+/// How long to wait for a leader by default: many times the longest election.
+const WAIT_SECONDS: u32 = 10;

@@ -1,0 +1,21 @@
+//! `--tftp-root`: brings the files of a directory into the group when it starts.
+//!
+//! The directory is also a source in the members' configuration, which follows its changes from then on. Only files that
+//! came from it are changed. So a restart neither undoes an upload, nor serves files that were deleted from the directory.
+
+use std::path::PathBuf;
+
+use admin_client::leader::Leader;
+
+/// Synchronizes the files that came from `--tftp-root` with the directory `root`. Returns a summary for the user.
+#[cfg(feature = "tftp")]
+pub(crate) async fn import(leader: Leader, root: PathBuf) -> anyhow::Result<String> {
+    let source = Some(operator_api::config::LOCAL_ROOT);
+    let imported = cli::files::import::import(&leader, &root, source).await?;
+    Ok(imported.sentence(&root))
+}
+
+#[cfg(not(feature = "tftp"))]
+pub(crate) async fn import(_: Leader, _: PathBuf) -> anyhow::Result<String> {
+    anyhow::bail!(operator_api::ServiceKind::Tftp.missing_feature())
+}

@@ -1,0 +1,149 @@
+//! Tries a backup: a group of one member is founded from it on this machine, beside all others, and removed.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use admin_client::AdminClient;
+use anyhow::{Context, ensure};
+use base::read_token;
+use operator_api::admin::Initialize;
+use operator_api::config::{AgentConfig, Durability, Endpoint, LogFormat, ServiceKind, Timing};
+use serde_json::Map;
+use tokio::process::{Child, Command};
+use tokio::time::Instant;
+
+use crate::directory::Directory;
+use crate::services::{self, LocalMember};
+
+/// Waits until the group serves with what is in the backup. Nobody but this machine reaches it.
+pub(super) async fn trial(file: &Path, service: ServiceKind) -> anyhow::Result<()> {
+    let directory = Directory::open(None)?;
+    let tried = found(&directory, file, service).await;
+    directory.close().and(tried)
+}
+
+async fn found(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::Result<()> {
+    directory.make_secrets()?;
+    let config = config(directory, file, service)?;
+    let path = directory.path().join("trial.json");
+    std::fs::write(&path, serde_json::to_vec(&config)?)
+        .with_context(|| format!("writing {}", path.display()))?;
+    let mut member = Command::new(std::env::current_exe().context("finding this program's file")?)
+        .args(["run".as_ref(), "--config".as_ref(), path.as_os_str()])
+        // It ends when this end of its input is closed, so also when this process dies.
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .context("starting a member")?;
+    let client = AdminClient::new(config.admin.advertise, Some(read_token(&directory.token_file())?));
+    let served = serve(&client, &mut member).await;
+    drop(member.stdin.take());
+    let ended = tokio::time::timeout(END_MAX, member.wait()).await;
+    if ended.is_err() {
+        member.kill().await.context("ending the member")?;
+    }
+    served
+}
+
+async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
+    let give_up = Instant::now() + TRIAL_MAX;
+    let group = Initialize {
+        group_id: uuid::Uuid::new_v4().to_string(),
+    };
+    let mut is_founded = false;
+    loop {
+        let outcome = match is_founded {
+            // Safe to repeat.
+            false => client.initialize(&group).await.map(|_| is_founded = true),
+            true => match client.status().await {
+                Ok(status) => match status.detail {
+                    Some(detail) if detail.serving && detail.ready => return Ok(()),
+                    _ => Ok(()),
+                },
+                Err(error) => Err(error),
+            },
+        };
+        if let Err(error) = outcome
+            && !error.is_passing()
+        {
+            return Err(error.into());
+        }
+        let ended = member.try_wait().context("looking after the member")?;
+        ensure!(ended.is_none(), "the member that is to found the group ended");
+        ensure!(
+            Instant::now() < give_up,
+            "the group does not serve after {} s",
+            TRIAL_MAX.as_secs()
+        );
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::Result<AgentConfig> {
+    let [peer, admin, leader, own] = free_ports()?;
+    let at = |address: SocketAddr| Endpoint {
+        listen: address,
+        advertise: address.to_string(),
+    };
+    let member = LocalMember {
+        leader,
+        own: Some(own),
+        web: None,
+        chosen: &Map::new(),
+        root: None,
+        password_key_file: &directory.password_key_file(),
+    };
+    Ok(AgentConfig {
+        name: "trial".to_owned(),
+        data_dir: directory.path().join("data"),
+        peer: at(peer),
+        admin: at(admin),
+        timing: Timing::default(),
+        durability: Durability::default(),
+        peer_tls: None,
+        token_file: Some(directory.token_file()),
+        log_format: LogFormat::Text,
+        log_level: "error".to_owned(),
+        drain_seconds: 1,
+        client_address: None,
+        addresses: Vec::new(),
+        interface: None,
+        virtual_mac: false,
+        kubernetes: None,
+        cache: None,
+        exit_with_stdin: true,
+        restore_from: Some(std::path::absolute(file)?),
+        accepts_backup: false,
+        restore_archived: None,
+        service: services::local_config(service, &member)?,
+    })
+}
+
+/// Ports of this machine that nobody uses at the moment, by TCP or UDP.
+fn free_ports() -> anyhow::Result<[SocketAddr; 4]> {
+    // All are held until the last one is found, so that none comes twice.
+    let mut held = Vec::new();
+    while held.len() < 4 {
+        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding free ports")?;
+        let address = tcp.local_addr().context("finding free ports")?;
+        if let Ok(udp) = UdpSocket::bind(address) {
+            held.push((address, tcp, udp));
+        }
+    }
+    let addresses: Vec<_> = held.iter().map(|(address, ..)| *address).collect();
+    addresses
+        .try_into()
+        .ok()
+        .context("there are as many ports as were asked for")
+}
+
+/// How long the group may take until it serves. The files of a large TFTP group are hashed first.
+const TRIAL_MAX: Duration = Duration::from_secs(1800);
+
+/// How long the member may take to end.
+const END_MAX: Duration = Duration::from_secs(10);
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
