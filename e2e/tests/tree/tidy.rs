@@ -169,6 +169,7 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     for (_, allowed) in arrows.iter_mut().filter(|(name, _)| **name != "base") {
         allowed.insert("base");
     }
+    arrows.entry("tftp").or_default().insert("outbound");
     arrows
 }
 

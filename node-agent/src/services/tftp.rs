@@ -3,8 +3,8 @@
 
 mod cache;
 mod naming;
-mod sources;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
@@ -17,13 +17,15 @@ use futures::future::BoxFuture;
 use listenfd::ListenFd;
 use operator_api::AgentConfig;
 use operator_api::admin::{FileInfo, NameExplained};
-use operator_api::config::TftpConfig;
+use operator_api::config::{FileSource, LOCAL_ROOT, TftpConfig};
+use outbound::Proxies;
 use replication::{ProposeError, Replica, ServeError, Shutdown};
 use tftp::content::ContentStore;
 use tftp::files::{FileLimits, Files, GetError, Promised, PutError, RemoveError, Restored};
 use tftp::names::Named;
 use tftp::names::map_file::Asked;
 use tftp::path::FilePath;
+use tftp::sources::{HttpFile, Source, Sources, Untried};
 use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
 use tftp::transfer::Limits;
 use tftp::{HttpOptions, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule, Uploads, Web};
@@ -31,7 +33,6 @@ use tftp::{HttpOptions, Metrics, MovingAddress, Naming, Options, Tftp, UploadRul
 use super::{Member, Started, serve, start_node};
 use crate::admin::files::{ByteStream, FileError, FileStore};
 use crate::kubernetes::Route;
-use sources::{Sources, Untried};
 
 /// Rows of the status page's table of running transfers.
 const TRANSFERS_SHOWN_MAX: usize = 200;
@@ -80,7 +81,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
         ..options(tftp, socket, (&files, store), (naming.clone(), metrics.clone()))?
     };
     let (shown, lacking) = (replica.clone(), files.clone());
-    let sources = Sources::new(&tftp.sources, &files, &replica, registry)?;
+    let sources = Sources::new(sources(tftp)?, LOCAL_ROOT, &files, &replica, registry)?;
     let untried = sources.untried();
     let web = web(tftp, sockets, &options, &replica)?;
     let web = serve_web(web, until.clone());
@@ -209,6 +210,37 @@ fn moving_address(config: &AgentConfig, route: Option<Route>) -> anyhow::Result<
         .map_err(|reason| anyhow!("field kubernetes: {reason}"))?;
     let gets_back = Arc::new(move || route.leads_back());
     Ok(Some(MovingAddress { leads_to, gets_back }))
+}
+
+fn sources(tftp: &TftpConfig) -> anyhow::Result<BTreeMap<String, Source>> {
+    let sources = tftp.sources.iter().map(|configured| {
+        let name = configured.name();
+        let source = match configured {
+            FileSource::Directory {
+                directory, prefix, ..
+            } => Source::directory(directory, prefix),
+            FileSource::Http {
+                url,
+                sha256,
+                path,
+                bytes_max,
+                ca_file,
+                ..
+            } => {
+                let file = HttpFile {
+                    url,
+                    sha256,
+                    path,
+                    bytes_max: bytes_max.0,
+                    ca_file: ca_file.as_deref(),
+                };
+                let proxies = Proxies::from_environment(&crate::config::environment);
+                Source::http(&file, proxies).with_context(|| format!("source {name}"))?
+            }
+        };
+        Ok((name.to_owned(), source))
+    });
+    sources.collect()
 }
 
 fn uploads(tftp: &TftpConfig) -> anyhow::Result<Uploads> {

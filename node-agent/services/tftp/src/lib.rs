@@ -11,6 +11,7 @@
 //! | `state.rs` | files and sessions, on every member | no |
 //! | `content.rs` | the bytes of files on this member's disk | disk |
 //! | `files.rs` | files through the group: put, get, remove, fetch from peers | through `replication` |
+//! | `sources.rs` | copies files from directories and URLs into the group | yes |
 //! | `server.rs` | the UDP server: runs on every member, answers clients on the leader | yes |
 //! | `server/http.rs` | the HTTP server: answers clients on every member | yes |
 
@@ -22,6 +23,7 @@ pub mod netascii;
 pub mod packet;
 pub mod path;
 pub mod server;
+pub mod sources;
 pub mod state;
 mod template;
 pub mod transfer;

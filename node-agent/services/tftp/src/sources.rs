@@ -9,28 +9,29 @@ mod keeper;
 mod news;
 mod plan;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Context;
-use operator_api::config::{FileSource, LOCAL_ROOT};
+use outbound::Proxies;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use replication::{Leadership, Replica};
-use tftp::files::Files;
-use tftp::path::FilePath;
-use tftp::state::TftpState;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::files::Files;
+use crate::path::FilePath;
+use crate::state::TftpState;
 use directory::Directory;
 use http::Download;
+pub use http::HttpFile;
 use keeper::{Keeper, Looked, Opened};
 use plan::Wanted;
 
 /// The sources of one group.
-pub(super) struct Sources {
+pub struct Sources {
     sources: Vec<(Source, Keeper)>,
     orphans: Orphans,
     untried: Untried,
@@ -39,7 +40,7 @@ pub(super) struct Sources {
 /// Names of the sources that this member has not finished with since it started. It has finished with a
 /// source when all its files are taken, or after [`FIRST_LOOKS_MAX`] looks.
 #[derive(Clone)]
-pub(super) struct Untried {
+pub struct Untried {
     names: Arc<Mutex<BTreeSet<String>>>,
     replica: Replica<TftpState>,
 }
@@ -48,7 +49,7 @@ impl Untried {
     /// The first source of which the group has no file because this member, the leader, has not finished with
     /// it. `None` on followers. A source that cannot be taken counts for [`FIRST_LOOKS_MAX`] looks only: it
     /// must not keep the member from serving other files.
-    pub(super) fn first_missed(&self) -> Option<String> {
+    pub fn first_missed(&self) -> Option<String> {
         if !leads(&self.replica.leadership().borrow()) {
             return None;
         }
@@ -66,19 +67,29 @@ impl Untried {
     }
 }
 
-enum Source {
+/// A location whose files the leader copies into the group.
+pub struct Source(Kind);
+
+enum Kind {
     Directory(Directory),
     Http(Box<Download>),
 }
 
 impl Sources {
-    /// Prepares the sources of a valid configuration.
-    pub(super) fn new(
-        configured: &[FileSource],
+    /// Prepares the `configured` sources, keyed by their unique names, and registers their metric.
+    ///
+    /// `external` is the name of a source whose files another process imports at startup. It never delays readiness,
+    /// and its files stay when it is not configured.
+    ///
+    /// # Errors
+    /// When the metric is registered already.
+    pub fn new(
+        configured: BTreeMap<String, Source>,
+        external: &'static str,
         files: &Files,
         replica: &Replica<TftpState>,
         metrics: &Registry,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, prometheus::Error> {
         let same = IntGaugeVec::new(
             Opts::new(
                 "quorate_tftp_source_same",
@@ -89,30 +100,13 @@ impl Sources {
         if !configured.is_empty() {
             metrics.register(Box::new(same.clone()))?;
         }
-        let mut sources = Vec::new();
-        for configured in configured {
-            let source = match configured {
-                FileSource::Directory {
-                    directory, prefix, ..
-                } => Source::Directory(Directory::new(directory, prefix)),
-                FileSource::Http {
-                    url,
-                    sha256,
-                    path,
-                    bytes_max,
-                    ca_file,
-                    ..
-                } => {
-                    let download = Download::new(url, sha256, path, bytes_max.0, ca_file.as_deref());
-                    let name = configured.name();
-                    Source::Http(Box::new(download.with_context(|| format!("source {name}"))?))
-                }
-            };
-            sources.push((source, Keeper::new(configured.name(), files, replica, &same)));
-        }
-        let names: BTreeSet<_> = configured.iter().map(|source| source.name().to_owned()).collect();
-        // `local` itself imports its directory at the start, once the members are ready.
-        let untried = names.iter().filter(|name| *name != LOCAL_ROOT).cloned();
+        let mut names: BTreeSet<_> = configured.keys().cloned().collect();
+        names.insert(external.to_owned());
+        let untried = names.iter().filter(|name| *name != external).cloned();
+        let sources = configured
+            .into_iter()
+            .map(|(name, source)| (source, Keeper::new(&name, files, replica, &same)))
+            .collect();
         Ok(Self {
             sources,
             untried: Untried {
@@ -129,12 +123,12 @@ impl Sources {
 
     /// The sources that this member has not finished with. The value is shared, and shrinks while
     /// [`Self::run`] works.
-    pub(super) fn untried(&self) -> Untried {
+    pub fn untried(&self) -> Untried {
         self.untried.clone()
     }
 
     /// Follows every source while this member leads; never ends by itself.
-    pub(super) async fn run(self) -> Infallible {
+    pub async fn run(self) -> Infallible {
         let mut followed = JoinSet::new();
         for (source, keeper) in self.sources {
             followed.spawn(follow(source, keeper, self.untried.clone()));
@@ -147,28 +141,42 @@ impl Sources {
 }
 
 impl Source {
+    /// The files below `directory`. A non-empty `prefix` and a slash are put before each name.
+    #[must_use]
+    pub fn directory(directory: &Path, prefix: &str) -> Self {
+        Self(Kind::Directory(Directory::new(directory, prefix)))
+    }
+
+    /// A single file that is downloaded over HTTP or HTTPS.
+    ///
+    /// # Errors
+    /// When the URL, the path or the hash is invalid, or the CA certificates cannot be read.
+    pub fn http(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
+        Ok(Self(Kind::Http(Box::new(Download::new(file, proxies)?))))
+    }
+
     /// Finds the files that the source has at the moment.
     async fn look(&mut self) -> Wanted {
-        match self {
-            Self::Directory(directory) => directory.look().await,
-            Self::Http(download) => download.wanted(),
+        match &mut self.0 {
+            Kind::Directory(directory) => directory.look().await,
+            Kind::Http(download) => download.wanted(),
         }
     }
 
     /// Resolves when it is time for another look.
     async fn changed(&self) {
-        match self {
-            Self::Directory(directory) => directory.changed().await,
+        match &self.0 {
+            Kind::Directory(directory) => directory.changed().await,
             // The sum of its bytes is known, so that only the group's file can change.
-            Self::Http(_) => std::future::pending().await,
+            Kind::Http(_) => std::future::pending().await,
         }
     }
 
     /// The bytes of a file that the last look found.
     async fn open(&self, path: &FilePath) -> anyhow::Result<Opened> {
-        match self {
-            Self::Directory(directory) => directory.open(path).await,
-            Self::Http(download) => download.open().await,
+        match &self.0 {
+            Kind::Directory(directory) => directory.open(path).await,
+            Kind::Http(download) => download.open().await,
         }
     }
 }
@@ -239,8 +247,7 @@ impl Orphans {
 
     fn find(&self) -> Vec<(FilePath, String)> {
         self.replica.local(|state| {
-            // They stay when `local` is started without its directory.
-            let is_gone = |source: &str| !self.names.contains(source) && source != LOCAL_ROOT;
+            let is_gone = |source: &str| !self.names.contains(source);
             let gone = state.sourced().filter(|(_, _, source)| is_gone(source));
             gone.map(|(path, _, source)| (path.clone(), source.to_owned()))
                 .collect()

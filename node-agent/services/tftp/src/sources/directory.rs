@@ -12,15 +12,15 @@ use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use sha2::{Digest, Sha256};
-use tftp::files::{Import, ImportedFile, Skipped, import};
-use tftp::path::FilePath;
-use tftp::state::ContentHash;
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
 use super::keeper::Opened;
 use super::news::Watch;
 use super::plan::Wanted;
+use crate::files::{Import, ImportedFile, Skipped, import};
+use crate::path::FilePath;
+use crate::state::ContentHash;
 
 /// A directory, and the files that the last look found in it.
 pub(super) struct Directory {

@@ -90,7 +90,7 @@ mod tests {
         std::fs::create_dir(root.path().join("below")).unwrap();
         std::fs::write(root.path().join("below/a"), "a").unwrap();
         let watch = Watch::start(root.path()).unwrap();
-        tftp::files::import(root.path()).unwrap();
+        crate::files::import(root.path()).unwrap();
         std::fs::read(root.path().join("below/a")).unwrap();
         assert!(watch.changed().now_or_never().is_none());
         for text in ["b", "c"] {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tftp::path::FilePath;
-use tftp::state::ContentHash;
+use crate::path::FilePath;
+use crate::state::ContentHash;
 
 /// What a look at a source found.
 #[derive(Debug, Default, PartialEq, Eq)]

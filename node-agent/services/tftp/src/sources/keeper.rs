@@ -8,13 +8,13 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use prometheus::IntGaugeVec;
 use replication::{ProposeError, Replica};
-use tftp::files::{Files, Promised, PutError, RemoveError};
-use tftp::path::FilePath;
-use tftp::state::{ContentHash, TftpState};
 use tokio::time::Instant;
 
 use super::plan::{Plan, Wanted, plan};
 use super::{LOOK_EVERY, Source};
+use crate::files::{Files, Promised, PutError, RemoveError};
+use crate::path::FilePath;
+use crate::state::{ContentHash, TftpState};
 
 /// The bytes of a file of a source, and the file's size where it is known.
 pub(super) struct Opened {

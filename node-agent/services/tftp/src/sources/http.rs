@@ -8,12 +8,27 @@ use futures::StreamExt;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use outbound::{Body, Client, Failure, Proxies, Timing, Trust, userinfo};
-use tftp::path::FilePath;
-use tftp::state::ContentHash;
 use url::Url;
 
 use super::keeper::Opened;
 use super::plan::Wanted;
+use crate::path::FilePath;
+use crate::state::ContentHash;
+
+/// Configuration of an HTTP source.
+#[derive(Clone, Copy)]
+pub struct HttpFile<'a> {
+    /// URL of the file. It may contain credentials for basic authentication.
+    pub url: &'a str,
+    /// Expected SHA-256 of the file, in hexadecimal.
+    pub sha256: &'a str,
+    /// Name under which the group serves the file.
+    pub path: &'a str,
+    /// Maximum size of the file in bytes.
+    pub bytes_max: u64,
+    /// PEM file with the CAs to trust; `None` for the system's CAs.
+    pub ca_file: Option<&'a Path>,
+}
 
 /// A file to download.
 pub(super) struct Download {
@@ -34,19 +49,19 @@ struct Remote {
 }
 
 impl Download {
-    pub(super) fn new(
-        url: &str,
-        sha256: &str,
-        path: &str,
-        bytes_max: u64,
-        ca_file: Option<&Path>,
-    ) -> anyhow::Result<Self> {
+    pub(super) fn new(file: &HttpFile<'_>, proxies: Proxies) -> anyhow::Result<Self> {
+        let HttpFile {
+            url,
+            sha256,
+            path,
+            bytes_max,
+            ca_file,
+        } = *file;
         let mut url = userinfo::parse(url).context("url")?;
         let trust = Trust::new(
             ca_file,
             "the source's `caFile` (in Kubernetes: `ca.crt` of its `caConfigMapRef`)",
         )?;
-        let proxies = Proxies::from_environment(&crate::config::environment);
         Ok(Self {
             remote: Remote {
                 authorization: userinfo::take_basic(&mut url),
@@ -161,7 +176,14 @@ mod tests {
     const HASH: &str = "BA7816BF8F01CFEA414140DE5DAE2223B00361A396177A9CB410FF61F20015AD";
 
     async fn download(url: &str, bytes_max: u64) -> anyhow::Result<Vec<u8>> {
-        let source = Download::new(url, HASH, "abc", bytes_max, None)?;
+        let file = HttpFile {
+            url,
+            sha256: HASH,
+            path: "abc",
+            bytes_max,
+            ca_file: None,
+        };
+        let source = Download::new(&file, Proxies::from_environment(&|_| None))?;
         let chunks: Vec<Bytes> = source.open().await?.bytes.try_collect().await?;
         Ok(chunks.concat())
     }
