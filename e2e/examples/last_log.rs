@@ -1,4 +1,4 @@
-//! `get_last_log` over nothing but `get` and `swap`: whoever swaps a
+//! `get_last_log` built only on `get` and `swap`: the caller that swaps a
 //! server's mark owns the records between both marks.
 //!
 //! ```text
@@ -61,7 +61,7 @@ fn hash<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What every operation answers.
+/// The response body of every operation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Answer {
@@ -75,7 +75,7 @@ struct Answer {
 pub(crate) struct Caller {
     http: reqwest::Client,
     members: Vec<String>,
-    /// Counts through the members; the one that is asked next.
+    /// A counter that selects the member for the next request.
     member: usize,
     session: u64,
     seq: u64,
@@ -130,8 +130,8 @@ impl Caller {
             }
             let wanted = serde_json::to_string(&Mark::after(copy, lines))?;
             let body = serde_json::json!({"oldValue": present, "newValue": wanted});
-            // The session and the number stay the same wherever and however often it is sent, so it acts once
-            // and is always answered.
+            // The session and sequence number stay the same across retries, so the swap is applied once and always gets
+            // a definite response.
             self.seq += 1;
             let numbers = format!("session={}&seq={}", self.session, self.seq);
             let swapped = self
@@ -148,7 +148,7 @@ impl Caller {
         }
     }
 
-    /// Asks one member after the other until one answers.
+    /// Tries one member after another until one responds.
     async fn ask(
         &mut self,
         request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,

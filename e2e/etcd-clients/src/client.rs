@@ -1,4 +1,4 @@
-//! One client: it draws requests, and learns from the answers what the next ones can be about.
+//! One client. It sends random requests, and bases later ones on the responses.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,9 +12,9 @@ use crate::{Load, RETRY_PAUSE};
 
 /// Few keys, so that clients compete for them.
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// How long a watch lasts that begins in the past, in milliseconds.
+/// Duration of a watch that starts at an old revision, in milliseconds.
 const WATCH_MS: std::ops::Range<u64> = 5..100;
-/// Requests that a client does not wait for as long as it takes get so many milliseconds.
+/// The timeout of requests that have one, in milliseconds.
 const TIMEOUT_MS: std::ops::Range<u64> = 30..500;
 
 pub(crate) struct Client {
@@ -92,7 +92,7 @@ impl Client {
                     .load(Ordering::Relaxed)
                     .max(self.load.first.load(Ordering::Relaxed))
                     + 1;
-                // What is not known yet is still to be told.
+                // Do not compact changes that a watcher has yet to receive.
                 let to = load.known.load(Ordering::Relaxed).min(load.members.needed_from());
                 if from > to {
                     return Request::Read { revision: 0, local };
@@ -137,7 +137,7 @@ impl Client {
             }
         }
         if change.puts.is_empty() {
-            // The value tells whose change it was.
+            // The unique value identifies the change.
             change
                 .puts
                 .extend(change.deletes.pop().or_else(|| Some(KEYS[0].to_owned())));

@@ -1,11 +1,11 @@
-//! Clients of etcd's API that use all members at once and write down what they see, for [`linearizability::revisions`].
+//! Clients of etcd's API that use all members at once and record their history for [`linearizability::revisions`].
 //!
-//! They speak real gRPC, but open no sockets: [`Members`] takes their requests to real processes, or to members in virtual
-//! time. They write transactions over several keys, read present and old revisions, watch, and compact. One of them follows
-//! all changes, so that the checker knows what became of a request without an answer.
+//! They speak real gRPC but open no sockets: [`Members`] carries their requests to real processes or to simulated
+//! members. They write multi-key transactions, read current and old revisions, watch, and compact. One of them watches
+//! all changes, so that the checker knows the outcome of a request that got no response.
 //!
-//! - `client`: what each of them asks for
-//! - `messages`: the same as messages of etcd's API, and their answers
+//! - `client`: the requests that each client generates
+//! - `messages`: their translation to and from etcd's messages
 
 mod client;
 mod messages;
@@ -24,21 +24,21 @@ use tonic::codegen::{Service, StdError};
 
 use client::Client;
 
-/// How long an answer may take. A paused member takes requests and answers none.
+/// Request timeout. A paused member accepts requests and never responds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
-/// The pause after a request that no member answered.
+/// The pause after a request that got no response.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// How long the group may take for each request at the end, when all members are there.
+/// Timeout of each request of the final check, when all members are up.
 const PATIENCE: Duration = Duration::from_secs(40);
 /// How many revisions are read at every member at the end, besides the newest one.
 const COMPARED: u64 = 6;
 /// The key that is written at the end.
 const LAST_KEY: &str = "end";
 
-/// A response on its way.
+/// A pending response.
 pub type Sending = BoxFuture<'static, Result<http::Response<Body>, StdError>>;
 
-/// The way to the members of a group.
+/// The transport to the members of a group.
 pub trait Members: Send + Sync + 'static {
     /// Number of members.
     fn count(&self) -> usize;
@@ -48,7 +48,7 @@ pub trait Members: Send + Sync + 'static {
     fn now(&self) -> u64;
     /// Whether the clients are to end.
     fn stopped(&self) -> bool;
-    /// The first revision that somebody else still wants to watch. No client compacts it.
+    /// The first revision that another watcher still needs. No client compacts it.
     fn needed_from(&self) -> u64 {
         u64::MAX
     }
@@ -69,12 +69,12 @@ pub struct Load {
     known: AtomicU64,
     /// The greatest revision to which clients have asked to compact.
     compacted: AtomicU64,
-    /// Number of changes that were answered, and of reads of old revisions.
+    /// Numbers of acknowledged changes and of reads of old revisions.
     changed: AtomicU64,
     read_old: AtomicU64,
 }
 
-/// The way to one member.
+/// The connection to one member.
 #[derive(Clone)]
 struct Way {
     members: Arc<dyn Members>,
@@ -96,7 +96,8 @@ impl Service<http::Request<Body>> for Way {
 }
 
 impl Load {
-    /// Clients of these members, which pause for at most so long between two requests. Their choices follow from the seed.
+    /// Creates clients for these members that pause at most `pause` between requests. Their choices follow from the
+    /// seed.
     pub fn new(members: Arc<dyn Members>, seed: u64, pause: Duration) -> Arc<Self> {
         Arc::new(Self {
             members,
@@ -112,7 +113,8 @@ impl Load {
         })
     }
 
-    /// So many clients, and one that follows all changes. They end soon after they are told to.
+    /// Returns `number` clients, plus one that watches all changes. They finish soon after [`Members::stopped`] becomes
+    /// true.
     pub fn clients(self: &Arc<Self>, number: u64) -> Vec<BoxFuture<'static, ()>> {
         let clients = (0..number).map(|number| -> BoxFuture<'static, ()> {
             let client = Client::new(self.clone(), number);
@@ -128,7 +130,7 @@ impl Load {
         self.lock().clone()
     }
 
-    /// So many changes were made, and old revisions read at least as often.
+    /// A progress count: this many changes were made, and at least as many old revisions were read.
     pub fn progress(&self) -> u64 {
         let (changed, read_old) = (&self.changed, &self.read_old);
         changed
@@ -147,8 +149,8 @@ impl Load {
         }
     }
 
-    /// Sends a request and writes down what became of it. A watch lasts so long; others must be carried out within the time,
-    /// if there is one.
+    /// Sends a request and records its outcome. The duration is the length of a watch, or the optional timeout of any
+    /// other request.
     pub async fn ask(&self, client: &str, member: usize, request: Request, time: Option<Duration>) -> Answer {
         let called = self.members.now();
         let asked = messages::ask(self.way(member), &request, time);
@@ -202,7 +204,7 @@ impl Load {
         }
     }
 
-    /// Watches the changes that are not known yet; whether there were any.
+    /// Watches for changes that are not known yet. Returns whether there were any.
     async fn learn(&self, member: usize, lasts: Duration) -> bool {
         let from = self.known.load(Ordering::Relaxed) + 1;
         let told = self
@@ -216,10 +218,10 @@ impl Load {
         last.is_some()
     }
 
-    /// Reads the past at all members, once all clients have ended and all members are there.
+    /// Reads the MVCC history from all members. Call it after all clients have finished and all members are up.
     ///
     /// # Errors
-    /// When members do not answer, or have different keys at the same revision.
+    /// When members do not respond, or have different keys at the same revision.
     pub async fn end(&self) -> Result<(), String> {
         let ending = async {
             let last = self.write_last().await;
@@ -238,7 +240,7 @@ impl Load {
         for revision in between.chain([last]) {
             let mut hashes = Vec::new();
             for member in 0..self.members.count() {
-                // A member that has answered this knows all that is to be hashed.
+                // A member that has served this read has applied everything that is to be hashed.
                 let read = Request::Read {
                     revision,
                     local: false,
@@ -246,7 +248,7 @@ impl Load {
                 let read = self.ask("end", member, read, None).await;
                 match messages::hash(self.way(member), revision).await {
                     Ok(hash) => hashes.push(hash),
-                    // A compaction without an answer may have taken place.
+                    // A compaction that got no response may have taken effect.
                     Err(_) if read == Answer::Compacted && revision < last => {}
                     Err(status) => {
                         return Err(format!("no hash of revision {revision} at {member}: {status}"));
@@ -263,7 +265,7 @@ impl Load {
         Ok(())
     }
 
-    /// Makes a last change; its revision.
+    /// Makes a final change and returns its revision.
     async fn write_last(&self) -> u64 {
         loop {
             let change = Change {
@@ -278,7 +280,7 @@ impl Load {
         }
     }
 
-    /// A value that nobody else stores.
+    /// A value that no other change stores.
     fn new_value(&self) -> String {
         self.begun.fetch_add(1, Ordering::Relaxed).to_string()
     }

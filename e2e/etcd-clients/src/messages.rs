@@ -1,4 +1,4 @@
-//! Requests as messages of etcd's API, and what the answers say.
+//! Translates requests into etcd's messages, and interprets the responses.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ use tonic::{Code, Status};
 
 use crate::Way;
 
-/// The keys of these clients begin with this.
+/// The prefix of these clients' keys.
 const PREFIX: &str = "etcd/";
-/// The first key after all of them.
+/// The end of the key range with that prefix.
 const AFTER: &str = "etcd0";
 
-/// Sends a request, and tells what became of it.
+/// Sends a request and returns its outcome.
 pub(crate) async fn ask(way: Way, request: &Request, time: Option<Duration>) -> Answer {
     let done = match request {
         Request::Change(change) => write(way, change, time).await,
@@ -45,7 +45,7 @@ pub(crate) async fn ask(way: Way, request: &Request, time: Option<Duration>) -> 
     done.unwrap_or_else(|status| refused(&status))
 }
 
-/// A sum of all keys at a revision, also of those that others write.
+/// The hash of all keys at a revision, including those of other clients.
 pub(crate) async fn hash(way: Way, revision: u64) -> Result<u32, Status> {
     let revision = signed(revision);
     let answered = MaintenanceClient::new(way)
@@ -97,7 +97,8 @@ async fn write(way: Way, change: &Change, time: Option<Duration>) -> Result<Answ
     Ok(transacted(answer.into_inner()))
 }
 
-/// Reads the present in a transaction when the time is limited, otherwise as a range, to use both ways.
+/// Reads keys. A read of the current revision with a timeout uses a transaction and any other a range request, to cover
+/// both paths.
 async fn read(way: Way, revision: u64, local: bool, time: Option<Duration>) -> Result<Answer, Status> {
     let mut client = KvClient::new(way);
     let range = range(revision, local);
@@ -112,7 +113,7 @@ async fn read(way: Way, revision: u64, local: bool, time: Option<Duration>) -> R
     Ok(done(answer.header, true, Some(keys(answer.kvs))))
 }
 
-/// What is told within a time. When the member ends before, what it has told so far is as true.
+/// Collects the events that arrive within `lasts`. If the member stops earlier, the events so far are still valid.
 async fn watch(way: Way, from: u64, lasts: Duration) -> Result<Answer, Status> {
     let create = WatchCreateRequest {
         key: PREFIX.into(),
@@ -134,7 +135,7 @@ async fn watch(way: Way, from: u64, lasts: Duration) -> Result<Answer, Status> {
             events.extend(answer.events.into_iter().filter_map(event));
         }
     };
-    // Fails when the time is over.
+    // The timeout is the normal end of the watch.
     tokio::time::timeout(lasts, listening).await.ok();
     Ok(match is_compacted {
         true => Answer::Compacted,
@@ -147,10 +148,10 @@ fn refused(status: &Status) -> Answer {
     match status.code() {
         _ if says(Error::Compacted) => Answer::Compacted,
         _ if says(Error::FutureRev) => Answer::Future,
-        // docs/reference/etcd-api.md promises it.
+        // docs/reference/etcd-api.md guarantees that these errors mean no effect.
         _ if says(Error::NoLeader) || says(Error::NoSpace) => Answer::Never,
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown => Answer::Unknown,
-        // It comes from the connection, not from the member.
+        // The error comes from the connection, not from the member.
         _ if std::error::Error::source(status).is_some() => Answer::Unknown,
         _ => Answer::Refused(status.to_string()),
     }

@@ -1,4 +1,4 @@
-//! Words for a wrong history.
+//! Formats a non-linearizable history for a person to read.
 
 use std::fmt::Write;
 
@@ -6,10 +6,10 @@ use crate::history::{Operation, Outcome};
 use crate::prepare::prepare;
 use crate::search::{Verdict, search};
 
-/// How many operations of the order that goes furthest are shown.
+/// Number of operations shown from the longest valid order.
 const ORDER_SHOWN: usize = 12;
 
-/// A table of the operations, by the time of their call, and where the order that goes furthest ends.
+/// A table of the operations by call time, followed by the point where the longest valid order gets stuck.
 pub(crate) fn explain(key: &str, operations: &[Operation]) -> String {
     let all: Vec<&Operation> = operations.iter().collect();
     let prepared = prepare(&all);

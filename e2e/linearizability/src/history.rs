@@ -13,9 +13,9 @@ pub enum Action {
     Delete,
     /// Store `new` if `old` is there. An empty `old` is also met by an absent key.
     Swap {
-        /// What must be there.
+        /// The expected value.
         old: String,
-        /// What is there afterwards.
+        /// The value after the swap.
         new: String,
     },
 }
@@ -23,38 +23,38 @@ pub enum Action {
 /// What the client learned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// An answer that is a promise.
+    /// A definite response.
     ///
     /// | action | `valid` | `value` |
     /// |---|---|---|
-    /// | get | the key is there | its value, empty when it is absent |
-    /// | set | always true | not looked at |
-    /// | delete | the key was there and is not now; false: it was absent | not looked at |
-    /// | swap | `old` was there and `new` is now | not looked at when valid; else what is there |
+    /// | get | the key exists | its value, empty if it is absent |
+    /// | set | always true | ignored |
+    /// | delete | the key existed and was deleted; false if it was absent | ignored |
+    /// | swap | `old` matched and `new` was stored | ignored if valid; else the current value |
     Answered {
         /// Whether it took effect, or the key was there.
         valid: bool,
-        /// What is there.
+        /// The current value.
         value: String,
     },
-    /// `timeout`, or a refusal: it has not acted and never will.
+    /// `timeout` or a rejection: the operation has not taken effect and never will.
     Never,
-    /// No answer, or one that says that nobody knows: it acts once, at any time after the call, or never.
+    /// No response, or an inconclusive one: the operation takes effect at most once, at any time after the call.
     Unknown,
 }
 
 /// One operation of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// The client; only for people who read the history.
+    /// The client's name, used only in failure messages.
     pub client: String,
     /// The key.
     pub key: String,
     /// What was asked for.
     pub action: Action,
-    /// When, in nanoseconds of one clock for all clients.
+    /// The time of the call, in nanoseconds on a clock that all clients share.
     pub called: u64,
-    /// When the answer, or the failure, was there. Not looked at for unknown outcomes.
+    /// When the response or the failure arrived. Ignored for unknown outcomes.
     pub returned: u64,
     /// What the client learned.
     pub outcome: Outcome,

@@ -1,18 +1,16 @@
-//! Decides whether what clients of a key-value service saw can be explained by one order of their operations,
-//! each at one instant between its call and its answer (Herlihy and Wing, 1990).
+//! A linearizability checker for a key-value service (Herlihy and Wing, 1990). It decides whether one order of the
+//! operations, each taking effect at an instant between its call and its response, explains what the clients saw.
 //!
-//! The search is Wing and Gong's with Lowe's memory of what was tried (Testing for linearizability, 2017).
-//! Keys are independent of each other, so each is searched alone. Three things are peculiar to this service:
+//! The search is Wing and Gong's, with Lowe's memoization (Testing for linearizability, 2017). Keys are independent, so
+//! each is searched separately. Three rules are specific to this service:
 //!
-//! - an operation of *unknown* outcome may act at any instant after its call, once, or never;
-//! - an operation that was answered `timeout`, or refused, must never act: it takes no part in any order, so
-//!   whoever sees its value sees what nobody wrote;
-//! - the time limit is a failure: a history that was not decided was not checked.
+//! - An operation with an *unknown* outcome may take effect once, at any instant after its call, or never.
+//! - An operation that returned `timeout` or was rejected must never take effect, so reading its value is a violation.
+//! - Exceeding the time limit is a failure, because an undecided history has not been checked.
 //!
-//! Start with [`History`] and [`check`]. A failure prints a
-//! small part of the history that is wrong by itself.
+//! Start with [`History`] and [`check`]. A failure prints a small part of the history that is wrong by itself.
 //!
-//! [`revisions`] checks clients of etcd's API, whose answers say in which order their requests were carried out.
+//! [`revisions`] checks clients of etcd's API, whose responses reveal the order of their requests.
 
 mod explain;
 mod history;
@@ -48,7 +46,7 @@ pub enum Failure {
     Illegal {
         /// The key with the wrong history.
         key: String,
-        /// The operations left after everything that could be left out was, and where every order ends.
+        /// The minimised history, and the point where every order gets stuck.
         explanation: String,
     },
     /// The limit passed before the search ended.
@@ -57,7 +55,7 @@ pub enum Failure {
         key: String,
         /// How many operations it has.
         operations: usize,
-        /// How many of them are of unknown outcome: what makes searches long.
+        /// How many of them have an unknown outcome, which is what makes searches long.
         unknown: usize,
     },
 }
@@ -80,9 +78,9 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Checks every key of the history within `limit`; says what it checked, or the first key that is wrong.
+/// Checks every key of the history within `limit`. Returns statistics, or the first key that is not linearizable.
 ///
-/// Keys start absent. After a key was found wrong, its history is made smaller for at most `limit` again.
+/// Keys start absent. A failing key's history is then shrunk for at most another `limit`.
 pub fn check(history: &History, limit: Duration) -> Result<Checked, Failure> {
     let ends = now() + limit;
     let mut checked = Checked::default();

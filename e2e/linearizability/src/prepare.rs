@@ -1,5 +1,4 @@
-//! One key's operations as the search wants them: values are
-//! small numbers, and what cannot matter is left out.
+//! Prepares one key's operations for the search: values become small numbers, and irrelevant operations are dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +9,10 @@ pub(crate) type Value = u32;
 
 /// The key is not there.
 pub(crate) const ABSENT: Value = 0;
-/// The key is there and holds nothing. To a swap this and [`ABSENT`] are the same.
+/// The key exists and is empty. A swap treats this like [`ABSENT`].
 const EMPTY: Value = 1;
 
-/// What an operation needs and does.
+/// The precondition and the effect of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Needs this value and changes nothing.
@@ -22,11 +21,11 @@ pub(crate) enum Step {
     ReadNothing,
     /// Needs nothing, and leaves this value.
     Write(Value),
-    /// Needs any value that is there, leaves none.
+    /// Needs the key to exist, and removes it.
     Remove,
-    /// Needs the first, leaves the second.
+    /// Needs the first value, and leaves the second.
     Swap(Value, Value),
-    /// An answer that contradicts itself: no order has it.
+    /// A self-contradictory response, which no order can explain.
     Impossible,
 }
 
@@ -53,7 +52,7 @@ impl Step {
 /// One operation in the search.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Event {
-    /// Its place among the operations that [`prepare`] was given.
+    /// Its index among the operations that [`prepare`] was given.
     pub(crate) index: usize,
     pub(crate) step: Step,
     pub(crate) called: u64,
@@ -63,9 +62,9 @@ pub(crate) struct Event {
 /// One key's operations.
 #[derive(Debug, Default)]
 pub(crate) struct Prepared {
-    /// Operations that have acted, by the time of their call.
+    /// Operations that are known to have taken effect, by call time.
     pub(crate) answered: Vec<Event>,
-    /// Operations that may act, by the time of their call.
+    /// Operations that may take effect, by call time.
     pub(crate) open: Vec<Event>,
     /// The values' texts, by their numbers.
     pub(crate) values: Vec<String>,
@@ -126,11 +125,11 @@ fn answered<'a>(action: &'a Action, valid: bool, value: &'a str, numbers: &mut N
     }
 }
 
-/// Leaves out operations of unknown outcome whose value nobody else names.
+/// Drops operations with an unknown outcome whose value no other operation mentions.
 ///
-/// Wherever such an operation acts in some order, the next that acts and names a value is a write that needs
-/// nothing; so the same order without it is legal, too. A removal names no value and yet needs one: for it,
-/// all that nobody names are one and the same.
+/// Wherever such an operation takes effect in some order, the next operation that mentions a value is an unconditional
+/// write, so the same order without it is legal too. A delete mentions no value but needs one, and for it all
+/// unmentioned values are equivalent.
 fn drop_unseen(prepared: &mut Prepared, unnamed: Value) {
     let mut named = BTreeSet::new();
     let mut removals = false;
@@ -162,7 +161,7 @@ fn drop_unseen(prepared: &mut Prepared, unnamed: Value) {
     });
 }
 
-/// Gives texts their numbers.
+/// Interns values as numbers.
 #[derive(Debug, Default)]
 struct Numbers<'a> {
     numbers: BTreeMap<&'a str, Value>,
@@ -177,7 +176,7 @@ impl<'a> Numbers<'a> {
         *self.numbers.entry(text).or_insert(next)
     }
 
-    /// The number of the next text that is new.
+    /// The number that the next new value will get.
     fn next(&self) -> Value {
         Value::try_from(self.numbers.len()).expect("fewer than 2^32 operations") + EMPTY + 1
     }

@@ -1,10 +1,11 @@
-//! Checks what clients saw of a store that numbers its revisions and keeps its past, as etcd does.
+//! Checks the client history of an MVCC store with revisions, such as etcd.
 //!
-//! Watches tell every change with its revision. From what they told the store is made anew, revision by revision, and each
-//! answer must fit: a transaction's keys change together and under its conditions, a read gives what the revision it names
-//! has, and the revisions follow the clock. So there is no search, and the outcome of a request without an answer is known.
+//! Watches report every change with its revision. The checker replays them to rebuild the store revision by revision,
+//! and every response must match: a transaction's keys change together and only if its conditions hold, a read returns
+//! the state at its revision, and revisions respect real-time order. So there is no search, and the outcome of a
+//! request without a response is known.
 //!
-//! Only one group of keys is looked at, which nobody else writes. Start with [`Call`] and [`check`].
+//! The checker covers one set of keys that no other client writes. Start with [`Call`] and [`check`].
 
 mod replay;
 #[cfg(test)]
@@ -19,38 +20,38 @@ use replay::Replay;
 pub struct Record {
     /// The stored text.
     pub value: String,
-    /// The revision at which the key was made.
+    /// The revision at which the key was created.
     pub created: u64,
     /// The revision that wrote the value.
     pub modified: u64,
-    /// How often the key was written since it was made, from 1.
+    /// How often the key was written since it was created, from 1.
     pub version: u64,
 }
 
 /// All keys of the store at one revision.
 pub type Keys = BTreeMap<String, Record>;
 
-/// A change of one key, as a watch tells it.
+/// A change of one key, as a watch reports it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Event {
     /// The revision that made the change.
     pub revision: u64,
     /// The key.
     pub key: String,
-    /// The new value, the revision at which the key was made, and its version; none when the key was removed.
+    /// The new value, the key's creation revision and its version; `None` for a deletion.
     pub put: Option<(String, u64, u64)>,
 }
 
 /// A transaction that writes at least one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Change {
-    /// What it stores under all its keys. No other transaction stores the same.
+    /// The value that it stores under all its keys, unique to this transaction.
     pub value: String,
     /// The revision that must have written each of these keys last; 0 if the key must be absent.
     pub compare: BTreeMap<String, u64>,
     /// The keys that get the value.
     pub puts: Vec<String>,
-    /// The keys that are removed, if they are there; none of those that get the value.
+    /// The keys to delete if they exist. Disjoint from `puts`.
     pub deletes: Vec<String>,
 }
 
@@ -66,19 +67,19 @@ pub enum Request {
         /// Whether the member that is asked may be behind the others.
         local: bool,
     },
-    /// Forget what was before a revision.
+    /// Discard the history before a revision.
     Compact {
         /// The revision, which stays readable.
         revision: u64,
     },
-    /// Tell all changes from a revision on, for a while.
+    /// Watch all changes from a revision on, for a while.
     Watch {
         /// The revision.
         from: u64,
     },
 }
 
-/// What became of it.
+/// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// It was carried out.
@@ -90,32 +91,32 @@ pub enum Answer {
         /// The keys, if they were read. A change reads them after it has written.
         keys: Option<Keys>,
     },
-    /// What a watch told, in its order.
+    /// The events of a watch, in the order received.
     Told(Vec<Event>),
     /// The revision is compacted.
     Compacted,
     /// The member does not know the revision yet.
     Future,
-    /// It has not acted and never will.
+    /// The request has not taken effect and never will.
     Never,
-    /// Nobody knows: it acts once, at any time after the call, or never.
+    /// The outcome is unknown: the request takes effect at most once, at any time after the call.
     Unknown,
-    /// It was refused for a reason that no request here gives.
+    /// The request was rejected for a reason that none of these requests should cause.
     Refused(String),
 }
 
 /// One request of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// The client; only for people who read the failure.
+    /// The client's name, used only in failure messages.
     pub client: String,
     /// What was asked for.
     pub request: Request,
-    /// When, in nanoseconds of one clock for all clients.
+    /// The time of the call, in nanoseconds on a clock that all clients share.
     pub called: u64,
-    /// When the answer was there.
+    /// When the response arrived.
     pub returned: u64,
-    /// The answer.
+    /// The response.
     pub answer: Answer,
 }
 
@@ -126,11 +127,11 @@ pub struct Checked {
     pub changes: usize,
     /// How many of them changed several keys.
     pub several: usize,
-    /// How many of them their clients got no answer to.
+    /// How many of them got no response.
     pub unanswered: usize,
-    /// Answered reads of the present.
+    /// Successful reads of the current revision.
     pub reads: usize,
-    /// Answered reads of a revision that was not the newest.
+    /// Successful reads of an older revision.
     pub old_reads: usize,
     /// Compactions that were carried out.
     pub compactions: usize,
@@ -169,9 +170,9 @@ impl std::fmt::Display for Checked {
     }
 }
 
-/// Checks all calls of all clients, in any order; the error says what does not fit.
+/// Checks all calls of all clients, given in any order. The error describes the violation.
 ///
-/// The keys are absent before the first call, and no revision is 0. Some watch must have told each change.
+/// The keys must be absent before the first call, no revision may be 0, and some watch must have reported each change.
 pub fn check(calls: &[Call]) -> Result<Checked, String> {
     let replay = Replay::of(calls)?;
     let mut checked = Checked {
@@ -207,7 +208,7 @@ fn count(call: &Call, replay: &Replay<'_>, checked: &mut Checked) {
     }
 }
 
-/// Checks an answer against the store at the revision that it names.
+/// Checks a response against the store at the revision that it names.
 fn check_answer(call: &Call, replay: &Replay<'_>) -> Result<(), String> {
     let read_at = |asked: u64, revision: u64| if asked == 0 { revision } else { asked };
     match (&call.request, &call.answer) {
@@ -239,7 +240,7 @@ fn check_answer(call: &Call, replay: &Replay<'_>) -> Result<(), String> {
             }
             replay.check_keys(keys.as_ref(), read_at(*asked, *revision))
         }
-        // Clients know a revision only from a member, so a member that asks the others knows it, too.
+        // Clients learn revisions only from members, so a member that consults a quorum must know the revision too.
         (Request::Read { local: false, .. } | Request::Compact { .. }, Answer::Future) => {
             Err("a known revision is said to be in the future".to_owned())
         }
@@ -280,7 +281,8 @@ fn check_compaction(call: &Call, compactions: &[&Call]) -> Result<(), String> {
     }
 }
 
-/// Checks that whoever calls after an answer is shown at least its revision, and makes a greater one.
+/// Checks real-time order: a call that starts after a response must see at least that revision, and a change must
+/// create a greater one.
 fn check_order(calls: &[Call], replay: &Replay<'_>) -> Result<(), String> {
     let mut answered: Vec<(u64, u64, &Call)> = Vec::new();
     for call in calls {

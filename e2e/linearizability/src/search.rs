@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::prepare::{ABSENT, Event, Prepared, Step, Value};
 
-/// How many configurations are looked at between two looks at the clock.
+/// Number of configurations visited between two checks of the time limit.
 const STEPS_PER_LOOK: u64 = 1024;
 
 /// What the search found.
@@ -22,14 +22,14 @@ pub(crate) enum Verdict {
     OutOfTime,
 }
 
-/// The order that goes furthest, and what stops it.
+/// The longest valid order, and what blocks it.
 #[derive(Debug)]
 pub(crate) struct DeadEnd {
-    /// The operations that acted, in their order (places as in [`Event::index`]).
+    /// The operations that took effect, in order (as values of [`Event::index`]).
     pub(crate) order: Vec<usize>,
     /// The value that is there after `order`.
     pub(crate) value: Value,
-    /// Operations of which one would have to act next, and none can.
+    /// The operations of which one would have to come next, although none can.
     pub(crate) stuck: Vec<usize>,
 }
 
@@ -77,16 +77,16 @@ impl Configuration {
     }
 }
 
-/// One configuration to look at, and how it was reached.
+/// A configuration to visit, and how it was reached.
 struct Waiting {
     configuration: Configuration,
-    /// The place of its predecessor in the trail.
+    /// The index of its predecessor in the trail.
     parent: usize,
-    /// The place of the operation that led here.
+    /// The index of the operation that led here.
     acted: usize,
 }
 
-/// Looks for an order of the operations that explains every answer.
+/// Searches for an order of the operations that explains every response.
 pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool) -> Found {
     let mut visited = BTreeSet::new();
     // How each visited configuration was reached: (predecessor, operation).
@@ -156,7 +156,7 @@ pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool)
     }
 }
 
-/// What may act next: everything that was called before the first of the others returned.
+/// The operations that may come next: all that were called before the earliest pending one returned.
 struct Candidates {
     /// Operations that were answered, sorted by the time of their return.
     answered: Vec<u32>,
@@ -188,10 +188,10 @@ impl Candidates {
         }
     }
 
-    /// Calls `push` with every configuration that is worth a look; the last one is looked at first.
+    /// Calls `push` with every configuration worth visiting. The last one pushed is visited first.
     fn follow(self, prepared: &Prepared, from: &Configuration, mut push: impl FnMut(Configuration, usize)) {
         let answered = |number: &u32| prepared.answered[*number as usize];
-        // A read that may act now may as well act now: it changes nothing.
+        // A read that can take effect now is taken at once, because it changes nothing.
         let read = self.answered.iter().find(|number| {
             let step = answered(number).step;
             step.is_read() && step.act(from.value).is_some()
@@ -200,7 +200,7 @@ impl Candidates {
             push(from.with_answered(*number, from.value), answered(number).index);
             return;
         }
-        // Guesses about unknown outcomes come last. Of equal ones the first called goes first.
+        // Guesses about unknown outcomes come last. Among equal operations, the earliest call goes first.
         let mut tried: Vec<Step> = Vec::new();
         let mut guesses: Vec<(u32, Event, Value)> = Vec::new();
         for (event, number) in prepared.open.iter().zip(0..) {

@@ -1,4 +1,4 @@
-//! Makes a wrong history small: what is left is wrong by itself, and short enough to be read.
+//! Shrinks a non-linearizable history to a short one that is still wrong by itself.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(crate) fn shrink(operations: Vec<&Operation>, mut out_of_time: impl FnMut() 
     small
 }
 
-/// The shortest beginning of the history that is wrong. What had not returned by then is of unknown outcome.
+/// The shortest prefix of the history that is wrong. Operations that had not returned by then get an unknown outcome.
 fn cut_end(operations: &[&Operation], out_of_time: &mut impl FnMut() -> bool) -> Vec<Operation> {
     let mut returns: Vec<u64> = operations.iter().map(|operation| operation.returned).collect();
     returns.sort_unstable();
@@ -48,7 +48,7 @@ fn cut_end(operations: &[&Operation], out_of_time: &mut impl FnMut() -> bool) ->
             })
             .collect()
     };
-    // Every beginning that is longer than a wrong one is wrong, too. So a binary search finds the shortest.
+    // Every extension of a wrong prefix is wrong too, so a binary search finds the shortest.
     let place = returns.partition_point(|end| !is_illegal(&until(*end), out_of_time));
     returns
         .get(place)
@@ -61,12 +61,12 @@ fn is_illegal(operations: &[Operation], out_of_time: &mut impl FnMut() -> bool) 
     matches!(search(&prepare(&all), out_of_time).verdict, Verdict::Illegal(_))
 }
 
-/// The history without a part of it; none where somebody else names a value that only the part wrote, because
-/// then the rest would be wrong for a reason of its own.
+/// The history without the range `start..end`. Returns `None` if another operation mentions a value that only this
+/// range wrote, because the rest would then be wrong for a different reason.
 fn without(operations: &[Operation], start: usize, end: usize) -> Option<Vec<Operation>> {
     let rest = || operations[..start].iter().chain(&operations[end..]);
     let mut named: BTreeMap<&str, ()> = BTreeMap::new();
-    // A removal needs a value, whichever it is.
+    // A delete needs some value to exist.
     let mut removals = false;
     for operation in rest() {
         match (&operation.action, &operation.outcome) {

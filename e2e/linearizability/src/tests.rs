@@ -121,7 +121,7 @@ fn one_value_is_swapped_once() {
     };
     fails(&both(done("c")));
     passes(&both(no("b")));
-    // Nobody may be told that the exchange failed because what it asked for is there.
+    // A swap must not fail while reporting the very value that it expected.
     fails(&both(no("a")));
 }
 
@@ -178,7 +178,7 @@ fn delete_tells_whether_the_key_was_there() {
     fails(&[set(0, 1, "a"), absent(2)]);
     fails(&[delete(0, 1)]);
     fails(&[set(0, 1, "a"), delete(2, 3), delete(4, 5)]);
-    // A delete may have removed a value that nobody else saw.
+    // A delete may have removed a value that no other operation saw.
     let unknown = with(Outcome::Unknown, set(0, 1, "a"));
     passes(&[unknown.clone(), delete(2, 3), get(4, 5, "")]);
     fails(&[unknown, delete(2, 3), delete(4, 5)]);
@@ -239,7 +239,7 @@ fn keys_are_independent() {
 
 #[test]
 fn limit_that_passed_is_a_failure() {
-    // Unknown outcomes, all different, all seen: far too many orders for no time at all.
+    // Forty distinct writes with unknown outcomes, all of them read, have far too many orders for a zero time limit.
     let mut operations: Vec<Operation> = (0..40)
         .map(|number| with(Outcome::Unknown, set(0, 1, &format!("v{number}"))))
         .collect();

@@ -73,7 +73,7 @@ fn table(operations: &[Operation], key: &str) -> String {
     rows.collect::<Vec<_>>().join("\n")
 }
 
-/// Hash of what clients did, after that of others (FNV-1a).
+/// Extends the hash `before` with what these clients did (FNV-1a).
 pub(crate) fn digest(before: u32, done: &[impl std::fmt::Debug]) -> u32 {
     done.iter().fold(before, |digest, one| {
         format!("{one:?}").bytes().fold(digest, |digest, byte| {

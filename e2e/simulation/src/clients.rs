@@ -1,5 +1,5 @@
-//! Clients with consistent operations at all members. Every second one
-//! has a session and repeats what was not answered.
+//! Clients that send consistent operations to all members. Every second client has a session and retries requests that
+//! got no response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use crate::{etcd, leases, local, pairs, records, watchers};
 
 /// Number of keys in use at a time: few, so that clients compete for them.
 const KEYS: u64 = 4;
-/// Number of keys with a lifetime in use at a time.
+/// Number of keys with a TTL in use at a time.
 const ENDING_KEYS: u64 = 2;
-/// New keys are taken after so many operations: the checker's work grows faster than a key's history.
+/// Switch to new keys after this many operations, because the checker's work grows superlinearly with a key's history.
 const OPERATIONS_A_ROUND: u64 = 1500;
-/// How long an answer may take.
+/// Request timeout.
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// How long a read at the end of the simulation may take.
 const PATIENCE: Duration = Duration::from_secs(40);
-/// The share of requests whose client goes away before the answer, and after how many milliseconds at most.
+/// The fraction of requests whose client disconnects before the response, and the maximum milliseconds until it does.
 const LEAVES: f64 = 0.02;
 const LEAVES_MS_MAX: u64 = 100;
 
-/// Carries an action out at a member. What it stores stays for the lifetime.
+/// Runs an action at a member. A value that it stores gets the given TTL.
 pub(crate) async fn ask(
     machine: &Machine,
     action: Action,
@@ -77,7 +77,7 @@ pub(crate) fn text(value: &Value) -> String {
     String::from_utf8_lossy(value.as_ref()).into_owned()
 }
 
-/// Opens a session at any member; none when the simulation ends before.
+/// Opens a session at any member. Returns `None` if the simulation ends first.
 pub(crate) async fn session(world: &World, rng: &mut StdRng) -> Option<u64> {
     while !world.stopped() {
         let machine = &world.machines[rng.random_range(0..world.machines.len())];
@@ -110,7 +110,7 @@ fn outcome(reply: &Reply) -> Outcome {
             valid: answer.valid,
             value: text(&answer.value),
         },
-        // A request that was refused, or did not reach the member, has not acted.
+        // A request that was rejected, or did not reach the member, has not taken effect.
         Reply::Refused(..) | Reply::NoAnswer(NoAnswer::Closed) => Outcome::Never,
         Reply::NoAnswer(_) => Outcome::Unknown,
     }
@@ -232,7 +232,7 @@ impl Client {
     fn draw(&mut self) -> (String, Action) {
         let number = self.world.begun.fetch_add(1, Ordering::Relaxed);
         let round = number / OPERATIONS_A_ROUND;
-        // Plain keys, pairs, and keys that end by themselves.
+        // Choose among plain keys, pairs, and keys with a TTL.
         let kind = match self.rng.random_range(0..10) {
             0..6 => 'r',
             6..8 => 'p',
@@ -309,8 +309,8 @@ impl Client {
         if lifetime != Lifetime::Forever
             && !matches!(outcome, Outcome::Never | Outcome::Answered { valid: false, .. })
         {
-            // The key may end at any time, since clocks jump. To the
-            // checker that is a deletion which may have happened.
+            // The key may expire at any time, since clocks jump. The checker sees that as a deletion with an unknown
+            // outcome.
             self.world.note(Operation {
                 client: "time".to_owned(),
                 key: key.clone(),

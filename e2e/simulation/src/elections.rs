@@ -1,5 +1,5 @@
-//! Elections in virtual time: how long a killed leader is missed, and that leadership stays where it is while
-//! nobody dies.
+//! Simulated elections: the failover time after the leader is killed, and the stability of leadership while all members
+//! are alive.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use turmoil::Sim;
 use crate::membership;
 use crate::world::{Plan, TICK, World, note_step};
 
-/// How long any state may take, in virtual time.
+/// Timeout for reaching a state, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// One-way latency in the Raft paper's cluster, where a question, its answer and the disk between them took some 15 ms.
+/// One-way latency in the Raft paper's cluster, where a request, its disk write and its response took about 15 ms.
 const PAPER_LATENCY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(8));
 /// The leader dies at a random moment between two heartbeats. No profile has a longer pause between them.
 const HEARTBEAT_MAX_MS: u64 = 100;
-/// `membership` looks at the group this often at least.
+/// `membership` polls the group at least this often.
 const SEEN_ANEW: Duration = Duration::from_millis(400);
 
-/// Answers come after the next heartbeat of the profile `lan` is due.
+/// A latency at which a response arrives after the next heartbeat of the `lan` profile is due.
 const SLOW_LATENCY: (Duration, Duration) = (Duration::from_millis(18), Duration::from_millis(22));
-/// Longer than a promise, and shorter than any follower's patience.
+/// The length of a stall: longer than a leader lease, and shorter than any election timeout.
 const STANDS_STILL: Duration = Duration::from_millis(215);
-/// How many times members stand still, the leader and its followers in turn.
+/// Number of stalls, alternating between the leader and its followers.
 const STANDSTILLS: usize = 20;
 
 /// A group in virtual time whose members have no clients.
@@ -97,7 +97,7 @@ impl Group<'_> {
         })
     }
 
-    /// Cuts all of a member's connections for a while. What was sent meanwhile then comes at once.
+    /// Holds all traffic of these members for a while, and then delivers it at once.
     fn hold(&mut self, members: &[usize], time: Duration) -> anyhow::Result<()> {
         let names: Vec<_> = self.world.machines.iter().map(|machine| &machine.name).collect();
         let mut pairs = Vec::new();
@@ -117,7 +117,7 @@ impl Group<'_> {
     }
 }
 
-/// Kills the leader of five members `times` times, and prints how long it was missed.
+/// Kills the leader of five members `times` times, and prints each failover time.
 pub(crate) fn measure(times: u64, seed: u64) -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     let mut rng = StdRng::seed_from_u64(seed);
@@ -136,13 +136,13 @@ pub(crate) fn measure(times: u64, seed: u64) -> anyhow::Result<()> {
         let missed = group.sim.elapsed() - died;
         println!("{} {}", missed.as_millis(), voting_messages() - messages);
         group.sim.bounce(machine.name.as_str());
-        // By then no look from before its death is under way.
+        // By then no status poll from before the kill is in flight.
         group.pass(SEEN_ANEW)?;
     }
     Ok(())
 }
 
-/// Lets the leader and its followers stand still in turn. Nobody dies, so nobody may stand for election.
+/// Stalls the leader and its followers alternately. No member dies, so none may start an election.
 pub(crate) fn stand_still(seed: u64) -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     let mut group = Group::new(3, seed, root.path(), SLOW_LATENCY);
@@ -157,7 +157,7 @@ pub(crate) fn stand_still(seed: u64) -> anyhow::Result<()> {
         };
         group.hold(&still, STANDS_STILL)?;
         if time % 2 == 1 {
-            // Their time-outs are over when they go on, and the heartbeats are in their sockets.
+            // When the followers resume, their election timeouts have expired and the heartbeats wait in their sockets.
             for follower in &still {
                 group.world.machines[*follower].jump(STANDS_STILL);
             }

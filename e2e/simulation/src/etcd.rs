@@ -10,13 +10,14 @@ use rand::{RngExt, SeedableRng};
 use crate::member::Inside;
 use crate::world::{World, lock};
 
-/// Number of clients, besides the one that follows all changes.
+/// Number of clients, not counting the one that watches all changes.
 const CLIENTS: u64 = 4;
 /// The longest pause between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(20);
-/// They begin later, by up to so many milliseconds: from their first request on the group works in another way.
+/// Maximum start delay of these clients in milliseconds. They start late because the group switches modes at the first
+/// etcd request.
 const BEGIN_MS_MAX: u64 = 1500;
-/// How long an answer may take. The clients themselves give up before.
+/// Transport timeout. The clients themselves give up sooner.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 struct Doors(Arc<World>);
@@ -49,16 +50,16 @@ impl Members for Doors {
     }
 }
 
-/// The way to the members, and the notes of what clients asked them.
+/// Creates the clients' shared state: the transport to the members, and the record of their calls.
 pub(crate) fn load(world: &Arc<World>) -> Arc<Load> {
     Load::new(Arc::new(Doors(world.clone())), world.plan.seed, PAUSE)
 }
 
-/// Runs the clients until the simulation ends, and reads the past at every member.
+/// Runs the clients until the simulation ends, and then reads the MVCC history at every member.
 pub(crate) async fn run(world: Arc<World>) {
     let mut rng = StdRng::seed_from_u64(world.plan.seed ^ 0xe7cd);
     tokio::time::sleep(Duration::from_millis(rng.random_range(0..BEGIN_MS_MAX))).await;
-    // The first request gives an empty store the revision 1, of which no watcher is told.
+    // The first etcd request would give an empty store revision 1 without a watch event, so wait for a write.
     while world.watched.count() == 0 && !world.stopped() {
         tokio::time::sleep(PAUSE).await;
     }

@@ -15,29 +15,28 @@ use crate::lost_vote::{self, Step};
 use crate::staged::{Scene, Staged};
 use crate::world::{World, event, lock};
 
-/// A failed member is started again after so long.
+/// Delay before a failed member is restarted.
 const RESTARTED_AFTER: Duration = Duration::from_millis(150);
-/// Largest error of a member's clock: mostly that of one that
-/// drifts, sometimes that of one that somebody has set.
+/// Maximum error of a member's clock: usually that of drift, sometimes that of a clock that was set wrongly.
 const MINUTE_MS: i64 = 60_000;
 const HOURS_MS: i64 = 12 * 3_600_000;
-/// The caller of a membership step gives it up within so many milliseconds, mostly in the middle of it.
+/// The caller abandons a membership step within this many milliseconds, usually in the middle of it.
 const LEAVES_MS_MAX: u64 = 400;
 const TRANSFER_MS: u64 = 15;
 
-/// Causes the faults, and ends those that last.
+/// Injects faults, and ends those that have a duration.
 pub(crate) struct Faults {
     world: Arc<World>,
     rng: StdRng,
     next: Duration,
     /// When a member that is down is started again.
     down: BTreeMap<usize, Duration>,
-    /// When the network is whole again.
+    /// When the network partition heals.
     cut_until: Option<Duration>,
     slow_until: Option<Duration>,
     full_until: BTreeMap<usize, Duration>,
     staged: Option<Staged>,
-    /// Staged fault that begins once the group is whole.
+    /// A staged fault that starts once the group is healthy.
     wanted: Option<Scene>,
     stall: Option<Stall>,
     count: Count,
@@ -51,11 +50,11 @@ pub(crate) struct Count {
     pub(crate) stalls: usize,
 }
 
-/// A member that stands still, like a process that gets no processor time.
+/// A stalled member, like a process that gets no CPU time.
 struct Stall {
     number: usize,
     until: Duration,
-    /// How far its clock jumps when it goes on; none when it has jumped before.
+    /// How far its clock jumps when it resumes, or `None` if it jumped at the start of the stall.
     jump: Option<Duration>,
 }
 
@@ -88,7 +87,7 @@ impl Faults {
         self.world.machines[number].name.clone()
     }
 
-    /// Ends and causes what is due at `now`.
+    /// Ends and injects the faults that are due at `now`.
     pub(crate) fn step(&mut self, sim: &mut Sim<'_>, now: Duration) {
         self.revive(sim, now);
         if self.cut_until.is_some_and(|until| until <= now) {
@@ -144,7 +143,7 @@ impl Faults {
                 Some(_) => {}
                 None if !sim.is_host_running(name.as_str()) => {
                     event(format!("{name} ended by itself"));
-                    // What still runs of it ends here; it is started again from what was synced.
+                    // This stops whatever still runs of the member, and restarts it from its synced data.
                     sim.bounce(name.as_str());
                     self.crash(sim, number, false, now + RESTARTED_AFTER);
                 }
@@ -214,7 +213,7 @@ impl Faults {
         machine.disk.cut(&mut || !power || rng.random_bool(kept));
         let outbox = machine.directory.join("outbox");
         if power && self.rng.random_bool(0.3) && outbox.is_file() {
-            // The beginning of a record that was never acknowledged.
+            // Append the start of a record that was never acknowledged.
             let torn = OpenOptions::new().append(true).open(outbox);
             torn.and_then(|mut file| file.write_all(&[9, 0, 0, 0, 1, 2]))
                 .expect("files of a simulation can be written");
@@ -308,7 +307,7 @@ impl Faults {
                 };
                 let leaves = self.rng.random_range(1..most);
                 self.world.leaves_ms.store(leaves, Ordering::Relaxed);
-                // Without a transfer, the caller gives up the next step that the group needs.
+                // Without a transfer, the abandoned step is the next one that the group needs.
                 if self.rng.random_bool(0.7) {
                     self.world.wishes.fetch_add(1, Ordering::Relaxed);
                 }
@@ -317,7 +316,7 @@ impl Faults {
         }
     }
 
-    /// A disk is lost only while all others are whole: a majority keeps its disks.
+    /// Destroys a member's disk, but only while all others are intact, so that a majority keeps its disks.
     fn lose_disk(&mut self, sim: &mut Sim<'_>, number: usize, until: Duration) {
         if !self.world.whole.swap(false, Ordering::Relaxed) || !self.down.is_empty() {
             return;

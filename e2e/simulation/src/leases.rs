@@ -1,5 +1,5 @@
-//! Checks leases. Each has two keys, which nobody else changes, and which end together and for good. When
-//! they end is not checked, since clocks jump. That they end is checked when the group is whole again.
+//! Checks leases. Each lease has two keys that no other client changes, and which must expire together and permanently.
+//! The expiry time is not checked, since clocks jump. That leases do expire is checked once the group is healthy again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 /// What is known of all leases.
 #[derive(Default)]
 pub(crate) struct Leases {
-    /// How many were seen to have ended by themselves.
+    /// Number of leases that were seen to expire.
     ended: AtomicUsize,
     /// The keys that were left alive at the end, with their value.
     left: std::sync::Mutex<Vec<(u64, String)>>,
@@ -83,7 +83,7 @@ async fn hold(world: Arc<World>, number: u64) {
 }
 
 impl Holder {
-    /// Carries a change out once; none when the session is lost.
+    /// Applies a change exactly once. Returns `None` if the session is lost.
     async fn change(&mut self, change: Operation) -> Option<Certain> {
         self.seq += 1;
         let ask = async |machine: &Machine, terms: Terms| {
@@ -96,7 +96,7 @@ impl Holder {
         certain(&self.world, &mut self.rng, (self.session, self.seq), ask).await
     }
 
-    /// The whole life of one lease; none when the session is lost, or the simulation ends.
+    /// Runs one lease from grant to end. Returns `None` if the session is lost or the simulation ends.
     async fn one(&mut self) -> Option<()> {
         let ttl_ms = self.rng.random_range(200..2000);
         let lease = match self.change(Operation::GrantLease { ttl_ms }).await? {
@@ -136,7 +136,7 @@ impl Holder {
             }
         }
         if !is_whole || self.rng.random_bool(0.2) {
-            // A revocation that timed out has not acted, and is repeated.
+            // A revocation that timed out has not taken effect, and is retried.
             while let Certain::Answer(answer) = self.change(Operation::Revoke { lease }).await?
                 && answer.timeout
             {}
@@ -151,7 +151,7 @@ impl Holder {
             }
             self.world.leases.ended.fetch_add(1, Ordering::Relaxed);
         }
-        // A lease that is over stays over.
+        // An expired lease must stay expired.
         if is_whole && !self.is_gone(&text).await? {
             self.broke(lease, "is over, and its keys are there");
         }
@@ -166,8 +166,7 @@ impl Holder {
             .broke(format!("lease {lease} of holder {} {how}", self.number));
     }
 
-    /// Whether the lease exists and could be kept alive. A request
-    /// that timed out says nothing, and is repeated.
+    /// Whether the lease exists and could be kept alive. A request that timed out is inconclusive, and is retried.
     async fn keeps_alive(&mut self, lease: u64) -> Option<bool> {
         loop {
             match self.change(Operation::KeepAlive { lease }).await? {
@@ -178,7 +177,7 @@ impl Holder {
         }
     }
 
-    /// Whether both keys are gone; none when the simulation ends before a member answers.
+    /// Whether both keys are gone, or `None` if the simulation ends before a member responds.
     async fn is_gone(&mut self, text: &str) -> Option<bool> {
         loop {
             let machine = self.world.machines[self.rng.random_range(0..self.world.machines.len())].clone();
@@ -192,7 +191,7 @@ impl Holder {
     }
 }
 
-/// Whether both keys are gone, as a member shows them; none when it does not answer.
+/// Whether both keys are gone according to one member, or `None` if it does not respond.
 async fn gone(world: &World, machine: &Machine, holder: u64, text: &str, by_range: bool) -> Option<bool> {
     let asked = machine.ask(ANSWER_WITHIN, move |inside: Inside| {
         let terms = Terms {
@@ -216,14 +215,14 @@ async fn gone(world: &World, machine: &Machine, holder: u64, text: &str, by_rang
 /// Waits at the end until every remaining lease has ended, and reports those that do not end.
 pub(crate) async fn end(world: &World) {
     let left = std::mem::take(&mut *lock(&world.leases.left));
-    // A lease may have been granted by the time of a clock that had drifted ahead.
+    // A lease may have been granted according to a clock that had drifted ahead.
     for machine in &world.machines {
         machine.skew_ms.store(LATEST_MS, Ordering::Relaxed);
     }
     let until = Instant::now() + PATIENCE;
     for (holder, text) in left {
         loop {
-            // A read without a timeout is a transaction: it goes through the log, by whose time leases end.
+            // A read without a timeout is a transaction. It goes through the log, whose timestamps expire leases.
             match gone(world, &world.machines[0], holder, &text, false).await {
                 Some(true) => {
                     world.leases.ended.fetch_add(1, Ordering::Relaxed);

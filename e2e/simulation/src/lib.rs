@@ -1,7 +1,7 @@
-//! Whole members in one thread, in virtual time, from a seed: `e2e/run simulation`. See docs/internals/simulation.md.
+//! Deterministic simulation of complete members in one thread, in virtual time: `e2e/run simulation`. See
+//! docs/internals/simulation.md.
 //!
-//! Each seed runs in a process of its own: chance that some libraries draw once a process is then the same
-//! every time.
+//! Each seed runs in its own process, so that randomness which some libraries draw once per process is reproducible.
 
 // Without `--cfg simulation` this crate is empty.
 #![cfg(simulation)]

@@ -1,5 +1,5 @@
-//! Reads and writes without a quorum, and what they promise: a member's reads never go back while it lives;
-//! what a member accepted it shows at once, and it reaches the quorum once, in order, and is never lost.
+//! Checks reads and writes without a quorum. A member's reads never go backwards while it runs. A write that a member
+//! accepted is visible there at once, reaches the quorum exactly once and in order, and is never lost.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,18 +20,18 @@ const KEYS: usize = 2;
 const PAUSE: Duration = Duration::from_millis(30);
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 
-/// What one writer knows of one of its keys. Its values are counts.
+/// A writer's progress on one of its keys, whose values are counters.
 #[derive(Debug, Clone, Copy, Default)]
 struct Promise {
-    /// The newest that a quorum has.
+    /// The newest value that a quorum has committed.
     stored: u64,
-    /// The newest that was accepted.
+    /// The newest value that was accepted.
     accepted: u64,
-    /// The newest that was asked for.
+    /// The newest value that was sent.
     asked: u64,
 }
 
-/// What all writers and readers know.
+/// The observations of all local writers and readers.
 pub(crate) struct Local {
     promises: Mutex<BTreeMap<String, Promise>>,
     pub(crate) accepted_alone: AtomicU64,
@@ -75,7 +75,7 @@ impl Local {
         *promise
     }
 
-    /// Every value that anybody saw, by key and revision.
+    /// Every value that any client read, by key and revision.
     pub(crate) fn sightings(&self) -> BTreeMap<(String, u64), String> {
         lock(&self.sightings).clone()
     }
@@ -205,7 +205,7 @@ pub(crate) async fn write_at_one_member(world: Arc<World>, member: usize) {
     }
 }
 
-/// Sends a write until it is certain what became of it; false when the simulation ends before.
+/// Retries a write until its outcome is known. Returns false if the simulation ends first.
 async fn write(world: &World, member: usize, key: &str, number: u64, terms: &Terms, disks: u64) -> bool {
     while !world.stopped() {
         let action = Action::Set(number.to_string());
@@ -221,7 +221,7 @@ async fn write(world: &World, member: usize, key: &str, number: u64, terms: &Ter
         {
             Reply::Answer(answer) if answer.valid => {
                 let alone = answer.remembered || answer.timeout;
-                // What only an emptied disk had accepted counts as not accepted.
+                // A write that only a since-emptied disk had accepted counts as not accepted.
                 if world.local.life(member).1 == disks || !alone {
                     world.local.update(key, |promise| {
                         promise.accepted = number;
@@ -251,7 +251,7 @@ async fn write(world: &World, member: usize, key: &str, number: u64, terms: &Ter
     false
 }
 
-/// Reads all the writers' keys consistently: their counts never fall.
+/// Reads all the writers' keys consistently, and checks that their counters never decrease.
 pub(crate) async fn watch_order(world: Arc<World>) {
     let mut rng = StdRng::seed_from_u64(world.plan.seed ^ 0xff);
     let mut seen: BTreeMap<String, u64> = BTreeMap::new();

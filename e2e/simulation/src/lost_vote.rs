@@ -1,10 +1,9 @@
-//! A member that loses its power between voting and storing its vote, where it decides who leads: the old
-//! leader's side of a cut network, or the side of the candidate that it voted for.
+//! A staged fault: during a partition, the member with the deciding vote loses power between voting and persisting its
+//! vote.
 //!
-//! Chance alone hardly ever brings this about: the power has to fail within a few milliseconds, and the
-//! network has to change at the same moment. A vote that was told before it was stored then makes two
-//! leaders: the candidate has been elected, and the member, which does not know that any more, goes on with
-//! the old leader.
+//! Random faults almost never hit this, because the power must fail within a few milliseconds while the network changes
+//! at the same moment. If the vote was sent before it was persisted, there are two leaders: the candidate has been
+//! elected, while the member has forgotten its vote and still supports the old leader.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,11 +14,11 @@ use turmoil::Sim;
 
 use crate::world::{World, event};
 
-/// If nobody votes within this time, the fault ends without a loss of power.
+/// If no member votes within this time, the fault ends without a power loss.
 const VOTES_WITHIN: Duration = Duration::from_millis(1500);
-/// The power fails so many milliseconds after the vote: most messages have come by then.
+/// Milliseconds from the vote to the power loss. Most messages have arrived by then.
 const CUT_AFTER_MS: std::ops::Range<u64> = 6..16;
-/// By how much each sync is slower meanwhile, in milliseconds.
+/// Extra latency of each fsync during the fault, in milliseconds.
 const SLOWER_MS: std::ops::Range<u64> = 20..60;
 
 /// Progress of this fault.
@@ -31,14 +30,14 @@ pub(crate) struct LostVote {
     /// Virtual time in nanoseconds.
     began_ns: u64,
     ends: Duration,
-    /// Who has voted, and when its power fails.
+    /// The member that has voted, and when its power fails.
     voted: Option<(usize, Duration)>,
 }
 
 /// What `Faults` must do now.
 pub(crate) enum Step {
     Nothing,
-    /// The member ends and is started again soon; from then on the two sides do not reach each other.
+    /// The member crashes and is soon restarted. From then on the two sides cannot reach each other.
     Cut {
         number: usize,
         /// Whether its machine fails too, so that it loses all that was not synced.
@@ -50,7 +49,7 @@ pub(crate) enum Step {
 }
 
 impl LostVote {
-    /// Cuts the leader off; none while the group is not whole.
+    /// Partitions the leader away. Returns `None` while the group is not healthy.
     pub(crate) fn begin(sim: &mut Sim<'_>, world: &World, rng: &mut StdRng, now: Duration) -> Option<Self> {
         let members = world.machines.len();
         let leader = world.leader.load(Ordering::Relaxed);
@@ -80,7 +79,7 @@ impl LostVote {
         })
     }
 
-    /// Says what must be done at `now`.
+    /// Returns the action that is due at `now`.
     pub(crate) fn step(&mut self, world: &World, rng: &mut StdRng, now: Duration) -> Step {
         if now >= self.ends {
             return Step::End;
@@ -113,7 +112,7 @@ impl LostVote {
         vote.is_some_and(|(vote, at)| at > self.began_ns && vote.node != own && !vote.committed)
     }
 
-    /// Makes the disks as quick as before.
+    /// Restores the normal disk latency.
     pub(crate) fn quicken(&self, world: &World) {
         for number in self.old.iter().chain(&self.others) {
             set_slower(world, *number, Duration::ZERO);

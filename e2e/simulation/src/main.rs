@@ -1,4 +1,4 @@
-//! The program behind `e2e/run simulation`.
+//! The binary that `e2e/run simulation` runs.
 
 #[cfg(simulation)]
 use simulation::main;

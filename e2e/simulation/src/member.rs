@@ -24,7 +24,7 @@ use crate::world::{Plan, TICK, clock_ns};
 /// Where members listen for each other.
 const PEER_PORT: u16 = 7000;
 
-/// Pause after which a stalled member looks again whether it may go on.
+/// Interval at which a stalled member checks whether it may resume.
 const STALL_STEP: Duration = Duration::from_millis(1);
 
 /// A request to a member: a future that runs inside of it.
@@ -50,20 +50,20 @@ pub(crate) struct Machine {
     stalled: AtomicBool,
     door: Mutex<Option<mpsc::UnboundedSender<Job>>>,
     jumps: Mutex<Option<mpsc::UnboundedSender<Duration>>>,
-    /// Whether it may answer clients as the leader, as of its last tick.
+    /// Whether it may serve clients as the leader, as of its last tick.
     serves: AtomicBool,
     /// Number of starts.
     pub(crate) lives: AtomicI64,
 }
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NoAnswer {
-    /// The member does not run: it has not heard the question.
+    /// The member is not running, so it never received the request.
     Closed,
-    /// It ended before it answered.
+    /// The member stopped before it responded.
     Lost,
-    /// It did not answer in time.
+    /// The member did not respond in time.
     Late,
 }
 
@@ -109,7 +109,7 @@ impl Machine {
         }
     }
 
-    /// The member's whole life: until it fails, or is killed.
+    /// Runs the member until it fails or is killed.
     pub(crate) async fn live(self: Arc<Self>) -> turmoil::Result {
         self.lives.fetch_add(1, Ordering::Relaxed);
         let platform = Platform {
@@ -119,7 +119,7 @@ impl Machine {
         };
         let (node, replica) = match platform.run(Node::start::<KvState>(self.options())).await {
             Ok(started) => started,
-            // A real process would exit and be started again, as this one is.
+            // A real process would exit and be restarted, and so is this member.
             Err(error) => {
                 tracing::warn!(name = self.name, %error, "did not start");
                 return Ok(());
@@ -184,17 +184,17 @@ impl Machine {
         self.stall(false);
     }
 
-    /// Whether it may answer clients as the leader.
+    /// Whether the member may serve clients as the leader.
     pub(crate) fn serves(&self) -> bool {
         self.serves.load(Ordering::Relaxed)
     }
 
-    /// Lets the requests of clients wait, or go on.
+    /// Blocks or unblocks client requests.
     pub(crate) fn stall(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
     }
 
-    /// Moves the member's own clock on by so much at once: everything that was due by then is due now.
+    /// Advances the member's own clock by `by` at once, so that all timers in that span fire now.
     pub(crate) fn jump(&self, by: Duration) {
         // Jumps have a channel of their own, because requests wait while the member is stalled.
         if let Some(jumps) = &*lock(&self.jumps) {
@@ -240,7 +240,7 @@ impl Machine {
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     Answer(Answer),
-    /// It was refused, and has not acted.
+    /// The request was rejected and has not taken effect.
     Refused(u16, String),
     NoAnswer(NoAnswer),
 }

@@ -1,5 +1,5 @@
-//! Keeps the group: founds it, admits members with an empty disk under new node ids, promotes them, hands
-//! leadership over.
+//! Manages the group's membership: bootstraps it, adds members with an empty disk under new node IDs, promotes them,
+//! and transfers leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::member::{Inside, Machine};
 use crate::world::{World, event, lock};
 
-/// Pause between two looks at the group.
+/// Interval for polling the group.
 const LOOK_EVERY: Duration = Duration::from_millis(150);
 /// How long a member may take to report its status, and to carry out a step.
 const STATUS_WITHIN: Duration = Duration::from_millis(500);
@@ -24,7 +24,7 @@ struct Seen {
     remembered: usize,
 }
 
-/// Keeps the group whole until the simulation ends.
+/// Keeps the group at full membership until the simulation ends.
 pub(crate) async fn keep(world: Arc<World>) -> turmoil::Result {
     found(&world).await;
     while !world.stopped() {
@@ -108,7 +108,7 @@ fn is_whole(world: &World, seen: &[Option<Seen>], led: &NodeStatus) -> bool {
         })
 }
 
-/// Takes one step towards a whole group.
+/// Takes one step towards full membership.
 async fn step(
     world: &World,
     leader: usize,

@@ -1,5 +1,6 @@
-//! Pairs: two keys that are there together, with one value. To the checker each pair that transactions change
-//! is one key; a lease has a pair, too. Whoever sees one half without the other has found a broken promise.
+//! Pairs are two keys that always exist together and have the same value. The checker treats each pair that
+//! transactions change as one key, and each lease has a pair too. Seeing one half without the other is an atomicity
+//! violation.
 
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ pub(crate) fn halves(pair: &str) -> [Arc<str>; 2] {
     ["a", "b"].map(|half| format!("{pair}/{half}").into())
 }
 
-/// Carries an action out on both halves, and answers as if they were one key. Reads that wait for long, or
-/// for a time of their own, ask for the range; the others are transactions.
+/// Runs an action on both halves, and responds as if they were one key. Reads that block or have their own timeout use
+/// a range request; the rest are transactions.
 pub(crate) async fn ask(
     front: &Front,
     action: &Action,
@@ -91,7 +92,7 @@ fn transaction(pair: &str, action: &Action) -> Transaction {
     }
 }
 
-/// Makes one answer, as for a single key, of what was found for both halves. Panics when they differ.
+/// Merges the results for both halves into the response for a single key. Panics if they differ.
 fn as_one(action: &Action, pair: &str, answer: &Answer, found: &[Option<Value>]) -> Answer {
     if answer.timeout || answer.unknown {
         return answer.clone();

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::time::{ClockId, Timespec};
 
-/// Linux's number of the clock behind `SystemTime`. Every other clock is answered like the one behind `Instant`.
+/// Linux's ID of the clock behind `SystemTime`. All other clocks return the time of the one behind `Instant`.
 const CLOCK_REALTIME: c_int = 0;
 
 /// What the clocks showed when they were stopped.

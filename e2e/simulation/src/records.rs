@@ -1,5 +1,5 @@
-//! A log whose records are handed out once, and a journal to which entries are appended once, by clients that
-//! repeat under one number what was not answered.
+//! Checks exactly-once semantics: each record of a log is extracted once, and each journal entry is appended once,
+//! while clients retry idempotent requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -37,11 +37,11 @@ const PAGE: usize = 50;
 pub(crate) struct Records {
     /// All lines of the server's log.
     lines: Mutex<Vec<String>>,
-    /// The places of the lines that were handed out.
+    /// The indexes of the lines that were handed out.
     handed: Mutex<BTreeSet<usize>>,
-    /// The journal's entries, by their numbers, as anybody saw them.
+    /// The journal entries that any client has seen, by index.
     entries: Mutex<BTreeMap<u64, String>>,
-    /// Entries whose clients were told that they never will be there.
+    /// Entries whose append was reported as definitely failed.
     never: Mutex<BTreeSet<String>>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn start(world: &Arc<World>) -> Vec<tokio::task::JoinHandle<()>> {
     tasks
 }
 
-/// What certainly became of a request.
+/// The definite outcome of a request.
 #[derive(Debug)]
 pub(crate) enum Certain {
     Answer(Box<Answer>),
@@ -76,8 +76,8 @@ pub(crate) enum Certain {
     NotThere,
 }
 
-/// Sends a numbered request to one member after the other until it is certain what became of it: an answer,
-/// or that what it is about is not there. None when its session is lost.
+/// Sends an idempotent request to one member after another until its outcome is definite: a response, or that its
+/// target does not exist. Returns `None` if the session is lost.
 pub(crate) async fn certain(
     world: &World,
     rng: &mut StdRng,
@@ -177,7 +177,7 @@ fn copy(world: &World, rng: &mut StdRng) -> Copy {
     }
 }
 
-/// Takes what an answer hands out. A time-out hands out nothing.
+/// Records the lines that a response hands out. A timeout hands out none.
 fn take(world: &World, Copy { lacks, lines }: &Copy, answer: &Answer, who: &str) {
     if answer.timeout {
         return;
@@ -239,7 +239,7 @@ async fn append(world: Arc<World>, number: u64) {
     }
 }
 
-/// Checks that everybody sees the same text in an entry.
+/// Checks that all clients see the same text in an entry.
 fn agree(world: &World, index: u64, text: &str, who: &str) {
     let mut entries = lock(&world.records.entries);
     let known = entries.entry(index).or_insert_with(|| text.to_owned());
@@ -248,7 +248,7 @@ fn agree(world: &World, index: u64, text: &str, who: &str) {
     }
 }
 
-/// Reads a page of the journal; none when the member does not answer.
+/// Reads a page of the journal. Returns `None` if the member does not respond.
 async fn page(machine: &Machine, from: u64, terms: Terms, within: Duration) -> Option<Answer> {
     let entries = Operation::Entries {
         journal: JOURNAL.into(),
@@ -264,7 +264,7 @@ async fn page(machine: &Machine, from: u64, terms: Terms, within: Duration) -> O
     }
 }
 
-/// Checks that the entries of a page follow each other. Returns the number behind the last one.
+/// Checks that the entries of a page are consecutive. Returns the index after the last one.
 fn look(world: &World, answer: &Answer, from: u64, who: &str) -> u64 {
     let mut next = from;
     for row in answer.entries.iter().flatten() {

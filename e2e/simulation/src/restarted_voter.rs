@@ -1,8 +1,8 @@
-//! A voter that is restarted while its leader still relies on its promise to elect nobody else.
+//! A staged fault: a voter restarts while the leader's lease still relies on it not to vote for another candidate.
 //!
-//! The leader's side of a cut network and the other side both reach the voter, which keeps to its leader.
-//! Then it is killed, started again at once, and reaches the other side only. If it has forgotten its
-//! promise, it elects a second leader while the first one serves. Chance alone hardly ever brings this about.
+//! Both sides of a partition reach the voter, which stays with its leader. Then it is killed and restarted at once, and
+//! can reach only the other side. If it has forgotten the lease, it elects a second leader while the first one serves.
+//! Random faults almost never hit this.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use turmoil::Sim;
 use crate::lost_vote::{Step, part};
 use crate::world::{World, event};
 
-/// When the voter is restarted, in milliseconds. By then the other side has long wanted a leader of its own.
+/// When the voter is restarted, in milliseconds. By then the other side has long been campaigning.
 const WANTS_AFTER_MS: std::ops::Range<u64> = 500..900;
-/// How long the voter is cut off from its leader, in milliseconds: longer than any promise lasts.
+/// How long the voter is cut off from its leader, in milliseconds. This exceeds any lease.
 const LASTS_MS: std::ops::Range<u64> = 400..900;
 
 /// Progress of this fault.
@@ -31,7 +31,7 @@ pub(crate) struct RestartedVoter {
 }
 
 impl RestartedVoter {
-    /// Cuts the leader's side off from the others, but for the voter; none while the group is not whole.
+    /// Partitions the leader's side from all others except the voter. Returns `None` while the group is not healthy.
     pub(crate) fn begin(sim: &mut Sim<'_>, world: &World, rng: &mut StdRng, now: Duration) -> Option<Self> {
         let members = world.machines.len();
         let leader = world.leader.load(Ordering::Relaxed);
@@ -59,7 +59,7 @@ impl RestartedVoter {
         })
     }
 
-    /// Says what must be done at `now`.
+    /// Returns the action that is due at `now`.
     pub(crate) fn step(&mut self, now: Duration) -> Step {
         if now >= self.ends {
             return Step::End;

@@ -1,7 +1,7 @@
-//! A group that compacts its past by itself, by bytes or by age, while the usual faults happen.
+//! A group that compacts its MVCC history automatically, by size or by age, under the usual faults.
 //!
-//! Watchers may lose changes here, so the usual checker cannot learn from them what the store held. Instead a single writer
-//! makes every revision, and each revision's keys follow from its number.
+//! Watchers may miss changes here, so the usual checker cannot reconstruct the store from them. Instead a single writer
+//! creates every revision, and each revision's keys follow from its number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::etcd::load;
 use crate::member::Inside;
 use crate::world::{World, lock};
 
-/// Each revision writes both.
+/// Each revision writes both keys.
 const KEYS: [&str; 2] = ["a", "b"];
 const VALUE_BYTES: usize = 1000;
-/// What a revision may count against the budget: at least its values; at most these, those that they replace, and a quarter
-/// more.
+/// Bounds on what a revision counts against the byte budget: at least its values, and at most those plus the replaced
+/// values plus a quarter.
 const COST_MIN: u64 = (KEYS.len() * VALUE_BYTES) as u64;
 const COST_MAX: u64 = COST_MIN * 5 / 2;
 /// An empty store is at revision 1.
@@ -40,10 +40,10 @@ const BY_AGE: Retention = Retention {
     bytes_max: 1 << 30,
     kept_for: Duration::from_secs(2),
 };
-/// Leaders within `kept_for` at the end, so that none of them sees a revision get old while it leads.
+/// Number of leaders within `kept_for` at the end, so that no revision expires within a single leader's term.
 const LEADERS: u32 = 4;
 const READERS: u64 = 3;
-/// Readers go back by up to so many revisions.
+/// Maximum number of revisions that readers go back.
 const BACK_MAX: u64 = 60;
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a watch lasts, and a request may take.
@@ -81,7 +81,7 @@ pub(crate) async fn run(world: &Arc<World>, retention: Retention) {
     *lock(&world.calls) = load.calls();
 }
 
-/// Makes this revision, unless it exists.
+/// The request that creates this revision, unless it exists.
 fn write(revision: u64) -> Request {
     let before = keys(revision - 1)
         .get(KEYS[0])
@@ -121,7 +121,7 @@ async fn read(world: &World, load: &Load, number: u64) {
     let mut rng = StdRng::seed_from_u64(world.plan.seed ^ (number << 32));
     let mut newest = 0;
     while !world.stopped() {
-        // 0 reads the present.
+        // Revision 0 reads the current state.
         let revision = newest - rng.random_range(0..=BACK_MAX.min(newest));
         let request = match rng.random_range(0..5) {
             0 if revision > 0 => Request::Watch { from: revision + 1 },
@@ -142,7 +142,8 @@ async fn read(world: &World, load: &Load, number: u64) {
     }
 }
 
-/// All members must have the same past, also those that began with a snapshot. What is too old must go.
+/// Checks that all members have the same MVCC history, including those that started from a snapshot, and that old
+/// revisions get compacted.
 async fn end(world: &World, load: &Load, retention: Retention, last: u64) -> anyhow::Result<()> {
     let is_by_age = retention.kept_for == BY_AGE.kept_for;
     if is_by_age {
@@ -151,7 +152,7 @@ async fn end(world: &World, load: &Load, retention: Retention, last: u64) -> any
                 let handing = |inside: Inside| -> futures::future::LocalBoxFuture<'static, _> {
                     Box::pin(async move { transfer(&inside.node).await })
                 };
-                // If it fails, the next one is soon enough.
+                // If this transfer fails, the next one comes soon enough.
                 leader.ask(retention.kept_for, handing).await.ok();
             }
             sleep(retention.kept_for / LEADERS).await;
@@ -191,7 +192,7 @@ async fn end(world: &World, load: &Load, retention: Retention, last: u64) -> any
     Ok(())
 }
 
-/// Checks every answer, and says how many there were.
+/// Checks every response, and returns their number.
 pub(crate) fn check(world: &World, retention: Retention) -> anyhow::Result<String> {
     let broken = world.broken();
     ensure!(broken.is_empty(), "{}", broken.join("\n"));
@@ -227,7 +228,7 @@ struct Expected {
     retention: Retention,
     /// When the writer first asked for each revision, in virtual nanoseconds.
     asked: BTreeMap<u64, u64>,
-    /// How far a member's clock has jumped in all. To it, revisions are so much older.
+    /// The total of a member's clock jumps, by which revisions look older to it.
     jumped: Duration,
 }
 

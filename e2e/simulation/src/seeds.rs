@@ -1,4 +1,4 @@
-//! Seeds, one process each, a few at a time.
+//! Runs seeds in parallel, each in its own process.
 
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,33 +38,33 @@ struct Arguments {
     /// Number of seeds that run twice, to check that their clients see the same.
     #[arg(long, default_value_t = 5)]
     twice: u64,
-    /// Kills the leader of five members so many times, and prints for each time how many milliseconds passed until
-    /// another one had committed, and how many messages members sent each other to elect it.
+    /// Kills the leader of five members this many times. For each kill, prints the milliseconds until a new leader
+    /// committed and the number of election messages.
     ///
-    /// The environment variable `QUORATE_TIME_OUTS` has the members' time-outs: `lan`, `edge`, or a range of
+    /// The environment variable `QUORATE_TIME_OUTS` sets the election timeouts: `lan`, `edge`, or a range of
     /// milliseconds such as `150-300`.
     #[arg(long, value_name = "TIMES")]
     elections: Option<u64>,
-    /// Compares fixed time-outs with suspicion by degrees in a model of networks, for so many hours each.
+    /// Compares fixed election timeouts with phi accrual on several network models, for this many hours each.
     ///
-    /// Prints for each: network, kind, needless elections in an hour, and the median and the 99th percentile of the
-    /// milliseconds that a killed leader is missed.
+    /// Prints the network, the detector, the spurious elections per hour, and the median and 99th percentile of the
+    /// failover time in milliseconds.
     #[arg(long, value_name = "HOURS")]
     suspicion: Option<u64>,
-    /// Lets members stand still for moments, as on busy processors, and checks that nobody stands for election.
+    /// Stalls members briefly, as busy CPUs would, and checks that none starts an election.
     #[arg(long)]
     standstills: bool,
     /// Runs only this seed, in this process, and prints everything.
     #[arg(long)]
     one: Option<u64>,
-    /// Lets the group of every seed compact its past by itself. Without this, every fifth seed does that in a second run.
+    /// Enables automatic compaction for every seed. By default every fifth seed gets a second run with it.
     #[arg(long)]
     retention: bool,
 }
 
 /// See `--retention`.
 const RETENTION_EVERY: u64 = 5;
-/// A simulation with fewer operations has checked nothing, and fails.
+/// A simulation with fewer operations is too thin to prove anything, and fails.
 const OPERATIONS_A_SEED_MIN: usize = 100;
 /// A simulation fails, too, with fewer watched changes, records
 /// that were handed out, or entries of the journal.
@@ -211,7 +211,7 @@ fn all(arguments: &Arguments) -> anyhow::Result<()> {
             .first()
             .with_context(|| format!("{name}: not found by {} seeds in {took} s", arguments.seeds))?;
         let tried = seed - first + 1;
-        // Members log their failures before that.
+        // Skip the errors that members logged earlier.
         let how = how.lines().filter(|line| !line.starts_with("ERROR"));
         let how: Vec<_> = how.take(12).collect();
         println!(
@@ -243,7 +243,7 @@ fn summary(said: &str) -> &str {
     lines.rfind(|line| line.contains(", digest ")).unwrap_or(said)
 }
 
-/// What is wrong with a seed, if anything.
+/// The failure of a seed, if it has one.
 fn wrong(arguments: &Arguments, seed: u64, retention: bool, twice: bool) -> Option<String> {
     let (passed, said) = match child(arguments, seed, retention) {
         Ok(ended) => ended,

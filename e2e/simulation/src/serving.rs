@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use crate::world::{TICK, World};
 
-/// Each member says once a tick whether it may serve, so that two may
-/// seem to do so for a moment when one takes over.
+/// Members report once per tick whether they may serve, so two may appear to serve for a moment during a failover.
 const SEEN_MAX: Duration = Duration::from_millis(5);
-/// There is no check for so long after a clock has jumped. That member believes that its promise to elect
-/// nobody else is over; a real one would have stood still for that time.
+/// The check is suspended for this long after a clock jump. That member believes that the leader's lease has expired,
+/// whereas a real one would have been paused for that time.
 const NOT_AFTER_JUMP: Duration = Duration::from_secs(1);
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Faults that need several things to happen in the right moment: chance hardly ever brings them about.
+//! Faults that need several events with precise timing, which random faults almost never produce.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) enum Staged {
 }
 
 impl Staged {
-    /// Starts a staged fault; none while the group is not whole.
+    /// Starts a staged fault. Returns `None` while the group is not healthy.
     pub(crate) fn begin(
         scene: Scene,
         sim: &mut Sim<'_>,
@@ -37,7 +37,7 @@ impl Staged {
         }
     }
 
-    /// Says what must be done at `now`.
+    /// Returns the action that is due at `now`.
     pub(crate) fn step(&mut self, world: &World, rng: &mut StdRng, now: Duration) -> Step {
         match self {
             Self::LostVote(lost) => lost.step(world, rng, now),
@@ -45,7 +45,7 @@ impl Staged {
         }
     }
 
-    /// Makes the disks as quick as before.
+    /// Restores the normal disk latency.
     pub(crate) fn quicken(&self, world: &World) {
         if let Self::LostVote(lost) = self {
             lost.quicken(world);

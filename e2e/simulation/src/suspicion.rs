@@ -1,7 +1,7 @@
-//! Fixed time-outs beside suspicion by degrees, in a model of five members on networks of several kinds.
+//! Compares fixed election timeouts with phi accrual, in a model of five members on several kinds of network.
 //!
-//! Whole members would take too long for the many hours that rare elections need. The model has heartbeats, answers,
-//! promises and standstills. When a follower stands for election is decided by the code that members run.
+//! Complete members would be too slow for the many hours that rare elections need. The model has heartbeats, responses,
+//! leases and stalls. The production code decides when a follower starts an election.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,12 +15,12 @@ const MEMBERS: usize = 5;
 /// The timers of the profile `lan`, in milliseconds.
 const HEARTBEAT: u64 = 30;
 const PROMISE: u64 = 200;
-/// How long a leader waits for an answer before it sends the next heartbeat all the same.
+/// How long a leader waits for a response before it sends the next heartbeat anyway.
 const ANSWER_WITHIN: u64 = 99;
-/// A vote is on the disk after so long.
+/// The time to persist a vote.
 const SYNC: u64 = 2;
 const HOUR: u64 = 3_600_000;
-/// A leader that is to be killed leads for so long first, and up to a second more.
+/// A leader is killed after leading this long, plus up to a second.
 const LEADS_FOR: u64 = 5000;
 
 /// What disturbs the members.
@@ -31,9 +31,9 @@ enum Network {
     Jitter,
     /// One message in fifty is lost, and TCP sends it again after 200 ms, then 400 ms, and so on.
     Loss,
-    /// Each member stands still for 50 to 600 ms every 20 s, as virtual machines do.
+    /// Each member is paused for 50 to 600 ms every 20 s, as virtual machines are.
     Pauses,
-    /// Each member waits for a processor 20 ms at a time, and up to 400 ms one time in fifty.
+    /// Each member waits 20 ms at a time for a CPU, and up to 400 ms one time in fifty.
     Starved,
 }
 
@@ -56,7 +56,7 @@ impl Network {
         }
     }
 
-    /// For how long a member runs now, and then stands still.
+    /// Draws how long a member runs next, and how long it then stalls.
     fn turn(self, rng: &mut StdRng) -> (u64, u64) {
         match self {
             Self::Pauses => (exponential(rng, 20_000.0), rng.random_range(50..600)),
@@ -81,14 +81,14 @@ struct Member {
     patience: Patience,
     runs_until: u64,
     goes_on: u64,
-    /// When the heartbeats that are on their way come, in order.
+    /// The arrival times of the heartbeats in flight, in order.
     coming: VecDeque<u64>,
     heard: u64,
-    /// The silence after which it stands for election.
+    /// Its election timeout, counted from the last heartbeat.
     bears: u64,
-    /// When its answer reaches the leader.
+    /// When its response reaches the leader.
     answer: Option<u64>,
-    /// When the leader last sent it a heartbeat, and the last one that was answered.
+    /// When the leader sent the last heartbeat, and when it sent the last acknowledged one.
     sent: u64,
     answered: u64,
 }
@@ -158,7 +158,7 @@ impl Model {
         }
     }
 
-    /// Lets a follower read what came, and says whether it then stands for election.
+    /// Lets a follower read its heartbeats, and returns whether it then starts an election.
     fn follow(&mut self, number: usize, now: u64) -> bool {
         let delay = self.network.delay(&mut self.rng);
         let follower = &mut self.members[number];
@@ -172,7 +172,7 @@ impl Model {
         now >= follower.heard + follower.bears
     }
 
-    /// How long it takes to elect this candidate; none when a majority is still bound by its promise.
+    /// The time to elect this candidate, or `None` if a majority is still bound by the leader's lease.
     fn elect(&mut self, candidate: usize, now: u64) -> Option<u64> {
         let mut answered: Vec<_> = self
             .followers()
@@ -203,7 +203,7 @@ impl Model {
             }
         }
         answers.sort_unstable();
-        // It asks twice: whether it would be elected, and for the vote. Its own counts.
+        // An election has a pre-vote and a vote. The candidate's own vote counts.
         answers.get(MEMBERS / 2 - 1).map(|slowest| 2 * slowest)
     }
 
@@ -218,8 +218,8 @@ impl Model {
         }
     }
 
-    /// Lets time pass, and returns how long each leader was missed. Leaders are killed only if `kills` says so; else each
-    /// election is a needless one.
+    /// Runs the model and returns the failover time of each election. Leaders are killed only if `kills` is set;
+    /// otherwise every election is spurious.
     fn run(&mut self, lasts: u64, kills: bool) -> Vec<u64> {
         let mut missed = Vec::new();
         let (mut now, mut dies) = (0, LEADS_FOR);
@@ -237,7 +237,7 @@ impl Model {
                 }
                 if let Some(takes) = self.elect(number, now) {
                     now += takes;
-                    // Where leaders are killed, elections that nobody needs are not counted.
+                    // In runs with kills, spurious elections are not counted.
                     if kills == self.died.is_some() {
                         missed.push(self.died.map_or(0, |died| now - died));
                     }
@@ -258,8 +258,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Prints a line for each network and kind of patience: how many needless elections an hour has, and how long a killed
-/// leader is missed.
+/// Prints one line per network and failure detector, with the spurious elections per hour and the failover time.
 pub(crate) fn compare(hours: u64, seed: u64) -> anyhow::Result<()> {
     for network in Network::ALL {
         for by_degrees in [false, true] {

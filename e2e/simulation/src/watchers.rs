@@ -1,6 +1,5 @@
-//! Watchers of all keys: each is told every change once, in the order of
-//! the revisions, at whatever member it resumes. Changes that were made together share a revision, once a client has used
-//! etcd's API.
+//! Watchers of all keys. Each must receive every change exactly once and in revision order, at whichever member it
+//! resumes. Once a client has used etcd's API, changes that were made together share a revision.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +24,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// How long a member may take to name the last revision at the end.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// What all watchers were told.
+/// The events that all watchers received.
 #[derive(Default)]
 pub(crate) struct Watched {
     /// The changes of every revision.
@@ -98,7 +97,7 @@ async fn watch(world: Arc<World>, number: usize) {
 
 type Told = mpsc::UnboundedReceiver<Result<Vec<Event>, Compacted>>;
 
-/// Asks a member for the changes from one on; none when it has forgotten some of them.
+/// Starts a watch at a member from revision `from`. Returns `None` if some of those changes are compacted.
 async fn begin(machine: &Machine, from: u64) -> Result<Option<Told>, NoAnswer> {
     let (sender, told) = mpsc::unbounded_channel();
     let asked = machine.ask(ANSWER_WITHIN, move |inside: Inside| {
@@ -134,7 +133,7 @@ fn take(world: &World, together: &[Event], next: u64, who: &str) {
     }
 }
 
-/// Tells the watchers the last revision, once nobody changes anything any more.
+/// Gives the watchers the last revision, once all writers have stopped.
 pub(crate) async fn end(world: &World) {
     for machine in &world.machines {
         let asked = machine.ask(PATIENCE, |inside: Inside| {
@@ -162,7 +161,7 @@ pub(crate) async fn end(world: &World) {
     }
 }
 
-/// Checks that watchers were told what clients were answered.
+/// Checks that the watchers' events agree with the responses that clients got.
 pub(crate) fn compare(world: &World) {
     let events = lock(&world.watched.events);
     for ((key, revision), value) in world.local.sightings() {

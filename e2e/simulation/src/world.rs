@@ -1,4 +1,4 @@
-//! What all parts of one simulation share, and its loop.
+//! The shared state of one simulation, and its main loop.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,11 +32,11 @@ pub(crate) struct Plan {
     pub(crate) lasts: Duration,
     /// Number of clients with consistent operations.
     pub(crate) clients: u64,
-    /// Small limits for the past, with the clients of `retention.rs` in the place of all others.
+    /// Small limits on the MVCC history. If set, the clients of `retention.rs` replace all others.
     pub(crate) retention: Option<Retention>,
 }
 
-/// What all parts share.
+/// The state that all parts of a simulation share.
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) machines: Vec<Arc<Machine>>,
@@ -52,10 +52,10 @@ pub(crate) struct World {
     stop: AtomicBool,
     /// Whether all members are up, have joined and vote, and no outbox holds a write.
     pub(crate) whole: AtomicBool,
-    /// Number of transfers of leadership that the faults have
-    /// asked for. `membership` makes one for all of them.
+    /// Number of leadership transfers that faults have requested. `membership` serves all pending ones with one
+    /// transfer.
     pub(crate) wishes: AtomicU64,
-    /// Milliseconds after which `membership` gives its next step up; 0 for the usual time.
+    /// Milliseconds after which `membership` abandons its next step; 0 for the default timeout.
     pub(crate) leaves_ms: AtomicU64,
     /// When a member's clock last jumped, in virtual nanoseconds.
     pub(crate) jumped_ns: AtomicU64,
@@ -117,11 +117,11 @@ pub(crate) struct Summary {
     pub(crate) unknown: usize,
     pub(crate) never: usize,
     pub(crate) accepted_alone: u64,
-    /// Changes that watchers were told, records that were handed out, and entries of the journal.
+    /// Numbers of watched changes, extracted records and journal entries.
     pub(crate) watched: usize,
     pub(crate) records: usize,
     pub(crate) entries: usize,
-    /// Leases that ended by themselves.
+    /// Number of leases that expired.
     pub(crate) leases: usize,
     /// What clients of etcd's API did.
     pub(crate) etcd: Checked,
@@ -204,7 +204,7 @@ impl World {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// Reports a broken promise that a client found, which ends the simulation.
+    /// Reports a guarantee violation that a client found, which ends the simulation.
     pub(crate) fn broke(&self, how: String) {
         lock(&self.broken).push(how);
     }
@@ -222,7 +222,7 @@ impl World {
     }
 }
 
-/// How long a group may take to be whole again after the last fault, in virtual time.
+/// How long a group may take to be healthy again after the last fault, in virtual time.
 const HEALS_WITHIN: Duration = Duration::from_secs(60);
 /// How long clients may take to end their last operations.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);

@@ -1,6 +1,5 @@
-//! Backups of a KvCluster, taken with `kubectl quorate` while clients write, and of an AdcHub, and new
-//! resources that begin with them. Linearizable histories under kills are in `kubernetes_kv`, members without
-//! a quorum in `kubernetes_lab_partition`.
+//! Backs up a KvCluster under write load and an AdcHub with `kubectl quorate`, and restores them into new resources.
+//! `kv.rs` covers linearizability under kills, and `lab_partition.rs` covers members without a quorum.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::net::SocketAddr;
@@ -16,13 +15,13 @@ use e2e::program::release_program;
 use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
 
-/// A manifest of the samples that users are given.
+/// One of the sample manifests that ship with the product.
 const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
 
-/// Answers that are waited for between two steps.
+/// Number of responses to wait for between two steps.
 const SOME: u64 = 30;
 
-/// `kubectl quorate`, in the namespace.
+/// Runs `kubectl quorate` in the namespace.
 fn quorate(space: &Space<'_>, arguments: &[&str]) -> Output {
     let program = release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap();
     let mut command = Command::new(program);
@@ -37,13 +36,13 @@ fn said(output: &Output) -> String {
     text(&output.stdout)
 }
 
-/// The error output of a command that refused.
+/// The error output of a command that failed.
 fn refused(output: &Output) -> String {
     assert!(!output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// What a store's Service says of a key: from a pod, consistently.
+/// Reads a key consistently from a pod, through the store's Service.
 fn ask(pod: &ClientPod<'_>, store: &str, arguments: &[&str]) -> Value {
     let url = format!("http://{store}:2390/v1/kv/marker?blocking=true");
     let command = [&["curl", "-sS", "--max-time", "20"], arguments, &[&url]].concat();
@@ -89,7 +88,7 @@ fn backup_that_was_taken_under_load_founds_new_resources() {
     println!("{:?}", end_and_check(load).unwrap());
     set(&client, "settings", "after");
 
-    // A backup that is asked for during an election waits for its end.
+    // A backup that is requested during an election waits for the new leader.
     kill_processes(&space, &settings.leader().unwrap()).unwrap();
     let after = place.path().join("after.backup");
     said(&quorate(&space, &["backup", "settings", after.to_str().unwrap()]));
@@ -111,7 +110,7 @@ fn backup_that_was_taken_under_load_founds_new_resources() {
     assert!(words.contains("exists already"), "{words}");
     assert_eq!(get(&client, "copy"), "its own");
 
-    // Restores from a Secret, as people do who keep manifests. The Secret is not needed afterwards.
+    // Restore from a Secret, as a declarative setup would. The Secret is not needed afterwards.
     let from = format!("--from-file=backup={file}");
     space
         .kubectl(&["create", "secret", "generic", "old", &from])
@@ -142,15 +141,15 @@ fn manifest(kind: &str, name: &str, spec: &Value) -> String {
 /// Where a hub's pods listen.
 const ADC_PORT: u16 = 1511;
 
-/// A hub that is silent for so long has said everything to a newcomer.
+/// A hub that has sent nothing for this long has finished greeting a new user.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// `quorate-agent adc`, to a hub's leader.
+/// Runs `quorate-agent adc` against a hub's leader.
 fn adc(hub: &AdcHub<'_>, words: &[&str]) -> String {
     hub.moderate(words, None).unwrap()
 }
 
-/// Somebody who logs in at a hub's leader.
+/// Logs a user in at a hub's leader.
 fn log_in(hub: &AdcHub<'_>, who: &AdcIdentity) -> anyhow::Result<AdcUser> {
     let leader = hub.address_of(&hub.leader()?)?;
     AdcUser::log_in_at(SocketAddr::new(leader.parse()?, ADC_PORT), who)
@@ -204,7 +203,7 @@ fn backup_of_a_hub_founds_a_new_one_with_its_users_bans_and_words() {
     assert!(words.contains("a backup of a adc group"), "{words}");
     space.kubectl(&["delete", "kvcluster", "store"]).unwrap();
 
-    // A hub of three members, which nobody tells of the Secret with the users: it has them from the backup.
+    // This hub of three members has no users Secret, so its accounts can only come from the backup.
     let spec = json!({"replicas": 3, "restoreFrom": {"type": "Upload"}});
     space.apply(&manifest("AdcHub", "new", &spec)).unwrap();
     let words = said(&quorate(&space, &["restore", "new", file]));
@@ -214,7 +213,7 @@ fn backup_of_a_hub_founds_a_new_one_with_its_users_bans_and_words() {
     refused_with(&new, &AdcIdentity::new("op").with_password("guess"), "ISTA 223");
     refused_with(&new, &bob, "ISTA 231");
     let _owner = log_in(&new, &op).unwrap();
-    // A user who was never in the old hub is told its topic and its chat.
+    // A user who was never in the old hub receives its topic and chat history.
     let mut carol = log_in(&new, &AdcIdentity::new("carol")).unwrap();
     carol.lines_until_quiet(QUIET);
     let heard = |what: &str| carol.seen.iter().any(|line| line.contains(what));

@@ -1,4 +1,4 @@
-//! Caches hold files and keys near clients, and serve them when no member is left.
+//! Edge caches keep files and keys near clients, and serve them when no member is left.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 const FILES: &str = include_str!("../../../crds/samples/tftpcluster-caches.yaml");
 const KEYS: &str = include_str!("../../../crds/samples/kvcluster-caches.yaml");
 
-/// A sample for nodes that are all at one place, with its cache on the first one.
+/// Adapts a sample to a cluster with a single site, placing its edge cache on the first node.
 fn at_one_place(sample: &str, cluster: &Cluster) -> String {
     let harbour = format!("kubernetes.io/hostname: {}", cluster.nodes().unwrap()[0]);
     sample
@@ -19,7 +19,7 @@ fn at_one_place(sample: &str, cluster: &Cluster) -> String {
         .replace("site: harbour", &harbour)
 }
 
-/// Takes all members away. The operator brings them back once the resource has no annotation `quorate.dev/pause` any more.
+/// Removes all members. The operator brings them back once the `quorate.dev/pause` annotation is removed.
 fn without_members(space: &Space<'_>, kind: &str, name: &str) {
     space
         .kubectl(&["annotate", kind, name, "quorate.dev/pause=true"])
@@ -45,7 +45,7 @@ fn cache_serves_when_all_members_are_gone() {
     Operator::define(&cluster).unwrap();
     let space = Space::new(&cluster, "caches").unwrap();
     let _operator = Operator::start(&space).unwrap();
-    // A second cache is there only to be taken out.
+    // The second edge cache exists only to test its removal.
     let sample = at_one_place(FILES, &cluster);
     let offices = TftpCluster::apply(&space, "offices", &(sample + "    - name: pier\n")).unwrap();
     let content = random_bytes(6, 100_000);

@@ -1,6 +1,5 @@
-//! Certificates between members that are renewed underneath a group: by somebody else, as cert-manager does,
-//! and by the operator, which also makes anew what was deleted. Members read them while they run, and the
-//! group keeps its leader.
+//! Rotation of peer certificates under a running group: by an external issuer such as cert-manager, and by the
+//! operator, which also recreates deleted ones. Members reload them without a restart, and the group keeps its leader.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::Context as _;
@@ -39,7 +38,7 @@ spec:
   tls: {mode: SelfIssued}
 "#;
 
-/// A new certificate of the authority, in the Secret that the members share.
+/// Issues a new certificate from the CA into the Secret that the members share.
 fn issue(space: &Space<'_>, authority: &Authority) {
     let name = format!("boot-members.{}.svc", space.name());
     let key = KeyPair::generate().unwrap();
@@ -66,9 +65,9 @@ fn standing(boot: &Resource<'_>) -> anyhow::Result<(Vec<serde_json::Value>, Stri
     Ok((pods.collect::<Result<_, _>>()?, leader, term))
 }
 
-/// Waits until all members use the same certificates, and others than `before`.
+/// Waits until all members use the same certificates, and these differ from `before`.
 fn await_read(boot: &Resource<'_>, before: &str) -> String {
-    // The operator looks once a minute, and so does each kubelet.
+    // The operator checks once a minute, and each kubelet syncs Secrets as often.
     eventually("all members read the certificates", PATIENCE * 2, || {
         let mut said = Vec::new();
         for ordinal in 0..3 {
@@ -85,7 +84,7 @@ fn await_read(boot: &Resource<'_>, before: &str) -> String {
     .unwrap()
 }
 
-/// A file of a Secret; none while there is none.
+/// One key of a Secret, or `None` while it does not exist.
 fn secret_file(space: &Space<'_>, secret: &str, key: &str) -> Option<String> {
     let template = format!("go-template={{{{index .data \"{key}\" | base64decode}}}}");
     space.kubectl(&["get", "secret", secret, "-o", &template]).ok()
@@ -140,7 +139,7 @@ fn what_is_deleted_of_the_operators_own_certificates_is_made_anew_underneath_the
     let (before, first) = (standing(&boot).unwrap(), await_read(&boot, ""));
     let authority = secret_file(&space, "boot-peer-tls", "ca.crt").unwrap();
 
-    // A renewal: the authority stays.
+    // A renewal keeps the CA.
     space.kubectl(&["delete", "secret", "boot-peer-tls"]).unwrap();
     await_read(&boot, &first);
     assert_eq!(
@@ -150,7 +149,7 @@ fn what_is_deleted_of_the_operators_own_certificates_is_made_anew_underneath_the
     assert_eq!(standing(&boot).unwrap(), before);
     client.fetch("tftp://boot/image", &content, SOON).unwrap();
 
-    // Another authority: members trust both until each of them shows a certificate of the new one.
+    // A CA rotation: members trust both CAs until each of them presents a certificate from the new one.
     space.kubectl(&["delete", "secret", "boot-peer-ca"]).unwrap();
     let waiting = boot
         .await_reason("Progressing", "RenewingCertificates", PATIENCE)
@@ -182,7 +181,7 @@ fn what_is_deleted_of_the_operators_own_certificates_is_made_anew_underneath_the
     assert!(events(&space, "CertificatesRepaired").contains("was gone, and is made anew"));
     assert!(events(&space, "AuthorityReplaced").contains("is trusted no more"));
 
-    // A new pod opens its connections under the new authority.
+    // A new pod opens its connections under the new CA.
     space
         .kubectl(&["delete", "pod", "boot-0", "--wait=false"])
         .unwrap();

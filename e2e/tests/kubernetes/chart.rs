@@ -1,5 +1,5 @@
-//! The Helm chart on a real cluster: installed, tried with `helm test`, upgraded, rolled back, removed; for
-//! the whole cluster and for one namespace alone.
+//! The Helm chart on a real cluster: install, `helm test`, upgrade, rollback and uninstall, both cluster-wide and for a
+//! single namespace.
 
 use std::time::Duration;
 

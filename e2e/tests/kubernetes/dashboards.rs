@@ -19,7 +19,7 @@ use e2e::program::source_root;
 use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
 
-/// Panels that only trouble fills, or what the groups of this test do not have.
+/// Panels that have data only during failures, or for features that this test does not use.
 const MAY_BE_EMPTY: [&str; 2] = ["Backups", "Transfers that went on at another leader"];
 
 /// The dashboards by their names, as the chart installs them.
@@ -49,7 +49,7 @@ fn dashboards() -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// Each query of a panel, and the name of its lines. Grafana fills in the variables: all namespaces, and all groups.
+/// Each query of a panel with its legend. Grafana's variables are replaced to match all namespaces and all groups.
 fn queries(panel: &Value) -> Vec<(String, String)> {
     let targets = panel["targets"].as_array().unwrap().iter();
     let queries = targets.map(|target| {
@@ -83,7 +83,7 @@ fn each_query_finds_something(prometheus: &Prometheus, dashboards: &BTreeMap<Str
     assert!(asked > 50, "only {asked} queries were asked");
 }
 
-/// What the lines of a panel are called, with the values of their labels.
+/// Expands a legend template with the values of a series' labels.
 fn named(legend: &str, labels: &Value) -> String {
     let labels = labels.as_object().into_iter().flatten();
     labels.fold(legend.to_owned(), |text, (name, value)| {
@@ -120,7 +120,7 @@ fn manifest(kind: &str, name: &str, spec: &Value) -> String {
         .to_string()
 }
 
-/// A little of everything that the services count.
+/// Generates a little of every kind of traffic that the services count.
 fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow::Result<()> {
     client.fetch("tftp://boot/kernel", kernel, PATIENCE)?;
     client.fetch("http://boot/kernel", kernel, PATIENCE)?;
@@ -164,7 +164,7 @@ fn each_query_of_the_dashboards_finds_something() {
     let prometheus = Prometheus::start(&space, &operator).unwrap();
     let dashboards = dashboards();
 
-    // Rates need more than one look.
+    // Rates need more than one scrape.
     eventually("all services are used", PATIENCE, || {
         use_all(&client, &kernel, &mut user)
     })
@@ -179,8 +179,8 @@ fn each_query_of_the_dashboards_finds_something() {
     }
 }
 
-/// How often everything is used while the pictures' data comes together.
+/// How often the traffic is generated while data for the pictures is collected.
 const PICTURE_ROUNDS: u32 = 15;
 
-/// What the pictures show.
+/// The time span that the pictures show.
 const PICTURE_SECONDS: u32 = 60;

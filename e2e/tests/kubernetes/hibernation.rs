@@ -1,4 +1,4 @@
-//! What is changed in a resource reaches its running pods one by one, and its data outlives a time without pods.
+//! Changes to a resource roll out to its pods one by one, and its data survives hibernation.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ fn labels_of_a_service_replace_no_pod(settings: &KvCluster<'_>) {
     assert_eq!(template(), before);
 }
 
-/// Another user has to read and write what the former one has left on the volumes.
+/// The new user ID must be able to read and write what the previous one left on the volumes.
 fn pods_change_one_by_one(settings: &KvCluster<'_>) {
     let pod = json!({
         "labels": {"example.com/team": "racks"},

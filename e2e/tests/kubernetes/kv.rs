@@ -1,5 +1,4 @@
-//! A KvCluster from the sample: what users set inside and outside
-//! the pod network, and its leader lost under load.
+//! The sample KvCluster: writes from inside and outside the pod network, and failover under load.
 
 use std::process::Command;
 
@@ -10,10 +9,10 @@ use e2e::kv::faults::await_answers;
 use e2e::{eventually, program::stock};
 use serde_json::json;
 
-/// A manifest of the samples that users are given.
+/// One of the sample manifests that ship with the product.
 const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
 
-/// How many answers are waited for between two steps.
+/// Number of responses to wait for between two steps.
 const SOME: u64 = 60;
 
 fn took(text: &str) -> anyhow::Result<serde_json::Value> {
@@ -48,7 +47,7 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
     let inside = |arguments: &[&str]| client.run(&[&["curl", "-sS", "--max-time", "20"], arguments].concat());
 
     let url = "http://settings:2390/v1/kv/colour?blocking=true";
-    // With the sample's timers, a busy machine elects again now and then.
+    // With the sample's timers, a busy machine has an occasional election.
     let set = || took(&inside(&["-X", "PUT", "-d", "red", url])?);
     eventually("a pod sets a key", PATIENCE, set).unwrap();
     eventually("a pod reads it", PATIENCE, || says(&inside(&[url])?, "red")).unwrap();
@@ -92,7 +91,8 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
     eventually("the key is as it was", PATIENCE, || says(&inside(&[url])?, &last)).unwrap();
 }
 
-/// The operator deletes a leader's pod as soon as another member leads, which may be before that one is in the slice.
+/// The operator deletes a leader's pod as soon as another member leads, which may be before the EndpointSlice names the
+/// new leader.
 #[test]
 fn former_leader_answers_for_as_long_as_the_slice_names_it() {
     let cluster = Cluster::share().unwrap();
@@ -108,7 +108,7 @@ fn former_leader_answers_for_as_long_as_the_slice_names_it() {
     let client = ClientPod::start(&space, "client", None).unwrap();
     let (former, token) = (store.leader().unwrap(), store.token().unwrap());
 
-    // From here on nobody writes the slice.
+    // From here on, nothing updates the EndpointSlice.
     drop(operator);
     space.kubectl(&["delete", "rolebinding", "--all"]).unwrap();
     let pod = space.get("pod", &former).unwrap();
@@ -116,7 +116,7 @@ fn former_leader_answers_for_as_long_as_the_slice_names_it() {
     let user = format!("system:serviceaccount:{}:{account}", space.name());
     let slice = format!("endpointslices/{}", store.slice());
     eventually("members may not write the slice", PATIENCE, || {
-        // kubectl fails if the answer is no.
+        // `kubectl auth can-i` fails if the action is denied.
         let allowed = space.kubectl(&["auth", "can-i", "update", &slice, "--as", &user]);
         ensure!(allowed.is_err(), "they may");
         Ok(())
@@ -128,7 +128,7 @@ fn former_leader_answers_for_as_long_as_the_slice_names_it() {
         .kubectl(&["delete", "pod", &former, "--wait=false"])
         .unwrap();
 
-    // For eight seconds: a member that no slice names has ended by then.
+    // Write for eight seconds, by which time a member that no slice names would have exited.
     let writes =
         "curl -sS --fail --fail-early --rate 10/s -X PUT -d 1 'http://settings:2390/v1/kv/key[1-80]'";
     let written = client.run(&["sh", "-c", writes]);

@@ -1,6 +1,6 @@
-//! A KvCluster that asks for tokens, from a Secret: who may do what, and whose a numbered request is, also
-//! when the leader is lost in between. Another one asks for clients' certificates. What each allows in detail is
-//! tested with members in one process (`kv/tests/access.rs`).
+//! Authentication of a KvCluster. One store requires tokens from a Secret: the test checks permissions, and that an
+//! idempotent request stays bound to its token's name across a failover. Another store requires client certificates
+//! (mTLS). The detailed rules are tested in process, in `kv/tests/access.rs`.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
@@ -19,7 +19,7 @@ const APP: &str = "app-0123456789abcdef";
 const RENEWED: &str = "new-0123456789abcdef";
 const OTHER: &str = "other-0123456789abcdef";
 
-/// Asks the Service with curl and a token: the status, and the answer.
+/// Sends a request with a token to the Service using curl. Returns the status and the response.
 fn ask(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -> anyhow::Result<(String, Value)> {
     let header = token.map(|token| format!("Authorization: Bearer {token}"));
     let header: Vec<&str> = header.iter().flat_map(|header| ["-H", header]).collect();
@@ -29,8 +29,8 @@ fn ask(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -> anyhow::
     Ok((status.to_owned(), serde_json::from_str(answer)?))
 }
 
-/// Asks until the store gives a certain answer: a group that has
-/// lost its leader says for a while that it cannot.
+/// Retries until the store gives a definite response. After losing its leader, a group reports for a while that it is
+/// unavailable.
 fn ask_certainly(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -> (String, Value) {
     eventually("the Service answers", PATIENCE, || {
         let (status, answer) = ask(pod, token, arguments)?;
@@ -83,7 +83,7 @@ fn tokens_come_from_a_secret_and_numbered_requests_stay_their_names() {
     let session = ask_certainly(&client, Some(APP), &sessions).1["session"]
         .as_u64()
         .unwrap();
-    // If this swap acted twice, its answer would be that the old value is not there.
+    // If this swap were applied twice, the response would say that the old value does not match.
     let url = format!("http://locked:2390/v1/kv/app/colour/swap?blocking=true&session={session}&seq=1");
     let body = json!({"oldValue": "red", "newValue": "blue"}).to_string();
     let swap = ["-X", "POST", "-d", &body, &url];
@@ -95,7 +95,7 @@ fn tokens_come_from_a_secret_and_numbered_requests_stay_their_names() {
     let uid = locked.uid(&leader).unwrap();
     kill_pod(&space, &leader).unwrap();
     locked.await_leader_after(&uid).unwrap();
-    // A token with another name has no access to the session. The client goes on with its next token.
+    // A token with another name has no access to the session. The client continues with its renewed token.
     let (said, answer) = ask_certainly(&client, Some(OTHER), &swap);
     assert_eq!(said, "410", "{answer}");
     let (said, again) = ask_certainly(&client, Some(RENEWED), &swap);
@@ -120,17 +120,17 @@ fn bring(pod: &ClientPod<'_>, name: &str, text: &str) -> String {
     path
 }
 
-/// A certificate and its key, PEM. The name is also that of its host.
+/// Issues a certificate and its key in PEM. `name` is also the host name.
 fn signed(authority: &Authority, name: &str) -> (String, String) {
     let mut owner = CertificateParams::new(vec![name.to_owned()]).unwrap();
-    // Otherwise it has that of its authority, and clients take it for one that signed itself.
+    // Otherwise the subject equals the CA's, and clients treat the certificate as self-signed.
     owner.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().unwrap();
     let certificate = owner.signed_by(&key, authority).unwrap();
     (certificate.pem(), key.serialize_pem())
 }
 
-/// Brings a client's certificate with its key into the pod. Returns the path.
+/// Copies a client certificate and its key into the pod. Returns the path.
 fn give(pod: &ClientPod<'_>, authority: &Authority, name: &str) -> String {
     let (certificate, key) = signed(authority, name);
     bring(pod, name, &(certificate + &key))
@@ -170,7 +170,7 @@ fn clients_need_a_certificate_and_their_authority_is_replaced_without_a_restart(
     ask(&client, None, &asked).unwrap_err();
     ask_as(&new).unwrap_err();
 
-    // The kubelets look once a minute.
+    // The kubelets sync Secrets once a minute.
     keep(
         &space,
         "apiserver-store-clients",
@@ -178,7 +178,7 @@ fn clients_need_a_certificate_and_their_authority_is_replaced_without_a_restart(
     );
     answers(&new);
     eventually("no member trusts the former authority", PATIENCE * 2, || {
-        // The Service leads to the leader. A request that is answered has reached it.
+        // The Service routes to the leader, so any response comes from it.
         ensure!(ask_as(&old).is_err(), "the former certificate is accepted");
         Ok(())
     })

@@ -1,6 +1,5 @@
-//! An AdcHub from the sample: ncdc, eiskaltdcpp-daemon and a client with AirDC++'s rules meet at its Service
-//! from outside the pod network, each with its own address, and keep their places while the leader's pod dies
-//! and while all pods are replaced.
+//! The sample AdcHub: ncdc, eiskaltdcpp-daemon and an AirDC++-like client connect from outside the pod network, each
+//! from its own address. They keep their sessions when the leader's pod dies and when all pods are replaced.
 
 use std::net::Ipv4Addr;
 
@@ -11,7 +10,7 @@ use e2e::kubernetes::faults::kill_pod;
 use e2e::kubernetes::{AdcHub, Cluster, Operator, OwnAddress, PATIENCE, Space};
 use serde_json::json;
 
-/// A manifest of the samples that users are given.
+/// One of the sample manifests that ship with the product.
 const SAMPLE: &str = include_str!("../../../crds/samples/adchub.yaml");
 
 /// Nicks of the clients that meet. The last one is our own client.
@@ -24,7 +23,7 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
     let space = Space::new(&cluster, "hub").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let hub = AdcHub::apply(&space, "lounge", SAMPLE).unwrap();
-    // Opened to the outside while it runs, as docs/reference/adchub.md says: a hub must see its users' addresses.
+    // Expose the running hub as docs/reference/adchub.md describes. A hub must see its users' source addresses.
     hub.change(&json!({"service": {"type": "NodePort", "externalTrafficPolicy": "Local"}}))
         .unwrap();
     hub.await_ready().unwrap();
@@ -49,7 +48,7 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
     let mut meeting = Meeting::start_from(places, ncdc.address(), eiskalt.address()).unwrap();
     meeting.everything().unwrap();
 
-    // Each is seen with its own address, by the hub and by the others.
+    // The hub and the other users see each client's real address.
     let users = hub.await_connected(&NICKS).unwrap();
     let own = [ncdc.address().to_string(), eiskalt.address().to_string()];
     for (user, address) in users.iter().zip(&own) {

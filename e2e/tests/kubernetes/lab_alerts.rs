@@ -1,5 +1,5 @@
-//! Alerts of the chart fire on a real Prometheus when what they name happens to a real group. `e2e/tests/tree/chart.rs` tries
-//! all of them on made-up series, with their real delays.
+//! The chart's alerts fire in a real Prometheus when their condition occurs in a real group. `e2e/tests/tree/chart.rs`
+//! tests all of them on synthetic series, with their real delays.
 
 mod clients;
 mod machines;

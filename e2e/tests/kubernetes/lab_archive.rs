@@ -1,5 +1,5 @@
-//! Backups happen by themselves, on a volume and in a server that speaks S3. Then the namespace is deleted, and all comes
-//! back from them.
+//! Scheduled backups go to a volume and to an S3 server. Then the namespace is deleted, and everything is restored from
+//! them.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use e2e::data::random_bytes;
 use e2e::kubernetes::{AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster, image};
 use serde_json::{Value, json};
 
-/// A manifest of the samples that users are given.
+/// One of the sample manifests that ship with the product.
 const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster-backup.yaml");
 
 /// versitygw, with a bucket on the pod's own disk.
@@ -71,7 +71,7 @@ impl<'a> Site<'a> {
         site
     }
 
-    /// A volume that every node reaches, as those of a file server are.
+    /// Claims a volume that every node can mount, like one on a file server.
     fn claim_disk(&self) {
         let name = self.space.name();
         let size = json!({"storage": "1Gi"});
@@ -106,7 +106,8 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// A resource of one member, with a backup each minute. It begins with those of the namespace `from`, if any.
+    /// A resource of one member, with a backup each minute. If `from` is given, it is restored from that namespace's
+    /// backups.
     fn manifest(&self, kind: &str, name: &str, bucket: Option<&str>, from: Option<&str>) -> String {
         let mut spec = json!({
             "replicas": 1,
@@ -168,13 +169,13 @@ fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     Operator::define(&cluster).unwrap();
     let s3 = Space::new(&cluster, "s3").unwrap();
     start_s3(&s3).unwrap();
-    // The cluster's own folder is this one.
+    // This directory belongs to the test cluster.
     let own = format!("archive-{:08x}", rand::random::<u32>());
     let folder = cluster.lab_file(&own).unwrap();
     std::fs::create_dir(&folder).unwrap();
     std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o777)).unwrap();
     let disk = format!("/run/quorate/{own}");
-    // More than one part of an upload to S3.
+    // Large enough for a multipart upload to S3.
     let kernel = random_bytes(7, 9_000_000);
 
     let old = Site::new(&cluster, "backups", &s3, &disk);

@@ -1,5 +1,4 @@
-//! Services of two address families, and of IPv6 alone: clients of each family reach the leader, before and
-//! after it is lost.
+//! Dual-stack and IPv6-only Services: clients of each IP family reach the leader before and after a failover.
 
 use std::process::Command;
 
@@ -25,7 +24,7 @@ metadata: {name: settings}
 spec: {replicas: 3, timing: Edge, service: {type: NodePort, ipFamilies: [IPv6]}}
 "#;
 
-/// An address as it stands in a URL: IPv6 in brackets.
+/// Formats an address for a URL, with IPv6 in brackets.
 fn in_url(address: &str) -> String {
     if address.contains(':') {
         format!("[{address}]")
@@ -86,7 +85,7 @@ fn clients_of_both_families_keep_their_downloads_when_the_leader_is_killed() {
     };
     boot.downloads_across(downloads(), &content, kill).unwrap();
     boot.await_settled().unwrap();
-    // The leader publishes itself in both families: nobody else is needed.
+    // The leader publishes itself in both families without the operator.
     drop(operator);
     boot.downloads_across(downloads(), &content, kill).unwrap();
     fetch_everywhere("after");
@@ -117,7 +116,7 @@ fn keys_are_set_and_read_over_ipv6_alone() {
         "{addresses:?}"
     );
     let client = ClientPod::start(&space, "client", None).unwrap();
-    // By name, as users have it: the Service's name has this family's address alone.
+    // Connect by name, as users do. The Service's name resolves to this family only.
     let by_name = "http://settings:2390/v1/kv/colour?blocking=true".to_owned();
     let ports = &space.get("service", "settings").unwrap()["spec"]["ports"];
     let port = ports[0]["nodePort"].as_u64().unwrap();

@@ -1,5 +1,5 @@
-//! Promise: machines outside the cluster boot from an address that follows the leader, while the leader's pod is killed.
-//! GRUB never repeats itself, and UEFI's own client gives up when it hears that a port is closed.
+//! Machines outside the cluster boot from the virtual IP while the leader's pod is killed. GRUB never retransmits, and
+//! UEFI's PXE client aborts on an ICMP "port unreachable".
 
 use e2e::firmware::{Firmware, Switch};
 use e2e::kubernetes::faults::kill_pod;
@@ -7,12 +7,12 @@ use e2e::kubernetes::{Cluster, Operator, Space, TftpCluster};
 
 const SAMPLE: &str = include_str!("../../../crds/samples/tftpcluster-address.yaml");
 
-/// An address in the network of the cluster's nodes, in the place of the sample's.
+/// An address in the node network, which replaces the sample's.
 const SERVER: &str = "10.99.0.100";
 
 #[test]
 fn machines_boot_while_their_server_is_killed() {
-    // Members take the same ports of every node as those of other tests do.
+    // Needs the cluster exclusively, because the members bind the same host ports as those of other tests.
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
     let space = Space::new(&cluster, "firmware").unwrap();

@@ -1,5 +1,5 @@
-//! Downloads inside and outside the pod network outlive their leader,
-//! whatever takes it away, and whoever else is gone.
+//! Downloads inside and outside the pod network survive every kind of leader failure, even while other cluster
+//! components are down.
 
 use e2e::Client;
 use e2e::data::random_bytes;
@@ -10,7 +10,7 @@ use e2e::kubernetes::{ClientPod, Cluster, LoadBalancer, Operator, PATIENCE, Spac
 /// middle, also on a machine that does nothing else.
 const LONG: usize = 192 << 20;
 
-/// As the sample for network boot: clients outside are seen by their own addresses.
+/// As in the network boot sample, the source addresses of external clients are preserved.
 const EXPOSED: &str = r#"
 apiVersion: quorate.dev/v1alpha1
 kind: TftpCluster
@@ -51,7 +51,7 @@ impl<'a> Scene<'a> {
         })
     }
 
-    /// Lets clients inside and outside download, does something to the leader, and compares what they got.
+    /// Starts downloads inside and outside, injects a leader fault, and compares the files.
     fn downloads_outlive<T>(&self, fault: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
         self.boot.await_settled()?;
         let leader_node = self.boot.leader_node()?;
@@ -64,7 +64,7 @@ impl<'a> Scene<'a> {
         let local = self.directory.path().join("image");
         std::fs::remove_file(&local).ok();
         let outside = Client::TftpHpa.start_at(self.balancer.address(), 69, "image", &local)?;
-        // This download comes first, because it is the quickest to ask how far it is.
+        // This download goes first, because its progress is the cheapest to query.
         downloads.insert(0, Box::new(outside));
         self.boot.downloads_across(downloads, &self.content, fault)
     }
@@ -88,7 +88,7 @@ fn downloads_inside_and_outside_outlive_their_leader() {
         .unwrap();
     drop(paused);
 
-    // Without the controller manager, Kubernetes makes neither slices nor pods.
+    // Without the controller manager, Kubernetes creates neither EndpointSlices nor pods.
     scene.boot.await_settled().unwrap();
     let manager = StoppedProgram::stop(&cluster, "kube-controller-manager").unwrap();
     scene.downloads_outlive(kill).unwrap();

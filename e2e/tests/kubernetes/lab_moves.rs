@@ -1,5 +1,5 @@
-//! Leadership handed over, and every pod replaced twice, so that members get their first certificates: no request fails,
-//! no transfer aborts.
+//! Leadership is transferred, and every pod is replaced twice to enable peer certificates. No request may fail and no
+//! transfer may abort.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
@@ -9,8 +9,8 @@ use e2e::kubernetes::{
 };
 use serde_json::{Value, json};
 
-/// How often each group has its leadership handed over: what goes wrong is a matter of milliseconds, between
-/// the nodes' change of the route and a packet under way.
+/// Number of leadership transfers per group. Several are needed, because the race between a route change and a packet
+/// in flight lasts only milliseconds.
 const TRANSFERS: usize = 6;
 
 /// Waits until the slice lists the former leader as draining, or, with `expected` false, until it does not.
@@ -27,7 +27,7 @@ fn drains(group: &Resource<'_>, expected: bool) {
         .unwrap();
 }
 
-/// Waits until members want certificates of each other, which are optional at first.
+/// Waits until members require each other's certificates, which are optional at first.
 fn await_certificates(group: &Resource<'_>) {
     eventually("certificates that are no longer optional", PATIENCE, || {
         let configurations = group.space().kubectl(&["get", "configmap", "-o", "yaml"])?;

@@ -1,5 +1,5 @@
-//! What members of a key-value store say while their node is cut off the network: the old leader nothing that
-//! claims to be consistent, and a single one everything that needs no quorum.
+//! A key-value store during a network partition: the old leader returns nothing that claims to be consistent, and a
+//! lone member serves everything that needs no quorum.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use e2e::clock::now;
@@ -15,20 +15,20 @@ metadata: {name: settings}
 spec: {replicas: 3, timing: Edge}
 "#;
 
-/// curl with its answer on the last line, as JSON; null when none came.
+/// A curl command that prints the JSON response on its last line, or null if there was none.
 const CURL: [&str; 5] = ["curl", "-sS", "--max-time", "8", "--connect-timeout"];
 
 const URL: &str = "http://settings:2390/v1/kv/colour";
 
-/// The port of the leader, and the port on which every member answers.
+/// The leader's port, and the port that every member serves.
 const PORTS: [u16; 2] = [2390, 2391];
 
-/// Sets at the Service from a pod, as often as it takes.
+/// Sets the key from a pod through the Service, retrying until it succeeds.
 fn set_through_the_service(pod: &ClientPod<'_>, value: &str) {
     ask_the_service(pod, &["-X", "PUT", "-d", value]);
 }
 
-/// Reads at the Service from a pod.
+/// Reads the key from a pod through the Service.
 fn get_through_the_service(pod: &ClientPod<'_>) -> Value {
     ask_the_service(pod, &[])["value"].clone()
 }
@@ -47,8 +47,8 @@ fn read(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or(Value::Null)
 }
 
-/// Whether an answer says that nothing was read and nothing will be
-/// done. That a key is absent would be a claim, too.
+/// Whether a response says that nothing was read and nothing will be done. Reporting a key as absent would be a claim
+/// too.
 fn claims_nothing(answer: &Value) -> bool {
     let is_refused = answer["error"].is_string();
     answer["valid"] == false && answer["value"] == "" && (answer["timeout"] == true || is_refused)
@@ -92,7 +92,7 @@ fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
         for request in [vec![], vec!["-X", "PUT", "-d", "green"], vec!["-X", "DELETE"]] {
             let command = [&CURL[..], &["2"], &request, &[url.as_str()]].concat();
             match cluster.on_node(&node, &command).map(|text| read(&text)) {
-                // No answer is allowed, too: the member holds its port and answers nobody.
+                // No response is acceptable too: the member may keep its port open without responding.
                 Err(_) | Ok(Value::Null) => {}
                 Ok(answer) => assert!(
                     claims_nothing(&answer),
@@ -101,7 +101,7 @@ fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
             }
         }
     }
-    // The member is well otherwise, and answers what needs no quorum.
+    // The member is otherwise healthy, and serves requests that need no quorum.
     let url_here = format!("http://{address}:{}/v1/kv/colour?consistent=false", PORTS[1]);
     let command = [&CURL[..], &["2", url_here.as_str()]].concat();
     let answer = read(&cluster.on_node(&node, &command).unwrap());
@@ -111,11 +111,11 @@ fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
 
     cut.heal(PATIENCE).unwrap();
     settings.await_settled().unwrap();
-    // What was answered `timeout` never takes place.
+    // A write that returned `timeout` never takes effect.
     assert_eq!(get_through_the_service(&client), "blue");
 }
 
-/// Pauses a member that does not lead, until the resource says so. Returns what it says, and after how long.
+/// Pauses a follower until the resource reports it. Returns the message and the time that this took.
 fn paused_member_is_named(space: &Space<'_>, settings: &KvCluster<'_>, leader: &str) -> String {
     let pods = settings.pods().unwrap();
     let mut names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
@@ -146,8 +146,8 @@ fn is_named_as_silent(settings: &KvCluster<'_>, member: &str) -> String {
     format!("{told}, after {:?}", began.elapsed())
 }
 
-/// Checks that the API server refuses the old leader's writes to the slice: one that knows nothing of the new
-/// leader, and one that was made after reading the slice again.
+/// Checks that the API server rejects the old leader's writes to the EndpointSlice: one based on a stale read, and one
+/// made after reading the slice again.
 fn late_write_is_refused(space: &Space<'_>, settings: &KvCluster<'_>, token: &str, before: &Value) {
     let now = space.get("endpointslice", settings.slice()).unwrap();
     let error = space.replace_as(token, before).unwrap_err();
@@ -183,7 +183,7 @@ fn one_member_alone_answers_what_needs_no_quorum() {
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     settings.await_settled().unwrap();
 
-    // The harder case: the one that is left does not lead.
+    // The harder case: the surviving member is a follower.
     let leader_node = settings.leader_node().unwrap();
     let nodes = cluster.nodes().unwrap();
     let left = nodes.iter().find(|node| **node != leader_node).unwrap();
@@ -197,7 +197,7 @@ fn one_member_alone_answers_what_needs_no_quorum() {
         .filter(|node| *node != left)
         .map(|node| CutNode::cut(&cluster, node).unwrap())
         .collect();
-    // Two of three connections lead nowhere before Kubernetes has noticed; clients try again.
+    // Until Kubernetes notices the partition, two of three connections fail, so clients retry.
     let ask = |arguments: &[&str]| {
         eventually("the member that is left answers", PATIENCE, || {
             let command = [&CURL[..], &["0.3"], arguments].concat();

@@ -1,4 +1,4 @@
-//! Nothing is written while nothing changes: neither by the operator nor by the members.
+//! Neither the operator nor the members write to the API server while nothing changes.
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
@@ -23,14 +23,14 @@ metadata: {name: lounge}
 spec: {replicas: 3, timing: Edge, hub: {name: Quiet}}
 "#;
 
-/// Rounds through each resource that must write nothing, one every ten seconds: `QUORATE_QUIET_ROUNDS=60`
-/// makes ten minutes.
+/// Number of reconciles of each resource that must write nothing. There is one every ten seconds, so
+/// `QUORATE_QUIET_ROUNDS=60` takes ten minutes.
 const ROUNDS: u64 = 2;
 
-/// A round, and what a busy machine may add to it.
+/// Timeout of one reconcile interval, with slack for a busy machine.
 const ROUND_WITHIN: Duration = Duration::from_secs(30);
 
-/// Every write in the namespace so far, but those of the lease by which operators agree who works.
+/// Every write in the namespace so far, except those to the operators' leader election lease.
 fn writes(cluster: &Cluster, space: &Space<'_>) -> anyhow::Result<Vec<String>> {
     let path = cluster.lab_file("log/audit.log")?;
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
@@ -76,7 +76,7 @@ fn quiet_groups_are_not_written_about() {
         "the operator's own writes are not seen: {made:?}"
     );
 
-    // The kinds' rounds run beside each other.
+    // The kinds are reconciled concurrently.
     let await_rounds = |more: u64| {
         let kinds = ["TftpCluster", "KvCluster", "AdcHub"];
         let begun = kinds.map(|kind| operator.rounds(kind).unwrap());
@@ -91,7 +91,7 @@ fn quiet_groups_are_not_written_about() {
             }
         }
     };
-    // The last events of the beginning may still be on their way.
+    // The last events of the startup may still be in flight.
     let mut before = writes(&cluster, &space).unwrap();
     eventually("the groups have come to rest", PATIENCE, || {
         await_rounds(1);

@@ -1,4 +1,4 @@
-//! The API server refuses what must never be written into a slice that names a leader, whoever asks.
+//! The API server rejects invalid writes to a leader's EndpointSlice, from any writer.
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
@@ -63,7 +63,7 @@ impl<'a> Scene<'a> {
         })
     }
 
-    /// The pod tries to replace the slice after `change`, and must be refused in words with `reason`.
+    /// Checks that replacing the slice after `change` is rejected with a message that contains `reason`.
     fn refused(&self, pod: usize, reason: &str, change: impl Fn(&mut Value)) -> anyhow::Result<()> {
         let before = self.space.get("endpointslice", SLICE)?;
         let result = self.write(pod, change);
@@ -119,8 +119,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
     cluster.apply_file(POLICY).unwrap();
     let scene = Scene::set(&cluster).unwrap();
 
-    // The API server learns of a new policy a moment after it has
-    // stored it. Whatever it let pass before is undone.
+    // The API server enforces a new policy a moment after storing it. Undo any write that passes before then.
     eventually("the policy is in force", PATIENCE, || {
         let refused = scene.refused(0, "may not fall", |slice| publish(slice, "9.9", "boot-0"));
         if refused.is_err() {
@@ -140,7 +139,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
         slice["endpoints"] = json!([endpoint("boot-1", true), endpoint("boot-0", false)]);
     };
     scene.write(1, move_on).unwrap();
-    // The same leader again, and in a term with more digits.
+    // The same leader again, in a term with more digits.
     scene.write(1, |slice| publish(slice, "11.4", "boot-1")).unwrap();
     scene.write(1, |slice| publish(slice, "100.4", "boot-1")).unwrap();
     // The deposed leader writes late, and is refused.
@@ -150,7 +149,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
         })
         .unwrap();
 
-    // Administrators repair: they may name any pod, or none, but not turn the epoch back.
+    // Administrators may repair the slice: they may name any pod or none, but may not lower the epoch.
     let repaired = |epoch: &str, pod: &str| {
         let mut slice = scene.space.get("endpointslice", SLICE)?;
         publish(&mut slice, epoch, pod);
@@ -162,7 +161,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
     scene.write(1, |slice| publish(slice, "100.4", "boot-1")).unwrap();
 }
 
-/// Whatever a member must not write while the slice names boot-0 with the epoch 10.3.
+/// Checks all the writes that a member must not make while the slice names boot-0 with epoch 10.3.
 fn bad_writes_are_refused(scene: &Scene<'_>) -> anyhow::Result<()> {
     let refused = |pod, reason, change: &dyn Fn(&mut Value)| {
         scene

@@ -11,7 +11,7 @@ fn policy_is_narrowed_and_then_deleted() {
     let space = Space::new(&cluster, "policy").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let apply = |policy: Value| {
-        // A group that hibernates has its policy, and no pods to wait for.
+        // A hibernating group has its policy but no pods to wait for.
         let resource = json!({
             "apiVersion": "quorate.dev/v1alpha1", "kind": "KvCluster", "metadata": {"name": "settings"},
             "spec": {"hibernate": true, "networkPolicy": policy},

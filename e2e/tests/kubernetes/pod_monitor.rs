@@ -1,5 +1,5 @@
-//! Where the Prometheus operator is installed, each group has a PodMonitor that leads to the metrics of every member and
-//! cache.
+//! Where the Prometheus operator is installed, each group has a PodMonitor that selects the metrics of every member and
+//! edge cache.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::process::Command;
@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use e2e::clock::{PATIENCE as SOON, eventually};
 use e2e::kubernetes::{Cluster, Operator, Space, TftpCluster};
 
-/// The part of the Prometheus operator's definition that says what a PodMonitor may have (API
-/// monitoring.coreos.com/v1); the API server refuses what is not in it.
+/// An excerpt of the Prometheus operator's PodMonitor CRD (monitoring.coreos.com/v1). The API server rejects fields
+/// that it does not list.
 const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -61,7 +61,7 @@ metadata: {name: boot}
 spec: {replicas: 1, timing: Edge, tls: {mode: SelfIssued}, caches: [{name: near}]}
 "#;
 
-/// Holds the definition installed until this is dropped, because no other test expects it.
+/// Keeps the CRD installed until dropped, because no other test expects it.
 struct Definition<'a>(&'a Cluster);
 
 impl<'a> Definition<'a> {
@@ -96,7 +96,7 @@ fn members_and_caches_are_found_by_the_prometheus_operator() {
 
     let owner = &monitor["metadata"]["ownerReferences"][0];
     assert_eq!(owner["uid"], boot.get().unwrap()["metadata"]["uid"]);
-    // As the Prometheus operator does: pods by their labels, and of each the port of that name.
+    // Resolve the targets as the Prometheus operator does: pods by label, then each pod's port by name.
     let selector = &monitor["spec"]["selector"];
     let labels = selector["matchLabels"].as_object().unwrap().iter();
     let mut wanted: Vec<_> = labels

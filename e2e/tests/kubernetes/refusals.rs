@@ -1,5 +1,5 @@
-//! What the operator refuses, and how it says so; and what a resource that
-//! was deleted leaves to the next one of its name.
+//! Resources that the operator rejects, and how it reports that. Also what a new resource inherits from a deleted one
+//! of the same name.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ fn manifest(kind: &str, name: &str, spec: &Value) -> String {
         .to_string()
 }
 
-/// What the condition `Degraded` says once it is true for that reason.
+/// Waits until the `Degraded` condition is true for that reason, and returns its message.
 fn degraded(space: &Space<'_>, kind: &str, name: &str, reason: &str) -> String {
     let found = space.await_object(kind, name, PATIENCE, |object| {
         let conditions = object["status"]["conditions"].as_array();
@@ -70,7 +70,7 @@ fn pods_that_the_api_server_refuses_are_explained_in_its_words() {
     let why = degraded(&space, "kvcluster", "vip", "PodsRefused");
     assert!(why.contains("PriorityClass"), "{why}");
 
-    // Members ask for processor time and memory by themselves; this quota wants an upper bound, too.
+    // Members set CPU and memory requests by default, but this quota also demands limits.
     let quota = json!({
         "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "all"},
         "spec": {"hard": {"requests.cpu": "2", "requests.memory": "1Gi", "limits.memory": "1Gi"}},
@@ -156,7 +156,7 @@ fn backup_is_refused_where_volumes_hold_the_former_store() {
         space.get("statefulset", "settings").is_err(),
         "nothing runs on them"
     );
-    // One of the two ways out: the resource takes what the volumes hold.
+    // One of the two remedies: the resource adopts the data on the volumes.
     space
         .kubectl(&[
             "patch",

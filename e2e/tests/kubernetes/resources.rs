@@ -1,5 +1,5 @@
-//! What people may write into a custom resource is what the API server accepts, and what it refuses it
-//! refuses with a sentence that says why. No operator runs: these are the definitions alone.
+//! The API server accepts valid custom resources, and rejects invalid ones with a message that says why. No operator
+//! runs, so this tests the CRDs alone.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -11,8 +11,7 @@ use operator_api::resources::KINDS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// A rule, with what it must let through and what it must
-/// refuse: the table that the operator's own tests use.
+/// A validation rule with the values that it must accept and reject. The operator's unit tests use the same table.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Case {
@@ -40,7 +39,7 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
     })
 }
 
-/// Asks the API server whether it would take the object; the answer is what it refuses it with.
+/// Asks the API server whether it would accept the object. Returns the rejection message, if any.
 fn refusal(space: &Space<'_>, object: &Value) -> anyhow::Result<Option<String>> {
     let mut command: Command = space.cluster().command(&[
         "--namespace",
@@ -66,7 +65,7 @@ fn refusal(space: &Space<'_>, object: &Value) -> anyhow::Result<Option<String>> 
     Ok((!output.status.success()).then_some(said))
 }
 
-/// Waits until the API server serves the definitions of the source tree. Returns their kinds.
+/// Waits until the API server serves the CRDs of the source tree. Returns their kinds.
 fn await_definitions(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let mut kinds = Vec::new();
     for entry in std::fs::read_dir(source_root().join("crds")).context("reading crds")? {

@@ -14,7 +14,7 @@ const SAMPLE: &str = include_str!("../../../crds/samples/tftpcluster.yaml");
 /// The namespace that the page's commands name.
 const NAMESPACE: &str = "lab";
 
-/// What stands in a block or between backquotes, and begins with `kubectl`.
+/// The `kubectl` commands in the page's code blocks and code spans.
 fn commands() -> Vec<Vec<&'static str>> {
     let blocks = RUNBOOKS.lines().filter(|line| line.starts_with("kubectl "));
     let inline = RUNBOOKS.split('`').skip(1).step_by(2);
@@ -60,12 +60,12 @@ fn commands_of_the_runbooks_work() {
     let boot = TftpCluster::apply(&space, "boot", SAMPLE).unwrap();
     boot.await_settled().unwrap();
     boot.put("kernel", b"bytes").unwrap();
-    // So that there is something before a member's last restart.
+    // Restart a member, so that it has a log from before its last restart.
     kill_processes(&space, "boot-0").unwrap();
     boot.await_settled().unwrap();
 
     let mut commands = commands();
-    // The others speak of a group that is whole.
+    // Run the deletions last, because the other commands assume a healthy group.
     commands.sort_by_key(|words| words.contains(&"delete"));
     assert!(commands.len() >= 12, "{commands:?}");
     let failed: Vec<_> = commands

@@ -1,5 +1,4 @@
-//! A group changes its size, loses disks and gets a broken version
-//! under load: nobody loses what was acknowledged.
+//! A group is scaled, loses disks and gets a broken version under load. No acknowledged write may be lost.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use e2e::eventually;
@@ -21,7 +20,7 @@ spec:
   storage: {size: 256Mi}
 "#;
 
-/// How many answers are waited for between two steps.
+/// Number of responses to wait for between two steps.
 const SOME: u64 = 60;
 
 const EPOCH: &str = "quorate.dev/leader-epoch";
@@ -133,7 +132,7 @@ fn spoilt_slice_is_repaired_and_a_broken_version_stops() {
     is_led();
     spoil(json!({"endpoints": [{"addresses": ["10.88.0.250"], "conditions": {"ready": true}}]}));
     is_led();
-    // The leader must believe an epoch that only a later leader could have, so the operator repairs this.
+    // The leader has to trust an epoch that only a later leader could have, so it takes the operator to repair this.
     let _operator = Operator::start(&space).unwrap();
     spoil(json!({
         "metadata": {"annotations": {EPOCH: "1000.1"}},
@@ -161,8 +160,8 @@ fn await_route(settings: &KvCluster<'_>, leader: &str) {
         .unwrap();
 }
 
-/// An image that no node can get: one pod tries it, the others stay
-/// as they are, and taking it back makes all well.
+/// Rolls out an image that cannot be pulled. One pod tries it, the others are untouched, and reverting the change heals
+/// the group.
 fn broken_version_stops(settings: &KvCluster<'_>) {
     let good = settings.get().unwrap()["status"]["image"].clone();
     let uids = |settings: &KvCluster<'_>| -> Vec<Value> {

@@ -1,4 +1,5 @@
-//! Backups that go wrong say so and block no later one, and one manifest serves the first day and a disaster.
+//! Failed backups are reported and do not block later ones, and the same manifest works for the first deployment and
+//! for disaster recovery.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::process::Command;
@@ -12,7 +13,8 @@ use serde_json::{Value, json};
 const ARCHIVE: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: archive}, \
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 256Mi}}}}";
 
-/// A store of one member whose volume goes with it. After its first backup, the schedule asks for none for a long time.
+/// A store of one member whose volume is deleted with it. After the first backup, the next one is scheduled far in the
+/// future.
 fn manifest(change: impl FnOnce(&mut Value)) -> String {
     let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "archive"}});
     let mut spec = json!({
@@ -129,7 +131,7 @@ fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() {
     let warnings = space.kubectl(&["get", "events", warnings]).unwrap();
     assert!(warnings.contains("mistyped"), "{warnings}");
 
-    // The stuck backup gives way. The new one has the same mistake, until the corrected resource replaces its Job.
+    // The new backup supersedes the stuck one. It has the same mistake until the corrected resource replaces its Job.
     ask_for_backup(&space, "now");
     await_state(&space, "now", "Running");
     space.apply(&manifest(|_| {})).unwrap();

@@ -1,5 +1,4 @@
-//! A TftpCluster serves, and goes on in the middle of a download
-//! when its leader is lost, whoever else is gone.
+//! A TftpCluster serves files, and a download survives a failover even while the operator is down.
 
 use e2e::clock::PATIENCE as SOON;
 use e2e::data::random_bytes;
@@ -9,13 +8,13 @@ use e2e::kubernetes::{ClientPod, Cluster, Operator, Space, TftpCluster, UnderWay
 /// A slow download of this takes 25 s at least, so that a leader can be killed in the middle.
 const LONG: usize = 4 << 20;
 
-/// A manifest of the samples that users are given.
+/// One of the sample manifests that ship with the product.
 const SAMPLE: &str = include_str!("../../../crds/samples/tftpcluster.yaml");
 
-/// Names by rules, files from a template, and HTTP.
+/// The sample with name rules, templated files and HTTP.
 const PHONES: &str = include_str!("../../../crds/samples/tftpcluster-http.yaml");
 
-/// Patient elections: what is asked here is whether downloads go on, not how soon.
+/// A resource with long election timeouts. These tests check that downloads continue, not how soon.
 const PATIENT: &str = r#"
 apiVersion: quorate.dev/v1alpha1
 kind: TftpCluster
@@ -72,12 +71,12 @@ fn download_goes_on_when_the_leader_pod_is_killed() {
     boot.downloads_across(download(), &content, kill).unwrap();
     boot.await_settled().unwrap();
 
-    // The leader publishes itself: nobody else is needed.
+    // The leader publishes itself without the operator.
     drop(operator);
     boot.downloads_across(download(), &content, kill).unwrap();
 }
 
-/// One member a node, at the node's own address.
+/// A resource with one member per node, on the host network.
 const ON_HOSTS: &str = r#"
 apiVersion: quorate.dev/v1alpha1
 kind: TftpCluster
@@ -101,7 +100,7 @@ fn members_in_their_nodes_networks_serve_and_survive_their_leader() {
     let small = random_bytes(5, 100_000);
     boot.put("small", &small).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
-    // A follower's node has no rule of kube-proxy for this port: the member there passes on what comes.
+    // A follower's node has no kube-proxy rule for this port, so the member there forwards the packets.
     let leader = boot.leader().unwrap();
     let pods = boot.pods().unwrap();
     let follower = pods.iter().find(|pod| pod["metadata"]["name"] != leader).unwrap();

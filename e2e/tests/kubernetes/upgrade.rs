@@ -1,5 +1,5 @@
-//! The product's upgrade from the oldest version that users may have, and the way back: running groups are used meanwhile,
-//! and nobody notices.
+//! Upgrades the product from the oldest supported version and rolls it back. Running groups serve clients throughout,
+//! without a failed request.
 
 use anyhow::ensure;
 use e2e::eventually;
@@ -35,7 +35,7 @@ fn await_version(group: &Resource<'_>, name: &str) -> anyhow::Result<()> {
 fn groups_serve_through_an_upgrade_of_the_product_and_back() {
     let cluster = Cluster::connect().unwrap();
     let space = Space::new(&cluster, "upgrade").unwrap();
-    // As other tests leave them: the release must take over definitions that differ from its own.
+    // Install the CRDs as other tests leave them: the release must adopt CRDs that differ from its own.
     cluster.apply_file("crds").unwrap();
     let mut release = Release::install(&space, Version::oldest().unwrap(), &[]).unwrap();
     let boot = TftpCluster::apply(&space, "boot", Traffic::GROUPS).unwrap();

@@ -1,5 +1,4 @@
-//! A new hub begins with the backup of another one: who is
-//! registered there is registered here, under another key.
+//! A new hub is restored from another hub's backup. It has the same registered users, encrypted under another key.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
@@ -17,7 +16,7 @@ fn group(restore: Option<std::path::PathBuf>) -> Group {
     Group::start_with(GroupOptions {
         service: ServiceKind::Adc,
         restore,
-        // Without a grace period, the users of the old hub have no places in the new one.
+        // Without a grace period, the new hub reserves no sessions for the old hub's users.
         adc_options: Some(json!({ "graceSeconds": 0 })),
         ..GroupOptions::default()
     })
@@ -75,7 +74,7 @@ fn a_new_hub_begins_with_the_users_bans_and_words_of_another_one() {
     assert!(format!("{error:#}").contains("ISTA 223"), "{error:#}");
     let error = AdcUser::log_in(ports[2], &bob).unwrap_err();
     assert!(format!("{error:#}").contains("ISTA 231"), "{error:#}");
-    // Another client takes the nick that somebody had in the old hub.
+    // Another client takes a nick that was in use in the old hub.
     let other = AdcIdentity {
         nick: "alice".to_owned(),
         ..AdcIdentity::new("another alice")
@@ -84,7 +83,7 @@ fn a_new_hub_begins_with_the_users_bans_and_words_of_another_one() {
     alice.lines_until_quiet(std::time::Duration::from_millis(300));
     let heard = |what: &str| alice.seen.iter().any(|line| line.contains(what));
     assert!(heard("DEnews") && heard("remember\\sme"), "{:?}", alice.seen);
-    // It is a hub like any other: it loses its leader and goes on, for those who are registered too.
+    // The restored hub survives a failover like any other, for registered users too.
     new.kill_leader().unwrap();
     new.all_ready().unwrap();
     owner.lines_until_quiet(std::time::Duration::from_millis(10));

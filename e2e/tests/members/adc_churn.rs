@@ -1,4 +1,4 @@
-//! Users come and go for a moment: the short version of `e2e/run long adc`.
+//! A short version of `e2e/run long adc`, in which users join and leave at random.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a hub of three members does for its users, and with those who do not keep to the protocol.
+//! The features of a hub of three members, and its handling of protocol violations.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::io::Write as _;
@@ -19,7 +19,7 @@ use serde_json::json;
 const RACES: usize = 1000;
 /// Users that prove an address at another member as soon as they are let in.
 const QUICK: usize = 200;
-/// Connections that say nothing.
+/// Number of connections that send nothing.
 const PROBES: usize = 2000;
 /// How long a test waits for a line that must not come.
 const QUIET: Duration = Duration::from_millis(300);
@@ -46,14 +46,14 @@ fn number(sid: &str) -> u32 {
 fn probes_cost_no_sid_and_one_of_two_gets_a_nick() {
     let group = group(json!({}));
     let ports = group.adc_member_ports();
-    // Connections that say nothing take no SID: the next user gets the next one.
+    // Connections that send nothing consume no SID, so the next user gets the next one.
     let before = AdcUser::log_in(ports[0], &AdcIdentity::new("before")).unwrap();
     for _ in 0..PROBES {
         drop(AdcUser::connect(ports[0], Ipv4Addr::LOCALHOST).unwrap());
     }
     let after = AdcUser::log_in(ports[0], &AdcIdentity::new("after")).unwrap();
     assert_eq!(number(&after.sid), number(&before.sid) + 1);
-    // Two clients on two members want one nick, again and again.
+    // Two clients on two members race for one nick, many times.
     let barrier = Barrier::new(2);
     let race = |member: usize| {
         let mut won = Vec::new();
@@ -71,7 +71,7 @@ fn probes_cost_no_sid_and_one_of_two_gets_a_nick() {
                 assert!(format!("{error:#}").contains("ISTA 222"), "{error:#}");
             }
             won.push(outcome.is_ok());
-            // Nobody leaves before both know who has the nick.
+            // Neither client leaves before both know which one got the nick.
             barrier.wait();
         }
         won
@@ -100,7 +100,7 @@ fn bad_input_is_answered_and_reaches_nobody() {
     let mut ann = AdcUser::log_in(ports[0], &who).unwrap();
     let mut bob = AdcUser::log_in(ports[1], &AdcIdentity::new("bob")).unwrap();
     ann.expect("bob joins", |line| line.contains(" NIbob ")).unwrap();
-    // Bad lines before a login, and what is answered before the connection ends.
+    // Invalid lines before a login, and the hub's response before it closes the connection.
     let connect = || AdcUser::connect(ports[2], Ipv4Addr::LOCALHOST).unwrap();
     for (line, answer) in [
         ("GET / HTTP/1.1\r", ""),
@@ -122,7 +122,7 @@ fn bad_input_is_answered_and_reaches_nobody() {
         };
         assert!(end.contains("closed") && end.contains(answer), "{line:?}: {end}");
     }
-    // Changes that make an INF invalid, and the answers to them.
+    // Changes that make an INF invalid, and the hub's responses.
     for (change, answer) in [
         ((who.pid.as_str(), AdcIdentity::new("x").pid), "ISTA 227"),
         (("NIann", "XXann".to_owned()), "ISTA 243"),
@@ -136,7 +136,7 @@ fn bad_input_is_answered_and_reaches_nobody() {
         client.send(&inf).unwrap();
         client.expect(answer, |line| line.starts_with(answer)).unwrap();
     }
-    // What a user may not send.
+    // Commands that a user may not send.
     let (me, other) = (ann.sid.clone(), bob.sid.clone());
     for line in [
         format!("BMSG {other} not\\sme"),
@@ -161,7 +161,7 @@ fn bad_input_is_answered_and_reaches_nobody() {
         .unwrap();
     bob.lines_until_quiet(QUIET);
     assert_eq!(bob.seen.len(), start + 1, "{:?}", &bob.seen[start..]);
-    // Nobody is told a PID.
+    // No user ever receives a PID.
     for user in [&ann, &bob] {
         assert!(!user.seen.iter().any(|line| line.contains(" PD")));
     }
@@ -171,7 +171,7 @@ fn bad_input_is_answered_and_reaches_nobody() {
 fn operators_keep_order_from_inside_and_outside() {
     let group = group(json!({ "selfRegistration": true, "motd": "be kind" }));
     let ports = group.adc_member_ports();
-    // The first owner is made from outside.
+    // The first owner is registered from the command line.
     let mut put = Command::new(agent().unwrap())
         .args(["adc", "account", "put", "op", "owner", "--dir"])
         .arg(group.dir())
@@ -292,7 +292,7 @@ fn a_user_is_redirected_as_its_client_knows_it() {
     );
 }
 
-/// A connection that comes over IPv6, as the load balancer at 127.0.0.2 says.
+/// A connection that arrives over IPv6, according to the load balancer at 127.0.0.2.
 fn over_ipv6(port: u16) -> AdcUser {
     let mut connection = AdcUser::connect(port, Ipv4Addr::new(127, 0, 0, 2)).unwrap();
     connection
@@ -323,7 +323,7 @@ fn log_in_with_two(port: u16, nick: &str) -> (AdcUser, String) {
     (user, token.to_owned())
 }
 
-/// Proves an address by a token on a further connection. Returns the hub's answer.
+/// Proves an address by sending a token on a second connection. Returns the hub's response.
 fn prove(mut connection: AdcUser, token: &str) -> String {
     connection.send(&format!("HTCP I6:: U61412 TO{token}")).unwrap();
     connection
@@ -369,7 +369,8 @@ fn a_second_address_is_proved_at_a_member_that_hears_of_the_user_later() {
     let group = hybrid_group();
     let ports = group.adc_member_ports();
     for number in 0..QUICK {
-        // The user has its token as soon as its own member knows of both; the others may hear of them later.
+        // The user gets its token as soon as its own member knows the user and the token. The other members may learn
+        // of them later.
         let (_user, token) = log_in_with_two(ports[0], &format!("q{number}"));
         let told = prove(over_ipv6(ports[1]), &token);
         assert!(told.starts_with("ISTA 000 "), "{number}: {told}");
@@ -429,7 +430,7 @@ fn who_is_muted_is_told_and_nobody_hears_it() {
     let mut bob = AdcUser::log_in(ports[0], &AdcIdentity::new("bob")).unwrap();
     let mut eve = AdcUser::log_in(ports[1], &AdcIdentity::new("eve")).unwrap();
     group.succeed(&["adc", "mute", "bob", "--for", "1h"]).unwrap();
-    // His member may learn of it a moment after the leader.
+    // Bob's member may learn of the mute a moment after the leader.
     eventually("bob is muted", PATIENCE, || {
         bob.say("spam")?;
         bob.expect_within(QUIET, "why", |line| {
@@ -491,7 +492,7 @@ fn who_is_taken_out_of_the_users_file_is_no_longer_registered() {
         AdcUser::log_in(ports[1], &AdcIdentity::new("bert"))
     })
     .unwrap();
-    // When the nick is registered again, only somebody who knows the password may have it.
+    // Once the nick is registered again, it requires the password.
     write(json!([anna, bert]));
     guest
         .expect("why", |line| {

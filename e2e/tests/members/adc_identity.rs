@@ -1,5 +1,5 @@
-//! Who is who in a hub of three members: rights end everywhere at once, a place belongs to whom it was proved
-//! to, and guesses at a password leave a trace.
+//! User identity in a hub of three members: rights are revoked on all members at once, only a user who proves its
+//! identity can resume a session, and password guesses are audited.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::io::Write as _;
@@ -23,7 +23,7 @@ fn group() -> Group {
     .unwrap()
 }
 
-/// Registers somebody from outside, and logs it in.
+/// Registers a user from the command line, and logs it in.
 fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
     let mut put = Command::new(agent().unwrap())
         .args(["adc", "account", "put", nick, class, "--dir"])
@@ -97,7 +97,7 @@ fn who_proves_its_id_has_its_place_back_at_once() {
         old = new;
     }
     assert!(!watcher.seen.iter().any(|line| line.starts_with("IQUI")));
-    // The place of a registered user goes only to somebody who knows the password.
+    // Resuming a registered user's session requires the password.
     let _op = registered(&group, ports[0], "op", "operator");
     let thief = AdcIdentity {
         nick: "thief".to_owned(),
@@ -125,7 +125,7 @@ fn what_is_written_to_a_user_of_a_dead_member_arrives_later() {
         .flatten()
         .find(|status| number(&status.name) == dies);
     signal(pid(member.unwrap()).unwrap(), Signal::KILL).unwrap();
-    // Nobody knows yet that the member is dead.
+    // The other members have not yet noticed that this one is dead.
     let (from, to) = (ben.sid.clone(), anna.sid.clone());
     ben.send(&format!("EMSG {from} {to} early PM{from}")).unwrap();
     ben.expect("it waits", |line| line.contains("gets\\syour\\smessage"))
@@ -157,7 +157,7 @@ fn last_lines_of_a_user_never_follow_the_news_that_it_left() {
         .expect("anna joins", |line| line.contains(" NIanna "))
         .unwrap();
     let (from, to, far) = (anna.sid.clone(), reader.sid.clone(), pid(&members[far]).unwrap());
-    // The lines after the first wait until that one has arrived, and the log does not.
+    // The chat lines after the first queue up behind it, whereas the Raft log does not wait.
     signal(far, Signal::STOP).unwrap();
     for search in ["first", "second"] {
         anna.send(&format!("BSCH {from} AN{search}")).unwrap();

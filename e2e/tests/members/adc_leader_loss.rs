@@ -1,5 +1,5 @@
-//! A hub whose users stay when a member dies: chat goes on, SIDs are kept, and those of the dead member come
-//! back to their places unseen.
+//! Users stay on the hub when a member dies: chat continues, SIDs are kept, and the dead member's users resume their
+//! sessions without the others noticing.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::time::Duration;
@@ -27,7 +27,7 @@ fn number(member: &MemberStatus) -> usize {
     member.name.rsplit('-').next().unwrap().parse().unwrap()
 }
 
-/// The number of places that each member keeps for users who are away, without members that do not answer.
+/// The number of sessions that each responding member reserves for disconnected users.
 fn kept_places(group: &Group) -> Vec<u64> {
     let statuses = group.statuses();
     let details = statuses.iter().flatten().filter_map(|status| detail(status).ok());
@@ -36,8 +36,8 @@ fn kept_places(group: &Group) -> Vec<u64> {
         .collect()
 }
 
-/// Waits until the group knows that a member is lost, and keeps the places of its users. A client that is
-/// quicker than that gets another SID; real ones wait a second at least.
+/// Waits until the group has detected the lost member and reserved its users' sessions. A client that reconnects sooner
+/// gets a new SID; real clients wait at least a second.
 fn places_are_kept(group: &Group, count: u64) {
     eventually("places are kept", PATIENCE, || {
         let most = kept_places(group).into_iter().max().unwrap_or_default();
@@ -47,7 +47,7 @@ fn places_are_kept(group: &Group, count: u64) {
     .unwrap();
 }
 
-/// Logs a user in, again and again until the hub takes it.
+/// Logs a user in, retrying until the hub accepts it.
 fn come_back(port: u16, who: &AdcIdentity) -> AdcUser {
     eventually("the user is back", PATIENCE, || AdcUser::log_in(port, who)).unwrap()
 }
@@ -73,13 +73,13 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
             .unwrap();
     }
     group.kill_leader().unwrap();
-    // Chat goes on between the living members, under the same SIDs.
+    // Chat continues between the surviving members, with the same SIDs.
     let (ann_sid, bob_sid) = (ann.sid.clone(), bob.sid.clone());
     ann.say("anybody").unwrap();
     said(&mut bob, &ann_sid, "anybody");
     bob.say("here").unwrap();
     said(&mut ann, &bob_sid, "here");
-    // Lines to one user arrive, too.
+    // Private messages arrive too.
     bob.send(&format!("DMSG {bob_sid} {ann_sid} psst PM{bob_sid}"))
         .unwrap();
     ann.expect("a line to one", |line| line.contains(" psst "))
@@ -87,7 +87,7 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
     // A new user logs in.
     let new = AdcUser::log_in(ports[living[0]], &AdcIdentity::new("new")).unwrap();
     assert_eq!(new.sid_of("bob"), Some(bob_sid.as_str()));
-    // The dead member's user comes back elsewhere to its SID; nobody sees it quit or join.
+    // The dead member's user reconnects elsewhere and keeps its SID. No other user sees it quit or join.
     places_are_kept(&group, 1);
     let mut back = come_back(ports[living[1]], &doomed);
     assert_eq!(back.sid, old.sid);
@@ -142,7 +142,7 @@ fn users_behind_one_address_come_back_to_their_places() {
         user.say("hello").unwrap();
         said(&mut watcher, sid, "hello");
     }
-    // A line to one user arrives, whatever SID that user believes to have.
+    // A private message arrives, whichever SID its recipient believes it has.
     for (user, sid) in back.iter_mut().zip(&sids) {
         watcher.send(&format!("DMSG {} {sid} psst", watcher.sid)).unwrap();
         let mine = format!("DMSG {} {} psst", watcher.sid, user.sid);
@@ -187,6 +187,6 @@ fn a_member_that_was_given_up_by_mistake_misses_no_line_afterwards() {
     for text in ["four", "five", "six"] {
         whisper(text);
     }
-    // The hub did not put him out in between.
+    // The hub did not disconnect Bob in between.
     assert!(!bob.seen.iter().any(|line| line.starts_with("IQUI")));
 }

@@ -1,5 +1,5 @@
-//! ncdc, eiskaltdcpp-daemon and a client with AirDC++'s rules on one hub, each on another member of ours:
-//! what they do, and what they keep on doing while members are lost, replaced and drained.
+//! ncdc, eiskaltdcpp-daemon and an AirDC++-like client use one hub, each through a different member, while members are
+//! killed, replaced and drained.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeSet;
@@ -48,13 +48,13 @@ fn index(group: &Group, member: &MemberStatus) -> usize {
     group.statuses().iter().position(is_it).unwrap()
 }
 
-/// A member that does not lead.
+/// Any follower.
 fn follower(group: &Group, leader: &MemberStatus) -> MemberStatus {
     let other = |status: &MemberStatus| status.name != leader.name;
     group.statuses().into_iter().flatten().find(other).unwrap()
 }
 
-/// The tests ask no more of our hub than of any other: the same meeting takes place on uhub.
+/// The same scenario passes on uhub, which shows that it demands nothing specific to Quorate.
 #[test]
 fn clients_meet_on_uhub() {
     let uhub = Uhub::start().unwrap();
@@ -91,7 +91,7 @@ fn clients_meet_over_tls_and_check_the_key_print() {
         .unwrap();
         (meeting.everything(), meeting.eiskalt.is_alive())
     };
-    // eiskaltdcpp-daemon was seen to crash over TLS. Then they meet once more.
+    // eiskaltdcpp-daemon sometimes crashes over TLS. In that case the scenario runs once more.
     let (mut met, is_alive) = meet();
     if !is_alive {
         met = meet().0;
@@ -172,7 +172,7 @@ fn client_of_a_drained_member_is_told_when_to_come_back() {
     meeting.stayed_connected().unwrap();
 }
 
-/// ZLIF: the list of the users who are there comes in a zlib stream, and whatever follows is plain.
+/// With ZLIF the initial user list arrives as a zlib stream, and everything after it is uncompressed.
 #[test]
 fn clients_that_take_compressed_lines_get_them_and_see_everybody() {
     const USERS: usize = 600;
@@ -225,7 +225,7 @@ fn clients_that_take_compressed_lines_get_them_and_see_everybody() {
     assert!(in_packed.len() >= 512 && in_packed.len() + in_plain.len() == USERS + 1);
     let seen: BTreeSet<String> = in_packed.into_iter().chain(in_plain).collect();
     assert!(seen.is_superset(&swarm_nicks));
-    // A real client that asks for compressed lines sees everybody, too.
+    // A real client that requests compression also sees all users.
     let eiskalt = Eiskalt::start("packed").unwrap();
     let url = format!("adc://127.0.0.1:{port}");
     eiskalt.open(&url).unwrap();

@@ -1,4 +1,4 @@
-//! The benchmark's users do what they say, on uhub.
+//! Tests the benchmark's simulated users against uhub.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Promises about the admin port: health, metrics, the status
-//! page, and that only the token changes something.
+//! The admin port: health, metrics, the status page, and that changes require the token.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use e2e::clock::PATIENCE;
@@ -82,8 +81,8 @@ fn status_page_is_for_people_and_for_programs() {
     }
 }
 
-/// Waits until the page of member `index` says who leads, that all members answer, and `more`, which may name the
-/// leader.
+/// Waits until the page of member `index` names the leader, shows all members as reachable, and contains the text that
+/// `more` builds from the leader's status.
 fn page_shows(group: &Group, index: u16, more: impl Fn(&MemberStatus) -> String) {
     let look = || {
         let leader = group.leader()?;
@@ -107,7 +106,7 @@ fn status_page_shows_the_whole_group_whoever_is_asked() {
     let lost = group.kill_leader().unwrap();
     group.all_ready().unwrap();
     for index in 0..3 {
-        // The killed member has started again, and its memory of events with it.
+        // The killed member has restarted, which cleared its list of events.
         if group.admin().status(group.admin_port(index)).unwrap().name != lost.name {
             page_shows(&group, index, |leader| {
                 format!("{} leads, in term {}", leader.name, leader.term)

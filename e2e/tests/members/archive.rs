@@ -1,5 +1,5 @@
-//! Backups in an archive: one that reports success can be restored, with a TFTP group's files, and only old ones of the same
-//! lineage are removed.
+//! Backups in an archive: every backup that reports success can be restored, including a TFTP group's files, and
+//! retention removes only old backups of the same lineage.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
@@ -26,14 +26,14 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Takes a backup of the files, and returns what the program says.
+/// Takes a backup of the files, and returns the command's output.
 fn back_up(group: &Group, archive: &Path, more: &[&str]) -> String {
     let archive = archive.to_str().unwrap();
     let line = [&["backup", "--service", "tftp", "--archive", archive], more].concat();
     group.succeed(&line).unwrap()
 }
 
-/// A TFTP group of one member, which may begin with a backup.
+/// A TFTP group of one member, optionally restored from a backup.
 fn single(restore: Option<PathBuf>) -> Group {
     let options = GroupOptions {
         replicas: 1,
@@ -43,7 +43,7 @@ fn single(restore: Option<PathBuf>) -> Group {
     Group::start_with(options).unwrap()
 }
 
-/// Runs a command that must fail with these words.
+/// Runs a command that must fail with a message that contains `words`.
 #[track_caller]
 fn refused(group: &Group, line: &[&str], words: &str) {
     let error = group.succeed(line).unwrap_err().to_string();
@@ -60,7 +60,7 @@ fn key_file(dir: &Path, letters: &str) -> String {
     format!("--archive-key={}", file.display())
 }
 
-/// For each folder of content, how many files it has; sorted.
+/// The number of files in each content directory, sorted.
 fn content_folders(archive: &Path) -> Vec<usize> {
     let entries = fs::read_dir(archive).unwrap().map(|entry| entry.unwrap());
     let folders = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("content"));
@@ -103,7 +103,7 @@ fn files_come_back_as_they_were_and_old_backups_go() {
     assert_eq!(files, ["copy/of/kernel", "kernel"]);
     drop(new);
 
-    // Only one without a name stays, and the content of what is gone goes, too.
+    // Only one unnamed backup is kept, and the content of the removed ones is deleted too.
     let archive_text = archive.to_str().unwrap();
     old.succeed(&["backup", "--archive", archive_text, "--remove", "before"])
         .unwrap();
@@ -143,7 +143,7 @@ fn encrypted_archive_is_tried_with_its_key_only() {
 fn damaged_content_is_found_and_the_next_backup_repairs_it() {
     let group = single(None);
     let archive = group.scratch().join("boot");
-    // The mark of an encrypted file means nothing in an archive without a key.
+    // In an archive without a key, a file that starts with the encryption marker is ordinary content.
     group
         .put("kernel", &[b"QRSEAL01", &random_bytes(1, 1000)[..]].concat())
         .unwrap();
@@ -267,7 +267,7 @@ fn one_file_backup_fails_unless_it_can_be_restored() {
     store.succeed(&["restore", file, "--check"]).unwrap();
     disk.free().unwrap();
 
-    // The default of --service is kv, whatever runs at --admin.
+    // `--service` defaults to kv, whichever service runs at `--admin`.
     let files = single(None);
     let admin = format!("--admin=127.0.0.1:{}", files.admin_port(0));
     let token = format!("--token-file={}", files.dir().join("token").display());

@@ -1,4 +1,4 @@
-//! Promise: a cache behind a bad line serves all along, and catches up when the line is back.
+//! An edge cache behind a lossy WAN link keeps serving while the link is down, and catches up afterwards.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use e2e::line::Quality;
 use e2e::machines::Machines;
 use e2e::namespace::isolated;
 
-/// The machine behind the line. The others are the members.
+/// The machine behind the WAN link. The others are the members.
 const CACHE: usize = 4;
 
 #[test]
@@ -40,7 +40,7 @@ fn cache_serves_while_its_line_is_cut() {
             machines.serves(CACHE, "image", &old)
         })?;
 
-        // The line is cut when a part of the new file has come.
+        // Take the link down when part of the new file has arrived.
         let before = line.passed();
         let new = random_bytes(2, 4 * MIB);
         machines.put(leader, "image", &new)?;
@@ -57,7 +57,7 @@ fn cache_serves_while_its_line_is_cut() {
         })?;
         let came = line.passed().arrived - before.arrived;
         eprintln!("{came} bytes came for a file of {}", new.len());
-        // The rest are headers.
+        // The margin allows for packet headers.
         ensure!(
             came < (new.len() + new.len() / 10) as u64,
             "{came} bytes came for {}",

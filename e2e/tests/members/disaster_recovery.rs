@@ -1,4 +1,4 @@
-//! Promise: when two of three disks are lost, one command makes a new group with everything that the survivor had, and
+//! When two of three disks are lost, one command makes a new group with everything that the survivor had, and
 //! members that return with their old disks join it without losing what they held.
 
 use std::io::Write as _;
@@ -47,7 +47,7 @@ impl Site {
             "--secret-file",
             &secret,
         ];
-        // The slower timers, because a busy machine delays heartbeats.
+        // Use the slower timers, because a busy machine delays heartbeats.
         let config = format!("{secret}.json");
         std::fs::write(&config, r#"{"timing": "edge"}"#)?;
         let line = [

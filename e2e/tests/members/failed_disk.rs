@@ -1,8 +1,7 @@
-//! Promise: a member whose disk fails says so and ends; it acknowledges nothing that is not on a disk, and
-//! the others go on without it.
+//! A member whose disk fails reports the error and exits. It acknowledges nothing that is not durable, and the others
+//! continue without it.
 //!
-//! The disk is an image with ext4 on it, which is told to fail
-//! everything from now on, so this test needs root.
+//! The disk is an ext4 image that is shut down on demand, so this test needs root.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests, which may panic")]
 
@@ -27,7 +26,7 @@ fn leader_whose_disk_fails_ends_and_the_others_go_on() {
     group.let_lead(MEMBER).unwrap();
     let fail = || disk.fail();
     disturbed_download_without_proxy(&group, Client::TftpHpa, "image.bin", &content, fail).unwrap();
-    // Acknowledged by the two that are left, whatever became of the third.
+    // The two remaining members acknowledge this write, whatever happened to the third.
     let stored = random_bytes(2, MIB);
     eventually("files can be stored again", PATIENCE, || {
         group.put("stored.bin", &stored)

@@ -1,5 +1,5 @@
-//! Promise: machines boot through the loss of the leader, by the firmware that they have, also beside
-//! machines that were switched off in the middle of a download. Rules and a template give them their files.
+//! Machines boot with real firmware through a failover, even while other machines were powered off in the middle of a
+//! download. Name rules and a template provide their files.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,18 +15,17 @@ use e2e::process::Process;
 use e2e::{Group, GroupOptions};
 use serde_json::json;
 
-/// Longest pause of a download that counts as no interruption. An
-/// election and a repeated packet take a third of it.
+/// The longest stall that does not count as an interruption. An election plus one retransmission takes a third of it.
 const PAUSE_MAX: Duration = Duration::from_millis(1500);
 /// Number of boots. One of them must stay below [`PAUSE_MAX`], since a busy machine may hold up an emulated
 /// one. All must start Linux.
 const BOOTS: usize = 3;
-/// What the table says of the machine. It ends up on its kernel's command line.
+/// The machine's value in the template's table. It ends up on the kernel command line.
 const RACK: &str = "r17";
 
 /// Two machines on the switch that lose their power while each downloads a file.
 fn machines_that_vanish(group: &Group) -> anyhow::Result<()> {
-    // Only here: names of network namespaces are files below /run.
+    // Mount a private /run, because named network namespaces are files below it.
     run("mount", &["-t", "tmpfs", "names", "/run"])?;
     ip("netns add others")?;
     ip("link add port type veth peer name eth0 netns others")?;
@@ -69,7 +68,8 @@ fn machines_that_vanish(group: &Group) -> anyhow::Result<()> {
     ip("link del port")
 }
 
-/// Starts a group whose files are found by rules only. The configuration of the machine's boot loader is made for it.
+/// Starts a group whose files are reachable only through name rules. The boot loader's configuration comes from a
+/// template.
 fn serve(firmware: Firmware, place: &Path) -> anyhow::Result<Group> {
     let (root, site) = (place.join("root"), place.join("root/site"));
     firmware.fill(&site, "rack={{ racks[address].name }}")?;
@@ -95,7 +95,7 @@ fn serve(firmware: Firmware, place: &Path) -> anyhow::Result<Group> {
     Ok(group)
 }
 
-/// Boots a machine whose server dies in the middle of each large file; gives the longest pause that it saw.
+/// Boots a machine whose server dies in the middle of each large file. Returns the longest stall.
 fn boot(switch: &Switch, firmware: Firmware) -> anyhow::Result<Duration> {
     let place = tempfile::tempdir().context("making a directory")?;
     let group = serve(firmware, place.path())?;
@@ -152,7 +152,7 @@ fn uefi_and_ipxe_boot_over_http_through_a_fail_over() {
             let group = serve(Firmware::UefiHttp, place.path())?;
             let root = place.path().join("root/site");
             let mut machine = switch.boot(Firmware::UefiHttp, &root, place.path())?;
-            // UEFI's client has less to load, and would give up.
+            // UEFI's own client loads less than this, and would give up if its server died.
             group.kill_http_server_after(4 * MIB as u64)?;
             machine.runs_linux(&format!("rack={RACK}")).map(drop)
         },

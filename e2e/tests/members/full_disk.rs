@@ -1,6 +1,5 @@
-//! Promise: a full disk costs no acknowledged file and stops no process. What needs space
-//! is refused in words that say what to do, files that are there are served on, and once
-//! there is space everything works again by itself.
+//! A full disk loses no acknowledged file and stops no process. Requests that need space are rejected with advice,
+//! existing files are still served, and the group recovers by itself once there is space.
 //!
 //! Each data directory is a small file system of its own, so these tests need root.
 
@@ -80,7 +79,7 @@ fn fetch_all(group: &Group, clients: &[Client], name: &str, content: &[u8]) {
     }
 }
 
-/// A file of this size is refused in words that say what to do.
+/// Checks that a file of this size is rejected with a message that says what to do.
 fn put_is_refused(group: &Group, len: usize) -> anyhow::Result<()> {
     let Err(error) = group.put("refused.bin", &random_bytes(9, len)) else {
         bail!("the file was stored");
@@ -98,7 +97,7 @@ fn member_with_a_full_disk_neither_stops_nor_holds_the_others_up() {
     let content = random_bytes(1, 3 * MIB);
     group.put("image.bin", &content).unwrap();
     let before = pids(&group);
-    // First a follower's disk is full: nobody else notices.
+    // First a follower's disk is full, which clients must not notice.
     let leader = group.all_ready().unwrap();
     let statuses: Vec<_> = group.statuses().into_iter().flatten().collect();
     let follower = statuses.iter().find(|status| status.name != leader.name).unwrap();
@@ -164,7 +163,7 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     let refusal = exhaust_log(group.tftp_port(), &long).unwrap();
     assert!(refusal.contains("free some space"), "{refusal}");
     running_download.ends_identical(&content, WITHIN).unwrap();
-    // The log has room again once it has forgotten old entries, so it may have to be filled up once more.
+    // Compaction frees space in the log, so the log may have to be filled again.
     eventually("an empty file is refused, too", PATIENCE, || {
         exhaust_log(group.tftp_port(), &long)?;
         put_is_refused(&group, 0)
@@ -256,7 +255,7 @@ fn machine_starts_with_a_full_disk() {
     .unwrap();
 }
 
-/// Opens and abandons transfers until one is refused for want of space; returns the server's words.
+/// Opens and abandons transfers until one is rejected for lack of space. Returns the server's message.
 fn exhaust_log(port: u16, name: &str) -> anyhow::Result<String> {
     let mut buffer = [0; 2048];
     for _ in 0..4000 {
@@ -274,7 +273,7 @@ fn exhaust_log(port: u16, name: &str) -> anyhow::Result<String> {
                 continue;
             };
             match decode(&buffer[..len])? {
-                // Abandoned: ERROR 0 without words.
+                // Abandon the transfer with ERROR 0 and an empty message.
                 Packet::Data { .. } => drop(socket.send(&[0, 5, 0, 0, 0])?),
                 Packet::Error { message, .. } if message.contains("disk") => return Ok(message),
                 _ => {}

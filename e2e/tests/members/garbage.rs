@@ -1,5 +1,5 @@
-//! Promise: whatever strangers send to the ports of a group, its members stay up, their memory stays bounded,
-//! and people go on downloading.
+//! Whatever garbage arrives at a group's ports, its members stay up, their memory stays bounded, and downloads keep
+//! working.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +20,7 @@ use e2e::scenario::serve;
 use e2e::wire::{ack, request};
 use e2e::{Client, Group, eventually};
 
-/// What a member may use beyond what it used before: a thousand sessions, connections, and their buffers.
+/// Allowed memory growth of a member: enough for a thousand sessions, connections and their buffers.
 const GROWTH_KIB_MAX: u64 = 200 << 10;
 
 fn pids(group: &Group) -> Vec<u32> {
@@ -72,7 +72,7 @@ fn nobody_minds(name: &str, attack: impl FnOnce(&Group)) {
     group.put("afterwards.bin", b"still works").unwrap();
 }
 
-/// What the leader has counted under this name.
+/// The value of this counter on the leader.
 fn counted(group: &Group, line: &str) -> anyhow::Result<u64> {
     let leader = group.leader()?;
     let port = leader.admin_address.rsplit(':').next().unwrap_or_default();
@@ -153,8 +153,7 @@ fn odd_requests_are_answered_or_ignored() {
                 socket.send(request).ok();
             }
         }
-        // The request comes from port 7, whose service (echo) would
-        // answer the answer. Binding that port needs root.
+        // The request comes from port 7, whose echo service would reflect the response. Binding that port needs root.
         let loops =
             UdpSocket::bind((Ipv4Addr::LOCALHOST, 7)).context("binding port 7: run this test as root");
         let loops = loops.unwrap();
@@ -176,9 +175,9 @@ fn odd_requests_are_answered_or_ignored() {
 #[test]
 fn flood_of_requests_leaves_room_for_other_clients() {
     nobody_minds("flood", |group| {
-        // Abandoned requests from many ports of other addresses than the people's: one address fills its own
-        // share. The system gives no client such a port: a client listens on all addresses, and would take an
-        // answer to an abandoned request for its own.
+        // Send abandoned requests from many ports, from addresses other than the real clients', so that each address
+        // exhausts only its own quota. The ports lie outside the ephemeral range, because a real client listens on all
+        // addresses and would mistake a response to an abandoned request for its own.
         let packet = request(1, "image.bin", "octet", &[]);
         for number in 0..4000_u16 {
             let address = Ipv4Addr::new(127, 0, 1, (number % 4) as u8 + 1);
@@ -208,8 +207,8 @@ fn strangers_on_the_peer_and_admin_ports_are_borne() {
                 for number in 0..100_usize {
                     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
                     stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
-                    // Noise, a half request, a head without end, a preface
-                    // with noise, nothing at all. They may hang up.
+                    // Send noise, half a request, an endless header, a preface followed by noise, or nothing. The
+                    // member may close the connection.
                     match number % 5 {
                         0 => drop(stream.write_all(&noise)),
                         1 => drop(stream.write_all(b"GET /v1/status HTTP/1.1\r\nHost: ")),
@@ -227,7 +226,7 @@ fn strangers_on_the_peer_and_admin_ports_are_borne() {
                 }
             }
         }
-        // All members still answer while these connections are open.
+        // All members still respond while these connections are open.
         pids(group);
     });
 }
@@ -254,7 +253,7 @@ fn silent_connections_to_a_peer_port_do_not_use_up_descriptors() {
     });
 }
 
-/// Whether the other end has hung up; what it said before is read and forgotten.
+/// Whether the peer has closed the connection. Any pending data is discarded.
 fn is_ended(mut stream: &TcpStream) -> bool {
     let mut heard = [0; 4096];
     loop {

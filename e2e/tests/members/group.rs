@@ -1,4 +1,4 @@
-//! Promises about a local group: its files, its members, its start and its end.
+//! A local group: its files, its members, its startup and its shutdown.
 
 use std::net::{Ipv4Addr, UdpSocket};
 

@@ -1,4 +1,4 @@
-//! Promise: clients also upload with PUT, at any member, what the same rules allow.
+//! Clients can also upload with HTTP PUT at any member, under the same rules as for TFTP.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, UdpSocket};
@@ -11,7 +11,7 @@ use e2e::{Group, GroupOptions, eventually};
 
 use crate::tftp_upload::{group, uploaded_at};
 
-/// Sends a file with PUT. Returns the status of the answer.
+/// Sends a file with PUT. Returns the status of the response.
 fn put(group: &Group, name: &str, content: &[u8], arguments: &[&str]) -> anyhow::Result<String> {
     let local = group.scratch().join("sent");
     std::fs::write(&local, content)?;
@@ -31,7 +31,7 @@ fn put(group: &Group, name: &str, content: &[u8], arguments: &[&str]) -> anyhow:
 fn clients_upload_over_http_at_any_member() {
     let group = group().unwrap();
     let old = random_bytes(1, 3 * MIB + 7);
-    // The kernel deals connections out to the members.
+    // The kernel distributes connections among the members.
     for number in 0..12 {
         let name = format!("backup/{number}");
         let form: &[&str] = if number % 2 == 0 {
@@ -67,7 +67,7 @@ fn client_of_http_uploads_through_a_fail_over() {
                 let local = group.scratch().join(format!("http-{number}"));
                 std::fs::write(&local, content).unwrap();
                 let mut curl = Command::new("curl");
-                // A member that was killed has broken the connection: another one takes the file.
+                // Killing the member breaks the connection, and curl retries at another one.
                 curl.args([
                     "-sS",
                     "--fail",
@@ -132,7 +132,7 @@ fn stalled_uploads_lose_their_places_to_new_ones() {
         let head =
             format!("PUT /{number} HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n");
         stream.write_all(head.as_bytes()).unwrap();
-        // `100 Continue` says that the upload has its place.
+        // `100 Continue` means that the upload has been given a slot.
         stream.read_exact(&mut [0; 25]).unwrap();
         (stream, write_request(&format!("tftp-{number}")).unwrap())
     };

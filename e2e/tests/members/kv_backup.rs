@@ -1,5 +1,5 @@
-//! A backup that is taken under load holds everything that was
-//! acknowledged before, and a new group begins with it.
+//! A backup taken under load contains everything that was acknowledged before it, and a new group can be restored from
+//! it.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
@@ -32,7 +32,7 @@ fn client(group: &Group) -> Kv {
     Kv::new(group.kv_member_ports(), PATIENCE * 2).unwrap()
 }
 
-/// Sets `k-1`, `k-2` ... one after the other, at one member after the other.
+/// Sets `k-1`, `k-2` ... in sequence, rotating through the members.
 struct Writer {
     acknowledged: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -67,7 +67,7 @@ impl Writer {
         self.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// Waits until so many more writes are acknowledged.
+    /// Waits until `more` further writes are acknowledged.
     fn write(&self, more: u64) -> u64 {
         let wanted = self.acknowledged() + more;
         eventually("writes are acknowledged", PATIENCE, || {
@@ -92,7 +92,7 @@ fn value(runtime: &Runtime, kv: &Kv, member: usize, key: &str) -> Option<String>
     answer.valid.then_some(answer.value)
 }
 
-/// Flips a bit of the backup: neither its inspection nor the founding of a group accepts it.
+/// Flips a bit of the backup, and checks that both inspecting and restoring it fail.
 fn refuses_a_damaged_backup(file: &Path) {
     let mut damaged = fs::read(file).unwrap();
     let middle = damaged.len() / 2;
@@ -151,7 +151,7 @@ fn a_new_group_begins_with_a_backup_that_was_taken_under_load() {
             "one moment of the store"
         );
     }
-    // It is a group like any other: it loses its leader and goes on.
+    // The restored group survives a failover like any other.
     let killed = new.kill_leader().unwrap();
     let living = usize::from(killed.name.ends_with("-0"));
     let set = runtime.block_on(kv.ask(living, &Request::set("k-1", "new").blocking()));
@@ -160,7 +160,7 @@ fn a_new_group_begins_with_a_backup_that_was_taken_under_load() {
     for member in 0..kv.members() {
         assert_eq!(value(&runtime, &kv, member, "k-1").as_deref(), Some("new"));
     }
-    // What exists is not overwritten.
+    // A restore does not overwrite existing data.
     new.stop().unwrap();
     let port = new.kv_port().to_string();
     let refused = new

@@ -1,6 +1,5 @@
-//! Promise: a disk that is full, fails, or was damaged costs no acknowledged write
-//! while a majority keeps its disk. Under load; what all clients saw is checked. The
-//! first two mount disks of their own, so they need root.
+//! A full, failed or corrupted disk loses no acknowledged write as long as a majority keeps its disks. The tests run
+//! under load and check the clients' history. The first two mount file systems, so they need root.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 #![expect(
     clippy::print_stdout,
@@ -23,7 +22,7 @@ use operator_api::MemberStatus;
 use operator_api::config::ServiceKind;
 use rustix::process::Signal;
 
-/// Consistent operations that must be answered while something is wrong.
+/// Number of consistent operations that must complete during the fault.
 const ANSWERS: u64 = 60;
 
 fn prepare() -> Group {
@@ -160,8 +159,8 @@ fn member_with_a_damaged_log_record_joins_anew_and_nothing_acknowledged_is_lost(
     finish(group, running);
 }
 
-/// Flips a bit of the first batch in the oldest segment of a
-/// member's log: long acknowledged, and much follows it.
+/// Flips a bit in the first batch of a member's oldest WAL segment, which was acknowledged long ago and is followed by
+/// many records.
 fn damage(group: &Group, member: &str) {
     const FIRST_BATCH: u64 = 4096;
     let log = group.member_dir(member).join("data").join("log");

@@ -1,5 +1,4 @@
-//! Messages reach subscribers on every member; a member that is gone
-//! is named, and back on the bus once it is back.
+//! Messages reach subscribers on every member. An unreachable member is reported, and rejoins the bus when it returns.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;

@@ -1,5 +1,5 @@
-//! Promise: a cache of keys behind a bad line answers and remembers while the line is cut, and catches up without paying
-//! twice for what it has.
+//! A key-value edge cache serves reads and queues writes while its WAN link is down, and catches up without fetching
+//! again what it already has.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,10 +14,10 @@ use e2e::process::Process;
 use e2e::{Admin, eventually};
 use serde_json::{Value, json};
 
-/// The machine behind the line. The others are the members.
+/// The machine behind the WAN link. The others are the members.
 const CACHE: usize = 4;
 
-/// curl on a machine, for a path of the store there.
+/// Builds a curl command that runs on a machine and requests a path from the local store.
 fn curl(number: usize, words: &[&str], path: &str) -> Command {
     let mut command = Command::new("ip");
     command
@@ -27,7 +27,7 @@ fn curl(number: usize, words: &[&str], path: &str) -> Command {
     command
 }
 
-/// Asks the store on a machine. Gives the status of the answer, and its JSON.
+/// Sends a request to the store on a machine. Returns the status and the JSON body of the response.
 fn ask(number: usize, words: &[&str], path: &str) -> anyhow::Result<(u16, Value)> {
     let words = [&["-w", "\n%{http_code}"], words].concat();
     let output = curl(number, &words, path).output().context("running curl")?;
@@ -38,7 +38,7 @@ fn ask(number: usize, words: &[&str], path: &str) -> anyhow::Result<(u16, Value)
     Ok((status.parse()?, json))
 }
 
-/// Checks what the store on a machine answers to a read.
+/// Checks the response of the store on a machine to a read.
 fn holds(number: usize, path: &str, status: u16, value: &str) -> anyhow::Result<()> {
     let (came, json) = ask(number, &[], path)?;
     ensure!(
@@ -56,7 +56,7 @@ fn change(words: &[&str], path: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that the cache has copied everything up to a revision. Until then it asks the group.
+/// Checks that the edge cache has copied everything up to a revision. Until then it forwards reads to the group.
 fn has_copied(revision: &Value) -> anyhow::Result<()> {
     let status = Admin::new()?.status_at(&format!("{}:9411", address(CACHE)))?;
     let detail = status.detail.context("no detail")?;
@@ -71,11 +71,11 @@ fn watch(from: &Value, log: &Path) -> anyhow::Result<Process> {
     Process::start("a watch", curl(CACHE, &["-N"], &path), log.to_owned())
 }
 
-/// Three members, and a cache behind a bad line.
+/// Three members, and an edge cache behind a lossy WAN link.
 struct Edge {
     machines: Machines,
     line: BadLine,
-    /// What starts the cache.
+    /// The arguments that start the edge cache.
     cache: Vec<String>,
     /// The value of `app/large`.
     large: String,
@@ -123,12 +123,12 @@ impl Edge {
         self.machines.start(CACHE, &words)
     }
 
-    /// What the cache says while its line is cut.
+    /// Checks the edge cache's responses while its link is down.
     fn answers_alone(&self) -> anyhow::Result<()> {
         holds(CACHE, "kv/app/large?consistent=false", 200, &self.large)?;
         holds(CACHE, "kv/app/mine?consistent=false", 200, "mine")?;
         holds(CACHE, "kv/app/none?consistent=false", 200, "")?;
-        // Only the group knows these.
+        // These requests need the group.
         for path in [
             "kv/app/large?timeoutMs=200",
             "kv/other?consistent=false&timeoutMs=200",
@@ -143,7 +143,7 @@ impl Edge {
     }
 }
 
-/// Checks how many writes wait at the cache.
+/// Checks the number of queued offline writes at the edge cache.
 fn remembers(writes: u64) -> anyhow::Result<()> {
     let (_, outbox) = ask(CACHE, &[], "outbox")?;
     ensure!(outbox["pending"] == writes, "{outbox}");
@@ -157,7 +157,7 @@ fn cache_answers_and_remembers_while_its_line_is_cut() {
         || {
             let place = tempfile::tempdir().context("making a directory")?;
             let mut edge = Edge::start(place.path())?;
-            // What it does not hold, and what needs a quorum, comes from the group.
+            // The edge cache forwards requests for other keys, and those that need a quorum, to the group.
             holds(CACHE, "kv/other?consistent=false", 200, "old")?;
             let through = "kv/app/through?blocking=true";
             let (status, answer) = ask(CACHE, &["-X", "PUT", "-d", "by the cache"], through)?;

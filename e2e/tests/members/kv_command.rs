@@ -133,7 +133,7 @@ fn transactions_locks_and_prefixes() {
     let printed = |code: i32, out: &str| (code, out.to_owned());
     let two = r#"{"then":[{"set":"p/a","value":"1"},{"set":"p/b","value":"2"}]}"#;
     assert_eq!(said(&["txn", two]).0, 0);
-    // Nothing is on standard input here: an empty value.
+    // Standard input is empty here, so the value is empty.
     assert_eq!(said(&["set", "p/c", "-"]).0, 0);
     assert_eq!(said(&["get", "p/c"]), printed(0, ""));
     assert_eq!(said(&["delete", "--recurse", "p/"]), printed(0, "3\n"));

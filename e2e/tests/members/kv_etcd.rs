@@ -1,5 +1,5 @@
-//! Programs that were written for etcd find the same in our store: the Kubernetes API server's own tests of its
-//! storage pass, and `etcdctl` and `curl` print what they print on etcd.
+//! etcd compatibility: the Kubernetes API server's storage tests pass, and `etcdctl` and `curl` print the same output
+//! as on etcd.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeSet;
@@ -18,10 +18,10 @@ use regex_lite::Regex;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-/// How many tests the API server's storage has, not counting their parts.
+/// Number of top-level storage tests of the API server.
 const API_SERVER_TESTS: usize = 74;
 
-/// What the lines of the scripts below may use.
+/// Shell definitions that the scripts below can use.
 const SHELL: &str = r#"
 set -o pipefail
 exec </dev/null 2>&1
@@ -50,18 +50,19 @@ lease() { cut -d ' ' -f 2 granted; }
 follower() { etcdctl endpoint status --cluster | awk -F ', ' '$9 == "false" { print $2; exit }'; }
 "#;
 
-/// What may differ between two stores, and what it is replaced by: ids, revisions in headers, sizes, times and ports.
+/// Patterns for output that may differ between two stores, with their replacements: IDs, header revisions, sizes, times
+/// and ports.
 const DIFFERENT: [(&str, &str); 13] = [
-    // Zero stays: no lease, no header.
+    // Zero is kept, because it means no lease or no header.
     (
         r#"(?i)"(cluster_?id|member_?id|id|lease|leader|revision|hash|raft_?\w+|dbSize\w*|totalSize)" ?: "?[1-9]\d*"?"#,
         r#""$1": N"#,
     ),
-    // The rest of it; `TTL` is the whole.
+    // `ttl` is the remaining time, whereas `TTL` is the granted one.
     (r#""ttl": \d+"#, r#""ttl": N"#),
     (r#""(name|Name)" ?: "[^"]+""#, r#""$1": NAME"#),
     (r"127\.0\.0\.1:\d+", "127.0.0.1:PORT"),
-    // A follower of etcd finds it out some seconds after its start.
+    // An etcd follower learns its storage version only some seconds after it starts.
     (r#"(?i)"(storageVersion)" ?: "3\.5\.0""#, r#""$1" : "3.6.0""#),
     (r"(?m)^\w+, started, [^,]+,", "ID, started, NAME,"),
     // The status of a member, or its hash.
@@ -80,7 +81,7 @@ fn api_server_storage_tests_pass() {
     // Each test has a store of its own. Three members would take longer to start than most tests last.
     let start = format!("{} --members 1 {store}", env!("CARGO_BIN_EXE_etcd-store"));
     let output = Command::new(programs().unwrap().join("apiserver-storage"))
-        // It names the test that takes too long.
+        // This output format names the running test, in case one times out.
         .args(["-test.v=test2json", "-test.parallel=1", "-test.timeout=10m"])
         .env("START_STORE", start)
         // Some tests wait for progress notices, which etcd sends every ten minutes by default.
@@ -106,9 +107,9 @@ fn api_server_storage_tests_pass() {
     );
 }
 
-/// The tests, and parts of tests, that ended so.
+/// The tests and subtests that ended with the result `how`.
 fn ended<'a>(told: &'a str, how: &str) -> BTreeSet<&'a str> {
-    // With this character the test program marks its own lines, since tests print, too.
+    // The Go test runner prefixes its own lines with this character, to set them apart from the tests' output.
     let ends = told.split('\u{16}').filter_map(|line| {
         let end = line.trim_start().strip_prefix("--- ")?;
         end.strip_prefix(how)?.strip_prefix(": ")
@@ -116,15 +117,15 @@ fn ended<'a>(told: &'a str, how: &str) -> BTreeSet<&'a str> {
     ends.filter_map(|end| end.split_whitespace().next()).collect()
 }
 
-/// What a test, or a part of one, printed.
+/// The output of one test or subtest.
 fn part<'a>(told: &'a str, test: &str) -> &'a str {
     let begin = told.find(&format!("=== RUN   {test}\n")).unwrap_or(0);
     let after = &told[begin..];
     &after[..after.find(&format!("--- FAIL: {test} ")).unwrap_or(after.len())]
 }
 
-/// Runs each line of the script by a shell on an empty etcd and on an empty store that is judged. What they print
-/// must be equal but for what is [`DIFFERENT`], and so must their exit statuses.
+/// Runs each line of the script in a shell, against an empty etcd and against an empty store under test. The outputs
+/// must be equal except for [`DIFFERENT`], and so must the exit statuses.
 fn same_as_etcd(script: &str) {
     let judged = Store::judged();
     let (expected, found) = std::thread::scope(|scope| {
@@ -137,7 +138,7 @@ fn same_as_etcd(script: &str) {
     fs::write(place.path().join("found"), found).unwrap();
     let difference = Command::new("diff")
         .current_dir(place.path())
-        // The command is named above what it printed.
+        // Show each command above its output in the diff.
         .args(["--unified", "--show-function-line=^\\$ ", "--label=etcd"])
         .arg(format!("--label=judged store: {}", judged.name()))
         .args(["expected", "found"])
@@ -160,7 +161,7 @@ fn transcript(store: Store, script: &str) -> String {
     let place = TempDir::new().unwrap();
     let mut transcript = String::new();
     for command in script.lines().filter(|line| !line.is_empty()) {
-        // It also ends what the shell has started.
+        // `timeout` also kills the shell's children.
         let output = Command::new("timeout")
             .arg(PATIENCE.as_secs().to_string())
             .args(["bash", "-c", &format!("{SHELL}\n{command}")])
@@ -178,7 +179,8 @@ fn transcript(store: Store, script: &str) -> String {
     transcript
 }
 
-/// The same text for equal answers: JSON in lines, of a client's log only the errors, nothing that is [`DIFFERENT`].
+/// Normalises output so that equal responses compare equal: pretty-prints JSON, keeps only errors from a client's log,
+/// and masks [`DIFFERENT`].
 fn readable(told: &str) -> String {
     let mut text = String::new();
     for line in told.lines() {
@@ -252,7 +254,7 @@ fn etcdctl_compares_and_changes_in_transactions_as_on_etcd() {
     same_as_etcd(TRANSACTIONS);
 }
 
-// It cannot compare leases: `etcdctl` 3.6 panics. The gateway's script does.
+// `etcdctl` 3.6 panics on lease comparisons, so the gateway's script covers them.
 const TRANSACTIONS: &str = r#"
 etcdctl put a 1
 etcdctl txn --interactive <<< $'create("a") = "2"\nmod("a") = "2"\nversion("a") = "1"\nvalue("a") = "1"\n\nput b 2\nget a\n\nget b\n\n'
@@ -352,7 +354,7 @@ fn etcdctl_holds_leases_locks_and_elections_as_on_etcd() {
     same_as_etcd(LEASES);
 }
 
-// etcd names the keys of a lease in any order, so there is only one when they are asked for.
+// etcd lists the keys of a lease in arbitrary order, so a lease has only one key when the script lists them.
 const LEASES: &str = r#"
 etcdctl lease list
 etcdctl lease grant 1000 | tee granted
@@ -390,7 +392,7 @@ fn etcdctl_maintains_members_as_on_etcd() {
     same_as_etcd(MAINTENANCE);
 }
 
-// Without `check perf`, which judges the machine for a minute.
+// Omits `check perf`, which benchmarks the machine for a minute.
 const MAINTENANCE: &str = r#"
 etcdctl put a 1
 etcdctl member list
@@ -420,7 +422,7 @@ etcdctl get a
 etcdctl check datascale 2>/dev/null
 "#;
 
-/// It writes for a minute. Its verdict is one of speed, and depends on the machine.
+/// `check perf` writes for a minute. Its verdict depends on the machine's speed, so only errors count.
 #[test]
 fn etcdctl_checks_the_performance_without_an_error() {
     let store = Store::judged().start(3).unwrap();

@@ -1,5 +1,4 @@
-//! Promise: programs that were written for etcd get into a store that asks for certificates and tokens, with the options
-//! that they have for an etcd.
+//! etcd clients can authenticate to a store that requires certificates and tokens, using their usual etcd options.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
@@ -19,7 +18,8 @@ use serde_json::json;
 const APP: &str = "app-0123456789abcdef";
 const PATRONI: &str = "patroni-0123456789abcdef";
 
-/// What Patroni does to become the primary and to stay it, by its own client. The argument is its configuration.
+/// A script that acquires and renews the primary's lock with Patroni's own client. Its argument is Patroni's
+/// configuration.
 const LEAD: &str = "
 import json, sys
 from patroni.dcs import get_dcs
@@ -119,7 +119,7 @@ fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
         },
     });
     let modules = unpacked("patroni").unwrap().join("usr/lib/python3/dist-packages");
-    // Debian's Python, for which the modules are made. The search path may have another one.
+    // Use Debian's Python, which has the modules. The search path may hold another one.
     let mut patroni = Command::new("/usr/bin/python3");
     patroni.args(["-c", LEAD, &settings.to_string()]);
     patroni.env("PYTHONPATH", modules);

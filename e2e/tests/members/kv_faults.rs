@@ -9,7 +9,7 @@
 use e2e::kv::campaign::Campaign;
 use e2e::kv::faults::Fault;
 
-/// A group with fewer operations for each fault has checked nothing.
+/// With fewer operations per fault, the run is too thin to prove anything.
 const OPERATIONS_A_FAULT_MIN: usize = 20;
 
 fn campaign(replicas: u16, only: Vec<Fault>) {

@@ -1,4 +1,4 @@
-//! A group begins with the snapshot of an etcd, and answers `etcdctl` as that did.
+//! A group is restored from an etcd snapshot, and responds to `etcdctl` as that etcd did.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::fs;
@@ -10,7 +10,8 @@ use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Keys that were made, written again, removed and made anew, some of them together, some with a lease. Values are any bytes.
+/// Creates, overwrites, deletes and recreates keys, some in one transaction and some with a lease. Values are arbitrary
+/// bytes.
 const FILL: &str = r#"
 set -eo pipefail
 for key in a b c d; do etcdctl put $key 1; done
@@ -112,7 +113,7 @@ fn a_new_group_begins_with_an_etcds_snapshot() {
     let (found, restored) = all_keys(group.kv_port());
     assert_eq!(found, expected);
     assert!(restored > revision, "{restored}");
-    // A watcher that resumes from a revision of the old store has to read the keys anew.
+    // A watcher that resumes from a revision of the old store has to list the keys again.
     let etcdctl = programs().unwrap().join("etcdctl");
     let resumed = format!(
         "{} watch a --rev {} 2>&1 || true",
@@ -164,7 +165,7 @@ fn snapshot_with_users_becomes_an_open_store_only_when_asked() {
         .succeed(&["restore", &format!("{snapshot}.open"), "--check"])
         .unwrap();
 
-    // A member that is sent the snapshot, or finds it at `restoreFrom`, takes it only if it asks for tokens.
+    // A member that receives the snapshot, or finds it at `restoreFrom`, accepts it only if it requires tokens.
     group.launch().unwrap();
     group.stop().unwrap();
     let tokens = place.path().join("tokens.json");

@@ -1,5 +1,5 @@
-//! Twenty callers extract the growing log of one server on three members while the leader is killed twice:
-//! every record is accepted exactly once. By the server-side operation, and by the portable loop over `swap`.
+//! Twenty callers extract one server's growing log from three members while the leader is killed twice. Every record
+//! must be returned exactly once, both by the server-side operation and by the portable loop over `swap`.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use operator_api::config::ServiceKind;
 mod last_log;
 
 const CALLERS: usize = 20;
-/// Records between two deaths of the leader.
+/// Number of records between two kills of the leader.
 const RECORDS_BETWEEN: usize = 60;
 const SERVER: &str = "web-1";
 
@@ -55,7 +55,7 @@ impl Scene {
     }
 }
 
-/// Extracts with the server-side operation. The same request is sent to other members until one answers.
+/// Extracts with the server-side operation, retrying the same request at other members until one responds.
 async fn call(kv: Kv, scene: Arc<Scene>, number: usize) {
     let mut member = number;
     let session = loop {
@@ -145,7 +145,7 @@ fn each_record_is_accepted_once(by_swap: bool) {
     };
     grow(RECORDS_BETWEEN);
     for _ in 0..2 {
-        // Records come while nobody leads.
+        // Records also arrive while there is no leader.
         for _ in 0..10 {
             scene.grow();
         }

@@ -1,4 +1,4 @@
-//! The README's `curl` lines on a real group, and the leader's death between two of them.
+//! Runs the README's `curl` commands on a real group, and kills the leader between two of them.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::process::Command;
@@ -29,7 +29,7 @@ fn curl(arguments: &[&str]) -> serde_json::Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("curl {arguments:?} printed {text:?}: {error}"))
 }
 
-/// The fields `valid`, `timeout` and `value` of an answer.
+/// The fields `valid`, `timeout` and `value` of a response.
 fn words(answer: &serde_json::Value) -> (bool, bool, &str) {
     (
         answer["valid"].as_bool().unwrap(),

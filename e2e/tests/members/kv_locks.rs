@@ -1,4 +1,5 @@
-//! One at a time has a lock: `quorate-agent kv lock` and `etcdctl lock` wait for each other, and who dies makes room.
+//! Mutual exclusion: `quorate-agent kv lock` and `etcdctl lock` wait for each other, and the lock of a dead holder is
+//! released.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::process::Command;
@@ -50,7 +51,7 @@ fn prints(process: &Process, words: &str) -> String {
     .unwrap()
 }
 
-/// Waits until so many have the lock or wait for it.
+/// Waits until `expected` clients hold the lock or wait for it.
 fn are_there(group: &Group, lock: &str, expected: usize) {
     let prefix = format!("{lock}/");
     eventually(&format!("{expected} keys of {lock}"), PATIENCE, || {
@@ -65,7 +66,8 @@ fn are_there(group: &Group, lock: &str, expected: usize) {
 #[test]
 fn lockers_take_turns_and_who_dies_makes_room() {
     let group = group();
-    // Who comes while somebody else is there fails. Starting the programs takes long enough for that.
+    // The command fails if another holder runs it at the same time. Starting its subprocesses takes long enough to
+    // expose an overlap.
     let work = "set -e; mkdir held; echo $QUORATE_LOCK_KEY >>count; for _ in $(seq 100); do env true; done; rmdir held";
     let mut workers: Vec<_> = (0..5)
         .map(|number| {
@@ -96,7 +98,7 @@ fn lockers_take_turns_and_who_dies_makes_room() {
     );
     assert_eq!(hasty.wait(PATIENCE).unwrap().code(), Some(3));
     assert_eq!(next.output(), "");
-    // This kills it.
+    // Dropping the holder kills it.
     drop(holder);
     assert_eq!(next.wait(PATIENCE).unwrap().code(), Some(7));
     assert_eq!(next.output(), "mine\n");
@@ -114,7 +116,7 @@ fn command_ends_with_the_lock_and_is_told_to_stop() {
     assert_eq!(told.wait(PATIENCE).unwrap().code(), Some(9));
     assert_eq!(told.output(), "begun\ntold\n");
 
-    // Somebody takes the lock away.
+    // Another client takes the lock away.
     let mut robbed = start(&group, "robbed", &locked);
     prints(&robbed, "begun");
     group
@@ -202,7 +204,7 @@ fn etcdctl_and_ours_have_the_same_locks_and_elections() {
     let listening = start_etcdctl(&group, "they-listen", &["elect", "--listen", "chair"]);
     prints(&listening, "we\n");
     stop(ours);
-    // Nobody leads.
+    // The election now has no leader.
     prints(&told, "\twe\n\n");
 }
 

@@ -36,13 +36,13 @@ const VALUE_BYTES: usize = 3 << 19;
 const LARGE_KEYS: usize = 10;
 const SMALL_KEYS: usize = 15_000;
 const SMALL_BYTES: usize = 1000;
-/// Bytes a second at which clients send and read: from next to nothing to above the rate that a busy member demands.
+/// Client send and read rates in bytes per second, from almost nothing to above the minimum that a busy member demands.
 const RATES: [u32; 4] = [1 << 10, 200 << 10, 2 << 20, 16 << 20];
 const PIECE_BYTES: usize = 32 << 10;
 
 #[derive(Clone)]
 struct Call {
-    /// `GRPC` stands for a call of gRPC.
+    /// The HTTP method, or `GRPC` for a gRPC call.
     method: &'static str,
     path: String,
     body: Bytes,
@@ -121,7 +121,7 @@ fn native_calls(value: &str) -> Vec<Call> {
     let patient = |method, path: &str, body: String| http(method, &format!("{path}timeoutMs=10000"), body);
     let get = |number| json!({"get": format!("k/l/{}", number % LARGE_KEYS)});
     let gets = json!({"then": (0..128).map(get).collect::<Vec<_>>()}).to_string();
-    // JSON writes six bytes for each of these.
+    // JSON escapes each of these bytes as six.
     let escaped = "\u{1}".repeat(VALUE_BYTES);
     let swap = json!({"oldValue": escaped, "newValue": escaped}).to_string();
     let log = format!("{}\n", "r".repeat(99)).repeat(VALUE_BYTES / 100);
@@ -150,8 +150,8 @@ fn native_calls(value: &str) -> Vec<Call> {
 }
 
 impl Call {
-    /// Sends the call on a connection of its own and reads the response, both at `rate` bytes a second. Tells `seen` the status,
-    /// and returns it with the size of the response. gRPC's status counts from 1000.
+    /// Sends the call on a new connection and reads the response, both at `rate` bytes per second. Passes the status to
+    /// `seen`, and returns it with the size of the response. gRPC status codes are offset by 1000.
     async fn send(&self, port: u16, rate: u32, seen: impl FnOnce(u16)) -> anyhow::Result<(u16, usize)> {
         let pace = move |bytes: usize| sleep(Duration::from_secs(bytes as u64) / rate);
         let whole = self.body.clone();
@@ -199,10 +199,10 @@ impl Call {
     }
 }
 
-/// How often each path was answered with each status.
+/// The number of responses for each path and status.
 type Statuses = Mutex<BTreeMap<(String, u16), u64>>;
 
-/// Makes random calls, and leaves each after some seconds at the latest. Never returns.
+/// Makes random calls forever, abandoning each after a few seconds at most.
 async fn client(mut rng: StdRng, ports: Vec<u16>, calls: Arc<[Call]>, statuses: Arc<Statuses>) {
     loop {
         let call = &calls[rng.random_range(0..calls.len())];
@@ -290,8 +290,8 @@ fn members_with_300_mib_survive_the_largest_requests_of_100_slow_clients() {
         println!("member {member} needed {} MiB at most", peak >> 20);
         assert!(peak <= MEMORY_BYTES);
     }
-    // Too slow, no room, no quorum in time; gRPC's `DeadlineExceeded`, `ResourceExhausted` and `Unavailable`.
-    // Any other status is a bad request.
+    // Expected failures: too slow, out of memory budget, no quorum in time, and gRPC's `DeadlineExceeded`,
+    // `ResourceExhausted` and `Unavailable`. Any other status indicates a bad request.
     let is_expected = |status: &u16| [200, 408, 503, 504, 1004, 1008, 1014].contains(status);
     assert!(statuses.keys().all(|(_, status)| is_expected(status)));
     for port in ports {

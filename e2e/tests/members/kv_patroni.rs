@@ -1,5 +1,5 @@
-//! Promise: Patroni keeps its PostgreSQL primary while the store loses one leader after the other, and replaces a primary
-//! that is lost. No acknowledged row is lost in either case.
+//! Patroni keeps its PostgreSQL primary through a series of store failovers, and replaces a primary that is lost. No
+//! acknowledged row is lost in either case.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -21,13 +21,13 @@ use tempfile::TempDir;
 
 /// How often the store's leader is killed.
 const KILLS: usize = 10;
-/// PostgreSQL servers. Two are left after a fail-over, so that one of them must not be promoted.
+/// Number of PostgreSQL servers. Two survive a failover, so that the test can check that only one is promoted.
 const NODES: u16 = 3;
-/// Where the test's own mounts have the packages: the servers' user may not look into root's home.
+/// Where the test mounts the unpacked packages, because the servers' user cannot read root's home.
 const PACKAGES: &str = "/mnt";
-/// Debian's user and group for programs that own nothing. PostgreSQL refuses to run as root.
+/// Debian's unprivileged user and group ID. PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65534;
-/// Lines of each program's output that are shown when the test fails.
+/// Number of lines of each process's output that are shown when the test fails.
 const LINES_SHOWN: usize = 40;
 
 /// A PostgreSQL server, its Patroni, and a client.
@@ -51,7 +51,7 @@ impl Node {
         let settings = settings(&name, [postgres, api], &place, &group.kv_member_ports())?;
         fs::write(&file, settings.to_string()).context("writing Patroni's settings")?;
         let packages = Path::new(PACKAGES);
-        // Debian's Python, for which the modules are made. The search path may have another one.
+        // Use Debian's Python, which has the modules. The search path may hold another one.
         let mut patroni = Command::new("/usr/bin/python3");
         patroni
             .arg(packages.join("usr/bin/patroni"))
@@ -85,19 +85,19 @@ impl Node {
         Ok(session.output())
     }
 
-    /// Says ten times a second whether the server only follows another one.
+    /// Starts a session that prints ten times a second whether the server is a standby.
     fn watch(&self) -> anyhow::Result<Process> {
         self.session("watch", r"SELECT pg_is_in_recovery() \watch 0.1")
     }
 
-    /// Kills Patroni, PostgreSQL, and who is connected from here.
+    /// Kills Patroni, PostgreSQL and their local clients.
     fn lose(&self) -> anyhow::Result<()> {
         let running = all_running_on(&self.place);
         running.into_iter().try_for_each(|pid| signal(pid, Signal::KILL))
     }
 }
 
-/// What Patroni is told: where the store is, and how PostgreSQL runs.
+/// Patroni's configuration: the store's endpoints and the PostgreSQL settings.
 fn settings(name: &str, [postgres, api]: [u16; 2], place: &Path, store: &[u16]) -> anyhow::Result<Value> {
     let at = |port: &u16| format!("127.0.0.1:{port}");
     Ok(json!({
@@ -107,10 +107,10 @@ fn settings(name: &str, [postgres, api]: [u16; 2], place: &Path, store: &[u16]) 
         "restapi": {"listen": at(&api), "connect_address": at(&api)},
         "bootstrap": {
             "dcs": {
-                // By default, Patroni asks the store every 10 s. Most kills would pass between two of its questions.
+                // By default Patroni polls the store every 10 s, and would miss most failovers.
                 "loop_wait": 1,
-                // These are 30 and 10 by default. A lost primary is replaced after `ttl`, which has to be this long at least,
-                // and to have room for two times `retry_timeout`.
+                // The defaults are 30 and 10. A lost primary is replaced after `ttl`, which must be at least 20 and
+                // leave room for twice `retry_timeout`.
                 "ttl": 20,
                 "retry_timeout": 9,
                 // A row is acknowledged when a second server has it.
@@ -134,7 +134,7 @@ fn settings(name: &str, [postgres, api]: [u16; 2], place: &Path, store: &[u16]) 
     }))
 }
 
-/// The folder of PostgreSQL's programs, which is named after the version.
+/// The directory of PostgreSQL's binaries, which is named after the version.
 fn programs() -> anyhow::Result<PathBuf> {
     let mut versions =
         fs::read_dir(Path::new(PACKAGES).join("usr/lib/postgresql")).context("finding PostgreSQL")?;
@@ -145,16 +145,16 @@ fn programs() -> anyhow::Result<PathBuf> {
         .join("bin"))
 }
 
-/// Starts a program as a user without rights. Its output goes to a file in `place`.
+/// Starts a process as an unprivileged user. Its output goes to a file in `place`.
 fn start(name: &str, mut command: Command, place: &Path) -> anyhow::Result<Process> {
     command.current_dir(place).uid(NOBODY).gid(NOBODY);
     Process::start(name, command, place.join(format!("{name}.output")))
 }
 
-/// The rows that a writer was told to be stored.
+/// The rows that PostgreSQL acknowledged to a writer.
 fn acknowledged(writer: &Process) -> BTreeSet<String> {
     let output = writer.output();
-    // What comes after the last line end is half a number, or nothing. Other lines say that the server is gone.
+    // The last line may be incomplete. Lines that are not numbers report that the server is gone.
     let lines = output.rsplit_once('\n').map_or("", |(lines, _)| lines).lines();
     lines
         .filter(|line| line.parse::<u64>().is_ok())
@@ -215,8 +215,8 @@ impl Databases {
         })
     }
 
-    /// Waits until these nodes have one primary and follow it on this timeline; gives the primary, then the others.
-    /// Each promotion begins a timeline.
+    /// Waits until these nodes have one primary and follow it on this timeline. Returns the primary and the standbys.
+    /// Each promotion starts a new timeline.
     fn settled<'a>(&self, nodes: &[&'a Node], timeline: u64) -> anyhow::Result<(&'a Node, Vec<&'a Node>)> {
         eventually("one primary, and the others follow it", PATIENCE, || {
             let reply = self.group.admin().get(nodes[0].api, "/cluster", "*/*")?;
@@ -232,7 +232,7 @@ impl Databases {
                 nodes.iter().partition(|node| role(node) == Some("leader"));
             let mut roles: Vec<_> = others.iter().map(|node| role(node)).collect();
             roles.sort_unstable();
-            // PostgreSQL waits for one of them when it acknowledges a row.
+            // One standby is synchronous: PostgreSQL waits for it before it acknowledges a row.
             let synchronous = roles.pop();
             ensure!(
                 leaders.len() == 1
@@ -244,13 +244,12 @@ impl Databases {
         })
     }
 
-    /// What the primary's Patroni last wrote into the store, as it does each time after it has kept its place as the
-    /// leader: how far the primary's log is.
+    /// The primary's WAL position, which its Patroni writes to the store each time it renews its leader lock.
     fn last_report(&self) -> anyhow::Result<String> {
         self.group.succeed(&["kv", "get", "/service/db/status"])
     }
 
-    /// Kills the store's leader and waits until all is well again.
+    /// Kills the store's leader and waits until everything has recovered.
     fn kill_store_leader(&self) -> anyhow::Result<()> {
         self.group.kill_leader()?;
         self.group.all_ready()?;
@@ -275,7 +274,7 @@ impl Databases {
         })
     }
 
-    /// Kills the store's leader again and again, which no session with a server may notice.
+    /// Kills the store's leader several times. No PostgreSQL session may notice.
     fn outlive_leaders(&self, observed: &mut Observed<'_>) -> anyhow::Result<()> {
         for kill in 1..=KILLS {
             self.kill_store_leader()?;
@@ -317,7 +316,7 @@ impl Databases {
         Ok(())
     }
 
-    /// What all nodes said last, for a failure.
+    /// The end of each node's output, for the message of a failed test.
     fn told(&self) -> String {
         let told = self.nodes.iter().map(|node| {
             let output = node.patroni.output();

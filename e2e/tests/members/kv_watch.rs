@@ -1,5 +1,5 @@
-//! Watchers on every member see each change once and in order, across the leader's death: those that are cut
-//! resume where they were.
+//! Watchers on every member see each change exactly once and in order across a failover. Disconnected watchers resume
+//! where they left off.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use e2e::kv::{Kv, Request};
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 
-/// Changes between two deaths.
+/// Number of changes between two kills.
 const CHANGES: usize = 100;
 
 /// The events of one watcher, by revision, in the order in which they came.
@@ -22,7 +22,7 @@ struct Seen {
     last: AtomicU64,
 }
 
-/// Watches at one member, and again whenever the connection ends.
+/// Watches at one member, and reconnects whenever the connection ends.
 async fn watch(port: u16, seen: Arc<Seen>, is_over: Arc<AtomicBool>) {
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     while !is_over.load(Ordering::SeqCst) {
@@ -47,7 +47,7 @@ async fn watch(port: u16, seen: Arc<Seen>, is_over: Arc<AtomicBool>) {
     }
 }
 
-/// Takes an event in, if it is one.
+/// Records an event, ignoring other messages.
 fn take(event: &str, seen: &Seen) {
     let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name));
     let Some(data) = field("data: ") else {
@@ -85,8 +85,8 @@ fn watchers_see_each_change_once_and_in_order() {
         for number in from..from + CHANGES {
             let value = number.to_string();
             let request = Request::set(format!("load/{}", number % 7), &value).blocking();
-            // A member that is killed under the request does not
-            // answer; the next one is asked, and both may count.
+            // A member that is killed during the request does not respond. The request is retried at the next one, and
+            // both attempts may take effect.
             let answer = (0..3).find_map(|more| {
                 let answer = runtime
                     .block_on(kv.ask((number + more) % 3, &request))

@@ -1,5 +1,5 @@
-//! One member of a group is left: it reads and remembers, says `timeout` to what needs a quorum, and keeps
-//! its promises through a restart and when the others are back.
+//! The last surviving member serves local reads, queues offline writes, and returns `timeout` for requests that need a
+//! quorum. Its queued writes survive a restart and are committed when the others return.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl Setup {
             .unwrap_or_else(|error| panic!("{request:?}: {error:#}"))
     }
 
-    /// What the member shows without a quorum, as soon as it answers at all.
+    /// Reads a key without a quorum, as soon as the member responds at all.
     fn shown(&self, member: usize, key: &str) -> anyhow::Result<String> {
         let answer = self.ask(member, &Request::get(key).local()).answer()?;
         ensure!(!answer.timeout, "it is still starting");
@@ -65,7 +65,7 @@ impl Setup {
     }
 }
 
-/// Long enough for an answer, short enough to wait for.
+/// A request timeout that is long enough for a response, and short enough to wait out.
 const SHORT: Duration = Duration::from_millis(300);
 
 fn last_member_standing(replicas: u16) {
@@ -160,9 +160,8 @@ fn restart_alone(setup: &Setup, alone: usize) {
     .unwrap();
 }
 
-/// The processes that run a member's own program. A child that the supervisor has just made does not count
-/// yet: it might be any member's, and the supervisor waits until the program runs in it, so it must not be
-/// stopped before.
+/// The PIDs of a member's processes. A child that the supervisor has forked but not yet executed is excluded: it could
+/// be any member's, and pausing it would block the supervisor.
 fn running(setup: &Setup, name: &str) -> Vec<u32> {
     e2e::process::all_running_on(&setup.group.member_dir(name))
 }

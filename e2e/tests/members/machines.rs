@@ -1,4 +1,4 @@
-//! Promise: the same line typed on each of three machines makes a group.
+//! Running the same command on each of three machines forms a group.
 
 use anyhow::{Context, ensure};
 use e2e::clock::PATIENCE;
@@ -8,12 +8,12 @@ use e2e::machines::{Loss, Machines, address};
 use e2e::namespace::isolated;
 use e2e::{Client, eventually};
 
-/// The seeds of a group on these machines, as people type them.
+/// The `--seeds` value for a group on these machines.
 fn seeds(machines: std::ops::RangeInclusive<usize>) -> String {
     machines.map(address).collect::<Vec<_>>().join(",")
 }
 
-/// Runs a test on three machines that are a group, in which they were started by the same line with `more` in it.
+/// Runs a test on a group of three machines, all started with the same command plus the arguments `more`.
 fn on_three(
     test: &str,
     more: &[&str],
@@ -57,7 +57,7 @@ fn the_same_line_on_each_machine_makes_a_group() {
         };
         fetch(leader)?;
 
-        // The leader's machine dies for good. One that was never there before takes its place by the same line.
+        // The leader's machine dies for good. A new machine replaces it, using the same command.
         machines.kill(leader);
         std::fs::remove_dir_all(machines.disk(leader))?;
         machines.start(4, &line)?;
@@ -202,7 +202,7 @@ fn machine_that_is_gone_leaves_the_group_by_itself_and_may_come_back() {
             ensure!(!machines.agent(gone)?.is_alive(), "it still runs");
             Ok(())
         })?;
-        // As systemd does.
+        // Restart the agent, as systemd would.
         machines.start(gone, line)?;
         machines.leader(&[1, 2, 3], 3).map(drop)
     })
@@ -231,7 +231,7 @@ fn members_are_found_at_their_new_addresses() {
             })
         };
 
-        // One machine has another address after a restart. Nobody types anything new.
+        // One machine has a new address after a restart, with no change to the configuration.
         machines.kill(2);
         machines.renumber(2, "10.0.0.12".to_owned())?;
         machines.start(2, line)?;
@@ -250,7 +250,7 @@ fn members_are_found_at_their_new_addresses() {
         let leader = recorded(machines)?;
         machines.serves(leader, "image", &content)?;
 
-        // Connections open anew, too.
+        // New connections work too.
         machines.kill(leader);
         let left: Vec<_> = (1..=3).filter(|number| *number != leader).collect();
         let next = machines.leader(&left, 3)?;
@@ -296,7 +296,7 @@ fn of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_i
             ensure!(!machines.agent(3)?.is_alive(), "it still runs");
             Ok(())
         })?;
-        // As systemd does.
+        // Restart the agent, as systemd would.
         machines.start(3, &line)?;
         let leader = machines.leader(&[1, 2, 3, 4], 4)?;
         ensure!(machines.status(4)?.node_id == id && machines.status(3)?.node_id > id);

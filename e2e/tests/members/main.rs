@@ -1,4 +1,4 @@
-//! Groups of real processes, with the clients that people use. Each file begins with its promise.
+//! End-to-end tests with real agent processes and stock clients. Each file starts with the guarantee that it tests.
 
 mod adc_backup;
 mod adc_churn;

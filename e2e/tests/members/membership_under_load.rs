@@ -1,5 +1,4 @@
-//! Promise: members come, go and hand over while clients download,
-//! and no client ends with anything but the file.
+//! Members join, leave and transfer leadership during downloads, and every client still gets the correct file.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests, which may panic")]
 

@@ -1,4 +1,4 @@
-//! Promise: members that stand still for a while, one or all, lose nothing and need no help when they go on.
+//! Members that are paused for a while, one or all, lose nothing and recover by themselves when they resume.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests, which may panic")]
 
@@ -14,7 +14,7 @@ use e2e::{Client, Group, GroupOptions, eventually};
 use operator_api::MemberStatus;
 use rustix::process::Signal;
 
-/// Longer than any lease and election, shorter than every client's patience.
+/// Longer than any lease or election, and shorter than any client's timeout.
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long a disturbed download may take.
 const WITHIN: Duration = Duration::from_secs(240);
@@ -29,8 +29,7 @@ fn wait_out_the_pause() {
     .unwrap();
 }
 
-/// Pauses members while a download runs, and lets them go on; the
-/// file arrives and all that was stored is there.
+/// Pauses members during a download and then resumes them. Checks that the file arrives and nothing stored is lost.
 fn pause_during_download(group: &Group, paused: &[MemberStatus], client: Client, content: &[u8]) {
     let before: Vec<_> = paused.iter().map(|member| pid(member).unwrap()).collect();
     let local = group.scratch().join("download");
@@ -92,8 +91,8 @@ fn group_that_is_paused_as_a_whole_goes_on() {
     }
 }
 
-/// After a pause, the server reads what the client has sent before its timers send anything. They would
-/// repeat what is answered already, which is an error to some clients.
+/// After a pause, the server reads the client's packets before its timers fire. Otherwise it would retransmit
+/// acknowledged blocks, which some clients treat as an error.
 #[test]
 fn answer_that_came_during_a_pause_is_read_before_anything_is_sent_again() {
     const OACK: u8 = 6;

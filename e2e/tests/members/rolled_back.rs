@@ -1,4 +1,4 @@
-//! Promise: a follower whose disk was rolled back to an earlier image is rebuilt as a new member.
+//! A follower whose disk was rolled back to an earlier image is rebuilt as a new member.
 
 use std::fs;
 use std::process::Command;

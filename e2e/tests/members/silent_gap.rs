@@ -1,5 +1,5 @@
-//! Promise: between two leaders the port is silent. No ICMP port-unreachable (a connected socket would see a
-//! refused connection), and no ERROR.
+//! During a failover the port sends nothing: neither an ICMP "port unreachable", which a connected socket would report
+//! as a refused connection, nor a TFTP ERROR.
 
 use e2e::Group;
 use e2e::data::{MIB, ensure_same_bytes};
@@ -19,7 +19,7 @@ fn connected_client_sees_no_refusal_when_the_leader_dies() {
             Ok(())
         }
     };
-    // A refused connection is an error of the download, an ERROR packet ends it as refused.
+    // Either a refused connection or an ERROR packet would fail this download.
     let download = client
         .download_as("image.bin", "octet", &[], kill_half_way)
         .unwrap()

@@ -1,4 +1,4 @@
-//! Promise: what a release stored opens, whole, in every later one.
+//! Every release can read all the data that an earlier release stored.
 
 use anyhow::Context as _;
 use e2e::stored::{
@@ -8,7 +8,7 @@ use e2e::stored::{
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 
-/// Looks for all that a release stored. A restored store lacks only the queued offline writes.
+/// Checks for everything that a release stored. A restored store lacks only the queued offline writes.
 fn check(group: &Group, service: ServiceKind, release: &str, is_restored: bool) -> anyhow::Result<()> {
     match service {
         ServiceKind::Tftp => check_tftp(group),
@@ -27,8 +27,8 @@ fn check(group: &Group, service: ServiceKind, release: &str, is_restored: bool) 
     }
 }
 
-/// Starts today's agents on what a release left, and looks for all that it stored; then again, on what
-/// today's agents made of it.
+/// Starts the current agent on each release's data and checks it. Then restarts it, and checks the data as the current
+/// agent left it.
 fn opens(service: ServiceKind) -> anyhow::Result<()> {
     for release in RELEASES {
         let mut group = prepare(service)?;

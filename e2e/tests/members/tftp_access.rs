@@ -1,4 +1,4 @@
-//! Promise: a file that the rules keep from a client reaches it on no other path.
+//! If the access rules deny a client a file, it cannot get that file by any other route.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Promise: one command serves a plain directory to boot loaders and telephones, in the way in which each of them asks.
+//! One command serves a plain directory to boot loaders and IP phones, with the request patterns that each of them
+//! uses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,8 +44,8 @@ const LINKS: &[(&str, &str)] = &[
     ),
 ];
 
-/// A kind of device: its options (RFC 2347), the names that it asks for, and the files that it gets. Each tries names that
-/// nobody has, and goes on when it is told so.
+/// A kind of device: its options (RFC 2347), the names that it requests, and the files that it gets. Each probes for
+/// names that do not exist, and moves to the next one on "File not found".
 struct Device {
     options: &'static [(&'static str, &'static str)],
     asks: &'static [(&'static str, Option<&'static str>)],
@@ -72,7 +73,7 @@ const DEVICES: &[Device] = &[
             ),
         ],
     },
-    // shim, which Secure Boot starts with. A directory that is named with a slash at its end gives two.
+    // shim, the first stage of Secure Boot. If the directory name ends in a slash, its paths contain a double slash.
     Device {
         options: &[("blksize", "512"), ("windowsize", "4")],
         asks: &[
@@ -146,7 +147,7 @@ const DEVICES: &[Device] = &[
     },
 ];
 
-/// Polycom's telephones write logs and settings whose names begin with their address, and all addresses begin so.
+/// Polycom phones upload logs and settings under names that start with their MAC address, which always has this prefix.
 const POLYCOM: &str = "0004f2";
 
 fn fill(root: &Path) -> anyhow::Result<()> {
@@ -164,7 +165,7 @@ fn fill(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks as a Raspberry Pi does that has asked for the same file already: it ends this download after the first block.
+/// Requests a file and aborts after the first block, as a Raspberry Pi does for a file that it has already requested.
 fn ask_in_vain(group: &Group, name: &str, device: &Device) -> anyhow::Result<()> {
     let mut client = RawClient::connect(group.tftp_port())?;
     let mut next = request(1, name, "octet", device.options);
@@ -178,19 +179,19 @@ fn ask_in_vain(group: &Group, name: &str, device: &Device) -> anyhow::Result<()>
 fn check(group: &Group, device: &Device, name: &str, file: Option<&str>) -> anyhow::Result<()> {
     let mut client = RawClient::connect(group.tftp_port())?;
     let Some(file) = file else {
-        // RFC 1350 §5: "File not found". Boot loaders go on with the next name at this code only.
+        // RFC 1350 §5: "File not found". Boot loaders try the next name only on this code.
         let (code, message) = client.download(name, device.options)?.refusal()?;
         ensure!(code == 1, "code {code}: {message}");
         return Ok(());
     };
-    // UEFI's client wants to know the size first, and then asks anew.
+    // UEFI's client first requests the size, and then sends a new request.
     client.ask(&request(1, name, "octet", device.options))?;
     client.send(b"\0\x05\0\x08User aborted the transfer\0")?;
     ask_in_vain(group, name, device)?;
     let answer = RawClient::connect(group.tftp_port())?.download(name, device.options)?;
     let download = answer.file()?;
     ensure!(download.bytes == file.as_bytes(), "it gets {download:?}");
-    // Clients give up when they are granted what they did not ask for.
+    // Clients abort if they are granted an option that they did not request.
     let size = file.len().to_string();
     let expected = device.options.iter().map(|(option, value)| match *option {
         "tsize" => ("tsize".to_owned(), size.clone()),
@@ -244,7 +245,7 @@ fn devices_find_their_files_in_a_plain_directory() {
     let (log, name) = (group.scratch().join("log"), format!("{POLYCOM}aabbcc-boot.log"));
     for content in ["started\n", "started\nstarted again\n"] {
         std::fs::write(&log, content).unwrap();
-        // Whoever uploads while leadership moves has to do it again.
+        // An upload that coincides with a leader change has to be retried.
         eventually("the log is there", PATIENCE, || {
             Client::TftpHpa.upload(group.tftp_port(), &log, &name, PATIENCE)?;
             ensure!(group.get(&name)? == content.as_bytes());

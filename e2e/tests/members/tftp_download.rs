@@ -1,4 +1,4 @@
-//! Promise: every stock client downloads every file, and options are granted as their RFCs say.
+//! Every stock client downloads every file, and options are granted as their RFCs say.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests, which may panic")]
 
@@ -67,7 +67,7 @@ fn directory_given_at_the_start_is_served() {
         ensure_same_bytes(&download(&group, "sub/hello.txt", &[])?.bytes, b"hello\n")
     })
     .unwrap();
-    // A leading slash is how many devices ask.
+    // Many devices request names with a leading slash.
     assert_eq!(download(&group, "/sub/hello.txt", &[]).unwrap().bytes, b"hello\n");
 }
 
@@ -89,7 +89,7 @@ fn blocks_beyond_the_mtu_travel_in_fragments_only_where_that_is_wanted() {
                 let options = [("blksize", block_size), ("windowsize", window)];
                 let found = download(&group, "boot.img", &options)?;
                 ensure_same_bytes(&found.bytes, &content)?;
-                // Less the headers of IPv4, UDP and TFTP.
+                // The MTU minus the IPv4, UDP and TFTP headers.
                 let largest = if fragments || block_size == "1408" {
                     block_size
                 } else {
@@ -114,7 +114,7 @@ fn second_request_from_a_port_is_answered_with_its_own_options() {
         let Packet::Oack { options: granted } = decode(answer).unwrap() else {
             panic!("no OACK to {options:?}");
         };
-        // Otherwise it is a repeated answer to the request before.
+        // Anything else is a retransmitted response to the previous request.
         if granted.len() == options.len() && granted[0].0 == options[0].0 {
             return granted;
         }
@@ -171,7 +171,7 @@ fn options_are_granted_as_their_rfcs_say() {
     let group = Group::start().unwrap();
     let content = random_bytes(2, 100_000);
     group.put("image.bin", &content).unwrap();
-    // What is asked, and what must be granted; nothing granted means no OACK at all (RFC 2347).
+    // The requested options and those that must be granted. If none are granted, there is no OACK at all (RFC 2347).
     type Options = &'static [(&'static str, &'static str)];
     let table: &[(Options, Options)] = &[
         (&[], &[]),
@@ -230,7 +230,7 @@ fn values_beyond_the_limits_are_lowered_or_left_out() {
         let found = download(&group, "image.bin", &[(name, value)]);
         let found = match found {
             Ok(found) => found,
-            // RFC 2347: code 8 is a legal answer to a value that makes no sense.
+            // RFC 2347: error code 8 is a valid response to a nonsensical value.
             Err(error) if limit == 0 && format!("{error:#}").contains("code 8") => continue,
             Err(error) => panic!("{name} = {value}: {error:#}"),
         };
@@ -257,7 +257,7 @@ fn missing_file_is_not_found() {
     assert_eq!(code, 1);
     let local = group.scratch().join("file");
     for client in Client::USUAL {
-        // tftp-hpa ends well all the same, and leaves an empty file.
+        // tftp-hpa exits with 0 anyway, and leaves an empty file.
         let mut download = client.start(group.tftp_port(), "no/such/file", &local).unwrap();
         download.process().wait(PATIENCE).unwrap();
         assert_eq!(download.arrived(), 0, "{}", client.name());
@@ -279,8 +279,7 @@ fn unknown_mode_and_write_request_are_refused_with_an_error_packet() {
         let Packet::Error { code, message } = answer else {
             panic!("{answer:?}")
         };
-        // RFC 1350 section 5: 0 explains itself in words, 2 is
-        // "Access violation", 4 "Illegal TFTP operation".
+        // RFC 1350 section 5: 0 is "see the message", 2 "Access violation", 4 "Illegal TFTP operation".
         assert!(
             matches!(code, 0 | 2 | 4) && !message.is_empty(),
             "code {code}, {message:?}"
@@ -295,12 +294,13 @@ fn unknown_mode_and_write_request_are_refused_with_an_error_packet() {
 fn error_is_never_answered() {
     let group = Group::start().unwrap();
     group.put("image.bin", &random_bytes(4, 5000)).unwrap();
-    // CVE-2024-2169: two servers that answer ERROR with ERROR
-    // never end. Neither is a stray ACK answered twice.
+    // CVE-2024-2169: two servers that respond to ERROR with ERROR loop forever. A stray ACK must not get two responses
+    // either.
     let mut client = RawClient::connect(group.tftp_port()).unwrap();
     client.send(b"\0\x05\0\0no\0").unwrap();
     client.send(b"\0\x05").unwrap();
-    // The server handles packets of one client in order: what comes first is the answer to this request.
+    // The server handles one client's packets in order, so the first packet to arrive must be the response to this
+    // request.
     let answer = decode(client.ask(&request(1, "image.bin", "octet", &[])).unwrap()).unwrap();
     assert!(matches!(answer, Packet::Data { block: 1, .. }), "{answer:?}");
 }

@@ -1,5 +1,5 @@
-//! Promise: the files of a TFTP group also come over HTTP, from every member. Whoever loses its member goes on at another
-//! one, in the same file.
+//! Every member of a TFTP group also serves its files over HTTP. A client that loses its member resumes the same file
+//! at another one.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -27,7 +27,7 @@ fn curl(group: &Group, arguments: &[&str], name: &str) -> anyhow::Result<Output>
     command.output().context("running curl")
 }
 
-/// What a request with these arguments is answered with: the status, and the body.
+/// Sends a request with these curl arguments, and returns the status and the body.
 fn answer(group: &Group, arguments: &[&str], name: &str) -> anyhow::Result<String> {
     let arguments = [arguments, &["-w", "\n%{http_code}"]].concat();
     let output = curl(group, &arguments, name)?;
@@ -70,7 +70,7 @@ fn download_goes_on_in_the_same_file_when_all_members_die() {
     ensure_identical(&file, &content).unwrap();
 }
 
-/// Starts the only member of a group again, with 30 s for running work when it is stopped. `local` leaves one.
+/// Restarts the only member of a group with a drain period of 30 s. `local` allows only 1 s.
 fn start_patient_member(group: &Group) -> anyhow::Result<Process> {
     group.run_member("tftp-0", |config| config["drainSeconds"] = json!(30))
 }
@@ -160,7 +160,7 @@ fn each_reader_of_a_file_that_is_replaced_gets_one_version_whole() {
             .map(|url| scope.spawn(|| read_again_and_again(url, &ends, &enough)))
             .collect();
         let all = readers.len();
-        // On a busy machine more versions, until everybody has read some, or has failed.
+        // On a busy machine, write more versions until every reader has read enough of them or failed.
         let goes_on =
             || enough.load(Ordering::Relaxed) < all && !readers.iter().any(|reader| reader.is_finished());
         let replaced = (1..u16::MAX)
@@ -230,7 +230,7 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
         explained.ends_with("192.0.2.7 gets hosts/default\n"),
         "{explained}"
     );
-    // A changed map file counts without a restart.
+    // A changed map file takes effect without a restart.
     std::fs::write(map_file.path(), "r ^/?tftpboot/ /\n").unwrap();
     eventually("the new map file is in force", PATIENCE, || {
         ensure!(tftp("tftpboot/hosts/52-54") == "hosts/52-54");
@@ -363,7 +363,7 @@ fn one_template_and_one_table_configure_all_phones() {
         })
         .unwrap();
     }
-    // Whoever wrote the template learns what is missing.
+    // The error tells the template's author what is missing.
     assert!(
         answer(&group, &[], "0004f2000003.cfg")
             .unwrap()

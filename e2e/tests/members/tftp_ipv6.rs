@@ -1,4 +1,4 @@
-//! Promise: everything works over IPv6 as well.
+//! Everything works over IPv6 as well.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests, which may panic")]
 

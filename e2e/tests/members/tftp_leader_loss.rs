@@ -1,4 +1,4 @@
-//! Promise: a stock TFTP client downloads a file while the leader dies, and ends with the identical file.
+//! A stock TFTP client downloads a file while the leader dies, and ends with the identical file.
 
 use e2e::data::MIB;
 use e2e::process::signal;
@@ -87,7 +87,7 @@ fn two_leaders_killed_one_after_another_in_a_group_of_five() {
         ..GroupOptions::default()
     })
     .unwrap();
-    // Long: the second leader has to be found before the end.
+    // The file is long, so that the second failover happens before its end.
     let content = serve(&group, "image.bin", 6, 2 * IMAGE_BYTES).unwrap();
     for client in Client::USUAL {
         let leader = group.all_ready().unwrap();
@@ -111,8 +111,8 @@ fn paused_leader_is_replaced_and_says_nothing_when_it_wakes() {
         let both = &mut [(0.5, &mut pause as _), (0.75, &mut resume as _)];
         let done = disturbed_download(&group, client, "image.bin", &content, both).unwrap();
         assert!(done.seen.errors.is_empty(), "{}: {}", client.name(), done.seen);
-        // The old leader was paused a quarter of the file ago. If it sent anything now, it would repeat
-        // blocks of that time.
+        // The old leader was paused a quarter of the file ago, so anything that it sent now would be blocks from back
+        // then.
         let quarter = content.len() as u64 / client.block_size() as u64 / 4;
         assert!(
             done.seen.farthest_repeat < quarter / 2,

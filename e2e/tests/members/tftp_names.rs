@@ -1,4 +1,4 @@
-//! Promise: no client can name anything outside the store.
+//! No client can name anything outside the store.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -7,7 +7,7 @@ use e2e::raw::{Answer, RawClient};
 use e2e::scenario::serve;
 use e2e::{Group, GroupOptions};
 
-/// Spellings of `/etc/passwd` that have opened it on one server or another.
+/// Path traversal spellings of `/etc/passwd` that have worked against other servers.
 const SPELLINGS: &[&str] = &[
     "/etc/passwd",
     "etc/passwd",
@@ -58,8 +58,7 @@ fn etc_passwd_is_not_served_by_any_spelling() {
                 .unwrap_or_else(|error| {
                     panic!("{name:?} in {mode} mode was served: {error:#}");
                 });
-            // RFC 1350 section 5: 1 is "File not found", 2 "Access
-            // violation". U-Boot tries others again for ever.
+            // RFC 1350 section 5: 1 is "File not found", 2 "Access violation". U-Boot retries forever on other codes.
             assert!(matches!(code, 1 | 2), "{name:?}: code {code}, {message}");
             assert!(!message.contains("root:"), "{name:?}: {message}");
         }
@@ -103,7 +102,7 @@ fn directory_is_served_as_people_fill_it() {
     std::os::unix::fs::symlink("installer/amd64/pxelinux.0", place("pxelinux.0")).unwrap();
     std::os::unix::fs::symlink("/etc/passwd", place("passwd")).unwrap();
     std::os::unix::fs::symlink("/etc", place("etc")).unwrap();
-    // Files whose names nobody can ask for do not keep the others out.
+    // Files with names that no client can request must not prevent the import of the others.
     std::fs::write(place("tab\tx"), "odd").unwrap();
     std::fs::write(root.path().join(OsStr::from_bytes(b"netboot.kpxe\xff")), "odd").unwrap();
     let options = GroupOptions {

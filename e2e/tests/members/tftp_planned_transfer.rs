@@ -1,4 +1,4 @@
-//! Promise: a planned change of leader is invisible; no client sees even one retransmission time-out.
+//! A leadership transfer is invisible to clients: none has even one retransmission timeout.
 
 use e2e::data::MIB;
 use e2e::scenario::{disturbed_download, serve};

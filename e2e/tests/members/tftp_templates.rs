@@ -1,4 +1,4 @@
-//! Promise: no template ends a member.
+//! No template can crash a member.
 
 use e2e::raw::RawClient;
 use e2e::{Group, GroupOptions};

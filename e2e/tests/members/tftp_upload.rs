@@ -1,5 +1,5 @@
-//! Promise: clients upload what the rules allow; what was acknowledged
-//! is stored by a majority, and nothing by halves.
+//! Clients can upload what the rules allow. An acknowledged upload is stored by a majority, and a partial one is never
+//! visible.
 
 use std::path::Path;
 use std::process::Command;
@@ -72,7 +72,7 @@ fn text_is_converted_on_its_way() {
     upload(&group, Client::TftpHpaNetascii, &local, "backup/notes", text).unwrap();
 }
 
-/// The code of the ERROR that answers a write request.
+/// The code of the ERROR that rejects a write request.
 fn refusal(group: &Group, name: &str, options: &[(&str, &str)]) -> anyhow::Result<u16> {
     let mut client = RawClient::connect(group.tftp_port())?;
     let answer = client.ask(&wire::request(2, name, "octet", options))?;
@@ -115,7 +115,7 @@ fn upload_goes_on_when_its_leader_dies() {
             let answer = client.receive(PATIENCE).unwrap().unwrap();
             match wire::decode(answer).unwrap() {
                 Packet::Ack { block: number } if number == block => return,
-                // A server repeats itself while it waits for the next block.
+                // The server retransmits its last ACK while it waits for the next block.
                 Packet::Ack { block: number } if number + 1 == block => {}
                 other => panic!("{other:?}"),
             }
@@ -128,7 +128,7 @@ fn upload_goes_on_when_its_leader_dies() {
     acknowledged(&mut client, 1);
     group.kill_leader().unwrap();
     client.forget().unwrap();
-    // The next leader says unasked where the client is.
+    // The new leader acknowledges the client's position without being asked.
     acknowledged(&mut client, 1);
     client.send(&data(2, 512)).unwrap();
     acknowledged(&mut client, 2);
@@ -138,7 +138,7 @@ fn upload_goes_on_when_its_leader_dies() {
     acknowledged(&mut client, 2);
     client.send(&data(3, 5)).unwrap();
     acknowledged(&mut client, 3);
-    // An upload that was acknowledged is stored, whoever dies next.
+    // An acknowledged upload survives the loss of any member.
     group.kill_leader().unwrap();
     assert_eq!(group.get("backup/whole").unwrap(), vec![b'x'; 1029]);
 }
@@ -220,7 +220,7 @@ fn directory_is_followed_while_the_group_runs() {
     std::fs::write(root.path().join("new/file"), "first").unwrap();
     std::fs::remove_file(root.path().join("goes")).unwrap();
     has(&group, &[("by-hand", "stays"), ("new/file", "first")]).unwrap();
-    // A file that somebody put stays. Once it is removed, that of the directory takes its place.
+    // A file that an administrator put takes precedence. Once it is removed, the directory's file takes its place.
     std::fs::write(root.path().join("by-hand"), "directory").unwrap();
     std::fs::write(root.path().join("last"), "taken").unwrap();
     has(
@@ -232,7 +232,7 @@ fn directory_is_followed_while_the_group_runs() {
     has(&group, &[("by-hand", "stays"), ("new/file", "first")]).unwrap();
     group.succeed(&["files", "rm", "by-hand"]).unwrap();
     has(&group, &[("by-hand", "directory"), ("new/file", "first")]).unwrap();
-    // Another leader follows it, too.
+    // A new leader watches the directory too.
     group.kill_leader().unwrap();
     group.all_ready().unwrap();
     std::fs::write(root.path().join("new/file"), "second").unwrap();

@@ -1,5 +1,5 @@
-//! What the Helm chart brings along is true: its alerts fire on what they name and on nothing else, and
-//! alerts and dashboards speak of metrics that exist. Needs no group.
+//! Checks the Helm chart's monitoring: each alert fires on its condition and on nothing else, and alerts and dashboards
+//! use only metrics that exist. Needs no group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -125,7 +125,7 @@ fn version(member: usize, version: &str) -> String {
     of("quorate_build_info", member, &format!(", version=\"{version}\""))
 }
 
-/// One end of the life of the certificate that a member shows to others.
+/// The series for the start or the end of the validity of a member's certificate.
 fn certificate(end: &str, member: usize) -> String {
     let metric = format!("quorate_certificate_not_{end}_timestamp_seconds");
     of(&metric, member, ", shown_to=\"members\"")
@@ -269,7 +269,7 @@ fn kv_and_adc_cases() -> Vec<Case> {
     ]
 }
 
-/// One member takes long to stop, and tells of two others that are gone.
+/// One member is slow to stop, and reports the other two as unreachable.
 fn hibernating() -> Case {
     let gone = |metric| [0, 2].map(|member| of(metric, member, ""));
     Case {
@@ -390,7 +390,7 @@ fn promtool_file() -> String {
     text
 }
 
-/// Has `promtool` carry out the cases; an error tells which of them fail.
+/// Runs the cases with `promtool`. An error lists those that fail.
 fn promtool_agrees(text: &str) -> anyhow::Result<()> {
     let place = tempfile::tempdir()?;
     let file = place.path().join("alerts.yaml");
@@ -419,7 +419,7 @@ fn each_alert_fires_on_what_it_names_and_on_nothing_else() {
 
 #[test]
 fn loss_of_all_members_raises_an_alert_within_two_minutes() {
-    // All pods end at 5m: their series end with them. The operator looks every 10 s, Prometheus every 30 s.
+    // All pods stop at 5m, and their series end. The operator polls every 10 s, and Prometheus scrapes every 30 s.
     let mut series = healthy();
     for (name, values) in &mut series {
         if name.contains("member=\"net-") {

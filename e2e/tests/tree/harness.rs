@@ -1,5 +1,5 @@
-//! The harness itself: stock clients, the link between, what it measures, and that it notices what is wrong.
-//! The server is a toy, so that these tests fail only when the harness does.
+//! Tests of the harness itself: the stock clients, the proxy, its measurements, and its ability to detect errors. The
+//! server is a toy, so these tests fail only when the harness does.
 #![expect(
     clippy::unwrap_used,
     reason = "a step of a test that fails is the test's failure"
@@ -19,7 +19,7 @@ use e2e::{Client, Link, Proxy};
 
 const NAME: &str = "toy.bin";
 
-/// A lockstep server that grants no options (RFC 2347: it may), repeats nothing by itself, and can be paused.
+/// A lockstep server that grants no options (which RFC 2347 allows), never retransmits by itself, and can be paused.
 struct Toy {
     port: u16,
     paused: Arc<AtomicBool>,
@@ -124,7 +124,7 @@ fn silence_and_time_outs_are_measured() {
     let half_way = proxy.at_block(1_000);
     let dir = tempfile::tempdir().unwrap();
     let local = dir.path().join("file");
-    // busybox repeats itself after a fraction of a second.
+    // busybox retransmits after a fraction of a second.
     let mut download = Client::Busybox { block_size: 512 }
         .start(proxy.port(), NAME, &local)
         .unwrap();

@@ -1,4 +1,4 @@
-//! What needs no group: the rules of the source tree, the Helm chart, and the test harness itself.
+//! Tests that need no group: the rules of the source tree, the Helm chart, and the test harness itself.
 
 mod chart;
 mod harness;

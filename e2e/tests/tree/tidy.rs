@@ -9,8 +9,8 @@ use anyhow::{Context, ensure};
 use e2e::program::source_root;
 use operator_api::ServiceKind;
 
-/// An alarm, not an aim: lines of a file that are not tests. Files are split by subject. One that is longer than
-/// this most likely has two.
+/// Maximum lines of a file, excluding its tests. This is an alarm rather than a target: a longer file most likely
+/// covers two subjects.
 const LINES_MAX: usize = 800;
 
 /// The roles in a service folder that are pure (`server.rs` is the one that is not), as files or as folders.
@@ -345,7 +345,7 @@ fn tests_neither_sleep_nor_are_ignored() {
     assert!(found.is_empty(), "{found:#?}");
 }
 
-/// Clones on one machine share their builds, and the one that built a program may be gone when another one runs it.
+/// Clones on one machine share their builds, so the clone that built a binary may be gone when another one runs it.
 #[test]
 fn no_program_holds_the_path_of_its_clone() {
     let mut found = Vec::new();
@@ -401,7 +401,7 @@ fn crates_use_only_the_crates_they_may() {
     assert_eq!(packages.len(), arrows.len());
 }
 
-/// A file that is no module of its program would never run.
+/// A test file that is not declared as a module would never run.
 #[test]
 fn every_file_of_tests_is_a_module() {
     for group in ["tree", "members", "kubernetes"] {

@@ -1,10 +1,10 @@
-//! Makes the store anew, revision by revision, of what watches told.
+//! Rebuilds the store revision by revision from watch events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Answer, Call, Change, Event, Keys, Record, Request};
 
-/// The store as it was.
+/// The state of the store at every revision.
 pub(super) struct Replay<'a> {
     /// The revision of each change that took place, by its value.
     pub(super) changes: BTreeMap<&'a str, u64>,
@@ -16,7 +16,7 @@ pub(super) struct Replay<'a> {
 type Told<'a> = BTreeMap<u64, BTreeSet<&'a Event>>;
 
 impl<'a> Replay<'a> {
-    /// Replays what all watches told; the error says which revision no transaction explains.
+    /// Replays the events of all watches. The error names the revision that no transaction explains.
     pub(super) fn of(calls: &'a [Call]) -> Result<Self, String> {
         let told = told(calls)?;
         let mut asked: BTreeMap<&str, &Change> = BTreeMap::new();
@@ -109,7 +109,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// What watches told, which must be the same for all of them, and without gaps.
+/// Merges the events of all watches, which must agree and have no gaps.
 fn told(calls: &[Call]) -> Result<Told<'_>, String> {
     let mut all = Told::new();
     let mut watches = Vec::new();

@@ -47,7 +47,7 @@ fn first() -> Keys {
     keys([("a", record("1", 5, 5, 1)), ("b", record("1", 5, 5, 1))])
 }
 
-/// The one that revision 7 leaves.
+/// The one key that is left at revision 7.
 fn second() -> Keys {
     keys([("a", record("2", 5, 7, 2))])
 }
@@ -63,7 +63,7 @@ const COMPACTED: usize = 6;
 const BEHIND: usize = 7;
 const WATCH: usize = 8;
 
-/// A right history: two transactions, each call after the answer to the one before.
+/// A correct history with two transactions, in which each call starts after the previous response.
 fn history() -> Vec<Call> {
     let read = |revision, local| Request::Read { revision, local };
     let told = vec![
@@ -123,7 +123,7 @@ fn right_history_passes_and_is_counted() {
     assert_eq!(check(&unknown).map(|checked| checked.unanswered), Ok(1));
 }
 
-/// Changes one thing of the right history, and expects to be told so.
+/// Corrupts the correct history in one way, and expects an error that contains `what`.
 fn finds(what: &str, spoil: impl FnOnce(&mut Vec<Call>)) {
     let mut calls = history();
     spoil(&mut calls);
@@ -197,7 +197,7 @@ fn revisions_follow_the_clock() {
         calls[OLD].answer = done(7, true, first())
     });
     finds("was known before", |calls| calls[SECOND].called = 1_000);
-    // What a member that is behind answers is a revision all the same.
+    // Even a lagging member's response proves that its revision exists.
     finds("was known before", |calls| {
         calls[BEHIND].answer = done(7, true, second());
         (calls[BEHIND].called, calls[BEHIND].returned) = (16, 17);

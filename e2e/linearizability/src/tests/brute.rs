@@ -2,8 +2,8 @@
 
 use crate::{Action, Operation, Outcome};
 
-/// Whether some order of the operations, each between its call and its answer, explains every answer. For a
-/// handful of operations on one key.
+/// Whether some order of the operations, each between its call and its response, explains every response. Feasible only
+/// for a handful of operations on one key.
 pub(super) fn is_linearizable(operations: &[Operation]) -> bool {
     let left: Vec<&Operation> = operations.iter().collect();
     place(&left, None)

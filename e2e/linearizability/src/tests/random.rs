@@ -14,8 +14,8 @@ use crate::{Failure, check};
 /// Random histories in one run.
 const HISTORIES: u32 = 10_000;
 
-/// Few values, so that histories are often right by chance. Not
-/// unique on purpose: the checker promises to cope.
+/// Draws from few values, so that histories are often correct by chance. The duplicates are deliberate: the checker
+/// must handle them.
 fn value() -> impl Strategy<Value = String> {
     prop_oneof![1 => Just(""), 3 => Just("a"), 3 => Just("b"), 2 => Just("c")].prop_map(str::to_owned)
 }
@@ -29,14 +29,14 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// What happens to an operation: it acts (somewhere between the two times), or its outcome is another.
+/// Whether an operation takes effect between its call and its return, and which outcome its client sees.
 #[derive(Debug, Clone)]
 enum Fate {
     Acts,
     ActsUnknown,
     NeverUnknown,
     Never,
-    /// The answer is made up.
+    /// The response is fabricated.
     MadeUp(bool, String),
 }
 
@@ -50,8 +50,8 @@ fn fate() -> impl Strategy<Value = Fate> {
     ]
 }
 
-/// Histories of a correct service, except for the answers that are made up. Of an operation's three instants
-/// the first is its call, the second its effect and the last its answer.
+/// Histories of a correct service, except for fabricated responses. An operation's three instants are its call, its
+/// effect and its response.
 fn history() -> impl Strategy<Value = Vec<Operation>> {
     let one = (action(), fate(), [0_u64..60, 0..60, 0..60]);
     prop::collection::vec(one, 3..=7).prop_map(|drawn| {

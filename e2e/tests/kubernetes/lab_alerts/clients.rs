@@ -1,4 +1,4 @@
-//! Clients that are slow, silent or many, members that answer them late, and a group that runs twice.
+//! Alerts on slow, unresponsive or too many clients, on slow members, and on a group that runs twice.
 
 use std::net::{SocketAddr, TcpStream};
 
@@ -81,7 +81,7 @@ fn alerts_fire_on_downloads_that_fail_or_begin_late() {
 
     let download = request(1, "image", "octet", &[]);
     let mut silent = RawClient::connect_to(leader_at(&boot, TFTP).unwrap()).unwrap();
-    // It never acknowledges what it gets.
+    // This client never acknowledges a block.
     silent.ask(&download).unwrap();
     prometheus.await_alert("QuorateTransfersFail").unwrap();
 
@@ -117,7 +117,7 @@ fn alerts_fire_on_tokens_that_cannot_be_read_and_on_a_group_that_runs_twice() {
     let kv = KvCluster::apply(&space, "kv", &manifest.to_string()).unwrap();
     kv.await_settled().unwrap();
 
-    // Its member has the same name, kv-0.
+    // The copy's member has the same name, kv-0.
     let copy = Group::start_with(GroupOptions {
         replicas: 1,
         service: ServiceKind::Kv,

@@ -1,4 +1,4 @@
-//! Disks, certificates, and versions that differ.
+//! Alerts on full disks, expiring certificates and version skew.
 
 use std::time::{Duration, SystemTime};
 
@@ -36,7 +36,7 @@ fn alerts_fire_before_a_disk_is_full_or_a_certificate_ends() {
     });
     let boot = TftpCluster::apply(&space, "boot", &manifest.to_string()).unwrap();
     boot.await_settled().unwrap();
-    // The same program, which calls itself a later version.
+    // The same binary, patched to report a later version.
     let later = json!({"image": image("later_agent").unwrap(), "upgrade": {"type": "OnDelete"}});
     boot.change(&later).unwrap();
     boot.await_reason("Progressing", "UpgradePending", PATIENCE)

@@ -1,4 +1,4 @@
-//! Members that are lost one by one, and a store that fills up.
+//! Alerts on members that are lost one by one, and on a store that fills up.
 
 use anyhow::ensure;
 use e2e::eventually;
@@ -12,7 +12,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     Operator::define(&cluster).unwrap();
     let space = Space::new(&cluster, "alerts").unwrap();
     let operator = Operator::start(&space).unwrap();
-    // Nobody listens at this endpoint.
+    // No server listens at this endpoint.
     let bucket = json!({"bucket": "none", "endpoint": "http://127.0.0.1:1", "secretRef": {"name": "bucket"}});
     let backup = json!({"schedule": "0 0 1 1 *", "archive": {"type": "S3", "s3": bucket}});
     space
@@ -49,7 +49,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     prometheus.await_alert("QuorateQuorumAtRisk").unwrap();
     prometheus.await_alert("QuorateMemberMissing").unwrap();
     let paused = PausedPod::pause(&space, second).unwrap();
-    // The Service still leads to the former leader, which finds no majority.
+    // The Service still routes to the former leader, which has no quorum.
     let late = "for n in 1 2 3 4 5 6; do curl -sS --max-time 20 -X PUT -d x 'http://settings:2390/v1/kv/late?timeoutMs=200'; done; \
                 curl -sS --max-time 20 -X PUT -d x 'http://settings:2390/v1/kv/kept?consistent=false'";
     client.run(&["sh", "-c", late]).unwrap();
@@ -58,13 +58,13 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     prometheus.await_alert("QuorateKvWritesWait").unwrap();
 
     drop(paused);
-    // One by one: many at once share entries of the log.
+    // Send the requests one by one, because concurrent ones share log entries.
     let remove = "curl -sS --max-time 60 -X DELETE 'http://settings:2390/v1/kv/absent?blocking=true' && \
                   curl -sS -o /dev/null -X DELETE 'http://settings:2390/v1/kv/absent-[1-10500]'";
     client.run(&["sh", "-c", remove]).unwrap();
     prometheus.await_alert("QuorateMemberLagging").unwrap();
 
-    // The last one starts again and again, and finds nobody to catch up with.
+    // The last member keeps restarting, and has no leader to catch up with.
     let _second = PausedPod::for_good(&space, second).unwrap();
     for restarts in 1..5 {
         kill_processes(&space, &leader).unwrap();

@@ -1,4 +1,4 @@
-//! A hub that is full, and an operator that cannot work.
+//! Alerts on a full hub, and on an operator that cannot reconcile.
 
 use std::net::{SocketAddr, TcpStream};
 
@@ -39,7 +39,7 @@ fn alerts_fire_on_a_hub_that_is_full_and_an_operator_that_cannot_work() {
     }
     prometheus.await_alert("QuorateLeaderFlapping").unwrap();
 
-    // Somebody else has the name of the group's Service.
+    // A foreign Service already has the name that the group needs.
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "settings"}, "spec": {"ports": [{"port": 80}]},
     });
