@@ -3,4 +3,5 @@
 mod chart;
 mod harness;
 mod images;
+mod manual;
 mod tidy;
