@@ -115,7 +115,7 @@ fn metrics_page_lists_exactly_the_registered_metrics() {
     {
         let source = fs::read_to_string(&path).unwrap();
         let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
-        let mut parts = path.strip_prefix(&root).unwrap().iter();
+        let mut parts = path.strip_prefix(root).unwrap().iter();
         if source.contains("prometheus") && !parts.any(|part| part == "tests" || part == "tests.rs") {
             registered.extend(metrics_in(source));
         }
