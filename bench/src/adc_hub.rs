@@ -4,12 +4,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::adc::load::{Loss, Probes, Rate, broadcast, broadcast_beside, relay, resident, survive};
+use e2e::adc::load::{FailoverImpact, Probes, Rate, broadcast, broadcast_beside, relay, resident, survive};
 use e2e::adc::{Swarm, Uhub, unlimited};
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually, now};
+use e2e::clock::{DEADLINE, eventually, now};
 use e2e::group::pid;
-use e2e::process::processor_time;
+use e2e::process::cpu_time;
 use e2e::{AdcUser, Group, GroupOptions};
 use operator_api::config::ServiceKind;
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,7 @@ pub(crate) struct HubMeasurement {
     /// Resident memory after the reconnect storm, in MiB.
     pub(crate) storm_mib: Option<f64>,
     /// The effect of killing uhub's process or Quorate's leader.
-    pub(crate) loss: Option<Loss>,
+    pub(crate) loss: Option<FailoverImpact>,
     /// Why the fields that are `None` were not measured.
     pub(crate) failure: Option<String>,
 }
@@ -134,7 +134,7 @@ impl Hub {
 
     fn pids(&self) -> anyhow::Result<Vec<u32>> {
         match self {
-            Self::Quorate(group, replicas) => eventually("all members respond", PATIENCE, || {
+            Self::Quorate(group, replicas) => eventually("all members respond", DEADLINE, || {
                 // A busy member responds late.
                 let found = group
                     .statuses()
@@ -192,7 +192,7 @@ fn cases(hub: &mut Hub, plan: &HubPlan, measured: &mut HubMeasurement) -> anyhow
     let cpu_time = || {
         pids.iter()
             .copied()
-            .map(processor_time)
+            .map(cpu_time)
             .sum::<anyhow::Result<Duration>>()
     };
     let empty = memory(&pids)?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::clock::now;
-use e2e::latency::{Latencies, Spread};
-use e2e::process::{processor_time, resident_bytes};
+use e2e::latency::{Latencies, Percentiles};
+use e2e::process::{cpu_time, resident_bytes};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ impl Counters {
             ..Self::default()
         };
         for pid in pids {
-            counters.cpu += processor_time(*pid)?;
+            counters.cpu += cpu_time(*pid)?;
             counters.written += written_bytes(*pid)?;
         }
         Ok(counters)
@@ -101,7 +101,7 @@ pub(crate) fn largest_resident_mib(pids: &[u32]) -> anyhow::Result<f64> {
 }
 
 /// Measures the latency of writing and syncing 512 bytes of a preallocated file in `directory`.
-pub(crate) fn sync_latency(directory: &Path) -> anyhow::Result<Spread> {
+pub(crate) fn sync_latency(directory: &Path) -> anyhow::Result<Percentiles> {
     let path = directory.join("sync-latency");
     let file = fs::File::create(&path).context("creating a file to sync")?;
     file.write_all_at(&vec![0; usize::try_from(SYNCS * SECTOR)?], 0)
@@ -131,7 +131,7 @@ pub(crate) struct Machine {
     /// One-minute load average before the benchmark, which shows whether other work was running.
     pub(crate) load_before: String,
     /// Latency of `fdatasync` after a 512-byte write, in milliseconds.
-    pub(crate) sync: Spread,
+    pub(crate) sync: Percentiles,
 }
 
 impl Machine {

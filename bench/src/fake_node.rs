@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::clock::eventually;
-use e2e::kubernetes::{ADMIN_PORT, Cluster, PATIENCE, Proxy, run};
+use e2e::kubernetes::{ADMIN_PORT, Cluster, DEADLINE, Proxy, run};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -63,7 +63,7 @@ impl<'a> FakeNode<'a> {
             members: Mutex::default(),
             turns: Semaphore::new(REQUESTS_MAX),
         });
-        eventually("the node is ready", PATIENCE, || {
+        eventually("the node is ready", DEADLINE, || {
             runtime.block_on(kubelet.report())
         })?;
         let listener = runtime

@@ -9,7 +9,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::ports::free_run;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
@@ -75,7 +75,7 @@ impl Reference {
             .with_context(|| format!("starting {}", self.name()))?;
         self.cgroup = Some(cgroup);
         self.child = Some(child);
-        eventually("the server binds its port", PATIENCE, || {
+        eventually("the server binds its port", DEADLINE, || {
             let bound = UdpSocket::bind(self.address).is_err();
             ensure!(bound, "{} is still free", self.address);
             Ok(())

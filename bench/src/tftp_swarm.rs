@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use e2e::clock::{PATIENCE, now};
+use e2e::clock::{DEADLINE, now};
 use e2e::wire::{Packet, ack, decode, request};
 use quinn_udp::{BATCH_SIZE, RecvMeta, UdpSocketState};
 use rand::rngs::StdRng;
@@ -117,7 +117,7 @@ impl Swarm<'_> {
                 Ok(readable) => readable.context("waiting for the server")?,
                 Err(_) => {
                     ensure!(
-                        received.elapsed() < PATIENCE,
+                        received.elapsed() < DEADLINE,
                         "client {number}: timed out after block {}",
                         client.blocks
                     );

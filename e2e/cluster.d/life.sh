@@ -195,7 +195,7 @@ on_node() {
 }
 
 program_stop() {
-    [[ -e $state/pids/$1 ]] || fail "no program is named $1: see e2e/cluster status"
+    [[ -e $state/pids/$1 ]] || fail "no component is named $1: see e2e/cluster status"
     inside kill -KILL "$(<"$state/pids/$1")"
 }
 
@@ -215,7 +215,7 @@ lose_leader() {
 }
 
 program_start() {
-    [[ -e $state/commands/$1 ]] || fail "no program is named $1: see e2e/cluster status"
+    [[ -e $state/commands/$1 ]] || fail "no component is named $1: see e2e/cluster status"
     local pid
     pid=$(<"$state/pids/$1")
     if inside test -d "/proc/$pid"; then

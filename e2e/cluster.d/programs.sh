@@ -42,7 +42,7 @@ install_cluster_programs() {
 }
 
 build_go_programs() {
-    command -v go >/dev/null || fail "Go is missing (1.25 or newer, https://go.dev/dl): the cluster's programs are built with it"
+    command -v go >/dev/null || fail "Go is missing (1.25 or newer, https://go.dev/dl): the cluster's binaries are built with it"
     local program
     cd "$here/cluster.d/binaries"
     # One after the other: the linker of one such program takes more than a gigabyte of memory.

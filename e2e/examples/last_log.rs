@@ -90,7 +90,7 @@ impl Caller {
             .connect_timeout(Duration::from_secs(2))
             .timeout(Duration::from_secs(60))
             .build()
-            .context("making an HTTP client")?;
+            .context("creating an HTTP client")?;
         let mut caller = Self {
             http,
             members,

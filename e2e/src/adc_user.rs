@@ -10,7 +10,7 @@ use data_encoding::BASE32_NOPAD;
 use socket2::{Domain, Protocol, Socket, Type};
 use tiger::{Digest, Tiger};
 
-use crate::clock::{self, PATIENCE};
+use crate::clock::{self, DEADLINE};
 
 /// The identity of a user. It yields the same CID on every connection.
 #[derive(Debug, Clone)]
@@ -106,7 +106,7 @@ impl AdcUser {
     /// Logs in to a hub that may be on another machine; the system chooses the local address.
     pub fn log_in_at(hub: SocketAddr, who: &AdcIdentity) -> anyhow::Result<Self> {
         let stream =
-            TcpStream::connect_timeout(&hub, PATIENCE).with_context(|| format!("connecting to {hub}"))?;
+            TcpStream::connect_timeout(&hub, DEADLINE).with_context(|| format!("connecting to {hub}"))?;
         Self::on(stream)?
             .enter(who)
             .with_context(|| format!("logging {} in at {hub}", who.nick))
@@ -169,18 +169,18 @@ impl AdcUser {
 
     /// Waits for a line.
     pub fn expect(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> anyhow::Result<String> {
-        self.expect_within(PATIENCE, what, wanted)
+        self.expect_within(DEADLINE, what, wanted)
     }
 
-    /// Waits for a matching line. `patience` is the timeout for each line that is read.
+    /// Waits for a matching line. `timeout` is the timeout for each line that is read.
     pub fn expect_within(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         what: &str,
         wanted: impl Fn(&str) -> bool,
     ) -> anyhow::Result<String> {
         loop {
-            match self.next_line(patience)? {
+            match self.next_line(timeout)? {
                 Some(line) if wanted(&line) => return Ok(line),
                 Some(_) => {}
                 None => bail!("waited for {what}; the last lines were {:?}", self.tail()),
@@ -189,11 +189,11 @@ impl AdcUser {
     }
 
     /// The next non-empty line, or `None` on timeout. A closed connection is an error.
-    pub fn next_line(&mut self, patience: Duration) -> anyhow::Result<Option<String>> {
+    pub fn next_line(&mut self, timeout: Duration) -> anyhow::Result<Option<String>> {
         let begun = clock::now();
         loop {
             // Empty lines keep the connection alive, but do not prolong this wait.
-            let left = patience.saturating_sub(begun.elapsed());
+            let left = timeout.saturating_sub(begun.elapsed());
             self.stream
                 .set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
             match self.lines.read_line(&mut self.begun) {

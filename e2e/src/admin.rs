@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use operator_api::MemberStatus;
 use tokio::runtime::Runtime;
 
-use crate::clock::PATIENCE;
+use crate::clock::DEADLINE;
 
 /// Request timeout. A paused member accepts the connection and never responds.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
@@ -42,7 +42,7 @@ impl Admin {
             // Do not reuse connections: a member may close an idle one just as the next request is sent.
             .pool_max_idle_per_host(0)
             .build()
-            .context("making an HTTP client")?;
+            .context("creating an HTTP client")?;
         Ok(Self { runtime, client })
     }
 
@@ -63,11 +63,11 @@ impl Admin {
         self.send(self.client.request(method, url).header("accept", accept))
     }
 
-    /// `POST path` with a token, to a `host:port` address. Waits up to [`PATIENCE`], since a change may be slow.
+    /// `POST path` with a token, to a `host:port` address. Waits up to [`DEADLINE`], since a change may be slow.
     pub fn change(&self, address: &str, path: &str, token: &str, body: &str) -> anyhow::Result<Reply> {
         let request = self.client.post(format!("http://{address}{path}"));
         let request = request.header("content-type", "application/json");
-        self.send(request.bearer_auth(token).body(body.to_owned()).timeout(PATIENCE))
+        self.send(request.bearer_auth(token).body(body.to_owned()).timeout(DEADLINE))
     }
 
     /// `GET path` with a token, from a `host:port` address.
@@ -79,7 +79,7 @@ impl Admin {
     fn send(&self, request: reqwest::RequestBuilder) -> anyhow::Result<Reply> {
         self.runtime.block_on(async {
             let (client, request) = request.build_split();
-            let request = request.context("making a request")?;
+            let request = request.context("creating a request")?;
             let url = request.url().clone();
             let response = client
                 .execute(request)
@@ -94,7 +94,7 @@ impl Admin {
             let body = response
                 .text()
                 .await
-                .with_context(|| format!("reading the answer of {url}"))?;
+                .with_context(|| format!("reading the response from {url}"))?;
             Ok(Reply {
                 status,
                 content_type,
@@ -114,7 +114,7 @@ impl Admin {
         let reply = self.send(self.client.get(url).header("accept", "application/json"))?;
         ensure!(
             reply.status == 200,
-            "/v1/status of {address} answers {}: {}",
+            "/v1/status of {address} returned {}: {}",
             reply.status,
             reply.body
         );

@@ -6,7 +6,7 @@ use anyhow::bail;
 
 /// Default timeout when a test waits for a state. It is generous because machines are shared; a passing test never
 /// waits this long.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Minimum polling interval.
 const POLL_PAUSE: Duration = Duration::from_millis(10);
@@ -19,7 +19,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Each pause is this many times as long as the preceding probe, which leaves the CPU to the system under test. One
 /// kubectl call takes 0.1 s of CPU time.
-const PAUSE_PER_LOOK: u32 = 4;
+const PAUSE_PER_PROBE: u32 = 4;
 
 /// Maximum number of distinct probe errors that a timeout reports.
 const REASONS_MAX: usize = 5;
@@ -70,7 +70,7 @@ fn poll<T>(
             Ok(found) => return Ok(found),
             Err(error) => note(&mut reasons, format!("{error:#}")),
         }
-        let pause = (looked.elapsed() * PAUSE_PER_LOOK).clamp(pause_min, POLL_PAUSE_MAX);
+        let pause = (looked.elapsed() * PAUSE_PER_PROBE).clamp(pause_min, POLL_PAUSE_MAX);
         if started.elapsed() >= within {
             let reasons: Vec<_> = reasons
                 .iter()
@@ -96,6 +96,9 @@ fn note(reasons: &mut Vec<(String, usize)>, reason: String) {
     }
     reasons.push((reason, times + 1));
 }
+
+#[doc(hidden)]
+pub use DEADLINE as PATIENCE;
 
 #[cfg(test)]
 mod tests {

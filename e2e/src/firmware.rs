@@ -80,7 +80,7 @@ impl Firmware {
 
     /// Fills a directory with what this firmware needs to boot Linux. `words` are added to the kernel's command line.
     pub fn fill(self, root: &Path, words: &str) -> anyhow::Result<()> {
-        fs::create_dir_all(root).context("making the directory to serve")?;
+        fs::create_dir_all(root).context("creating the directory to serve")?;
         linux::install(root)?;
         let copy = |from: &str, name: &str| {
             let copied = fs::copy(from, root.join(name));
@@ -106,7 +106,7 @@ impl Firmware {
             }
         }
         let configuration = root.join(self.configuration());
-        fs::create_dir_all(configuration.parent().unwrap_or(root)).context("making a directory")?;
+        fs::create_dir_all(configuration.parent().unwrap_or(root)).context("creating a directory")?;
         fs::write(configuration, self.configure(words)).context("writing the configuration")
     }
 
@@ -212,7 +212,7 @@ pub struct Machine {
 impl Machine {
     fn start(bridge: &str, firmware: Firmware, root: &Path, scratch: &Path) -> anyhow::Result<Self> {
         let place = scratch.join(format!("{firmware:?}"));
-        fs::create_dir_all(&place).context("making the machine's directory")?;
+        fs::create_dir_all(&place).context("creating the machine's directory")?;
         ip("tuntap add guest mode tap")?;
         ip(&format!("link set guest master {bridge} up"))?;
         let (console, cable) = (place.join("console"), place.join("cable"));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::wire::{Packet, unwrap_block};
 
 /// Shorter stalls are scheduling noise and are not recorded.
-const SILENCE_KEPT: Duration = Duration::from_millis(2);
+const STALL_MIN: Duration = Duration::from_millis(2);
 
 /// A client reacts to a packet within this time. The shortest retransmission timeout, busybox's, is longer.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(40);
@@ -33,13 +33,13 @@ pub struct Conversation {
     last_from_client: Vec<u8>,
     /// When the server's last packet passed, if the client has sent nothing since.
     unanswered: Option<Instant>,
-    excuse: Option<Excuse>,
+    excuse: Option<Duplicates>,
 }
 
 /// Duplicate packets from the server. A client may react to each by resending its last packet, which does not count as
 /// a timeout. (A server that reacts to those in turn sends everything twice from then on: RFC 1123 section 4.2.3.1.)
 #[derive(Debug, Clone, Copy)]
-struct Excuse {
+struct Duplicates {
     blocks: u64,
     count: u32,
     until: Instant,
@@ -114,7 +114,7 @@ impl Conversation {
             .excuse
             .filter(|excuse| excuse.blocks == self.blocks)
             .map_or(0, |excuse| excuse.count);
-        self.excuse = Some(Excuse {
+        self.excuse = Some(Duplicates {
             blocks: self.blocks,
             count: earlier + 1,
             until: now + ANSWERED_WITHIN,
@@ -124,7 +124,7 @@ impl Conversation {
     /// Whether the client's retransmission is a reaction to a duplicate from the server. Each duplicate accounts for
     /// one.
     fn is_excused(&mut self, now: Instant) -> bool {
-        let valid = |excuse: &&mut Excuse| excuse.count > 0 && excuse.until >= now;
+        let valid = |excuse: &&mut Duplicates| excuse.count > 0 && excuse.until >= now;
         let Some(excuse) = self.excuse.as_mut().filter(valid) else {
             return false;
         };
@@ -134,7 +134,7 @@ impl Conversation {
 
     fn note_progress(&mut self, now: Instant) {
         let silence = now.duration_since(self.progress_at);
-        if silence >= SILENCE_KEPT {
+        if silence >= STALL_MIN {
             self.silences.push((now, silence));
         }
         self.progress_at = now;
@@ -155,8 +155,8 @@ impl std::fmt::Display for Conversation {
         let longest = self.longest_silence_since(self.started);
         write!(
             f,
-            "{blocks} blocks, longest silence {longest:?}, {client_time_outs} time-outs of the client, \
-             {server_repeats} repeats of the server (the farthest {farthest_repeat} blocks back), errors {errors:?}"
+            "{blocks} blocks, longest stall {longest:?}, {client_time_outs} client timeouts, \
+             {server_repeats} server retransmissions (the farthest {farthest_repeat} blocks back), errors {errors:?}"
         )
     }
 }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_lasts_from_progress_to_progress() {
+    fn stall_lasts_from_progress_to_progress() {
         let start = now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut seen = Conversation::new(start);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn time_out_is_a_repeat_without_a_cause() {
+    fn timeout_is_an_unprovoked_retransmission() {
         let start = now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut seen = Conversation::new(start);

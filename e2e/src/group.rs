@@ -18,7 +18,7 @@ use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::admin::Admin;
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::ports::free_run;
 use crate::process::{Process, all_running_on, signal};
 use crate::program::agent;
@@ -113,8 +113,8 @@ impl Group {
         let temp = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .context("making a directory")?;
-        fs::create_dir(temp.path().join("run")).context("making the run directory")?;
+            .context("creating a directory")?;
+        fs::create_dir(temp.path().join("run")).context("creating the run directory")?;
         // One range for all ports, since two might overlap. It has room for members that join later.
         let members = options.replicas.max(REPLICAS_MAX);
         // Number of client ports, which precede the members' own ports.
@@ -315,14 +315,14 @@ impl Group {
 
     /// Waits for a member that leads and serves clients.
     pub fn leader(&self) -> anyhow::Result<MemberStatus> {
-        eventually("a member leads and serves", PATIENCE, || {
+        eventually("a member leads and serves", DEADLINE, || {
             serving(self.statuses()).with_context(|| "no member says that it serves")
         })
     }
 
     /// Waits until every member is up, votes, is ready, and one of them serves; returns that one.
     pub fn all_ready(&self) -> anyhow::Result<MemberStatus> {
-        eventually("all members are ready and one serves", PATIENCE, || {
+        eventually("all members are ready and one serves", DEADLINE, || {
             let supervisor = self.supervisor()?;
             if !supervisor.is_alive() {
                 // The supervisor has exited, so waiting longer is pointless.
@@ -342,7 +342,7 @@ impl Group {
         for (index, status) in statuses.iter().enumerate() {
             let status = status
                 .as_ref()
-                .with_context(|| format!("member {index} does not answer"))?;
+                .with_context(|| format!("member {index} does not respond"))?;
             let detail = detail(status)?;
             ensure!(detail.ready, "{} is not ready", status.name);
             let voters = detail.members.iter().filter(|member| member.voter).count();
@@ -378,7 +378,7 @@ impl Group {
 
     /// Stores a file in the group.
     pub fn put(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
-        let source = NamedTempFile::new_in(self.temp.path()).context("making the file to put")?;
+        let source = NamedTempFile::new_in(self.temp.path()).context("creating the file to put")?;
         fs::write(source.path(), bytes).context("writing the file to put")?;
         self.succeed(&["files", "put", path(source.path())?, name])?;
         Ok(())
@@ -386,7 +386,7 @@ impl Group {
 
     /// Reads a file back from the group's store, not over TFTP.
     pub fn get(&self, name: &str) -> anyhow::Result<Vec<u8>> {
-        let place = TempDir::new_in(self.temp.path()).context("making a place for the file to get")?;
+        let place = TempDir::new_in(self.temp.path()).context("creating a place for the file to get")?;
         let target = place.path().join("got");
         self.succeed(&["files", "get", name, "-o", path(&target)?])?;
         fs::read(&target).context("reading the file that was got")
@@ -407,7 +407,7 @@ impl Group {
         )?;
         ensure!(
             reply.status == 200,
-            "/v1/files answers {}: {}",
+            "/v1/files returned {}: {}",
             reply.status,
             reply.body
         );
@@ -428,7 +428,7 @@ impl Group {
             return Ok(());
         };
         supervisor.signal(Signal::INT)?;
-        supervisor.succeed(PATIENCE)?;
+        supervisor.succeed(DEADLINE)?;
         let left = all_running_on(&self.dir());
         ensure!(
             left.is_empty(),
@@ -441,7 +441,7 @@ impl Group {
     pub fn kill_supervisor(&mut self) -> anyhow::Result<()> {
         drop(self.supervisor.take());
         let dir = self.dir();
-        eventually("the members end with their supervisor", PATIENCE, || {
+        eventually("the members end with their supervisor", DEADLINE, || {
             let left = all_running_on(&dir);
             ensure!(left.is_empty(), "these processes still run: {left:?}");
             Ok(())

@@ -1,4 +1,4 @@
-//! Test tools for a real Kubernetes: a [`Cluster`], a namespace for each test ([`Space`]), clients in pods
+//! Test tools for a real Kubernetes: a [`Cluster`], a namespace for each test ([`Namespace`]), clients in pods
 //! ([`ClientPod`]) and fault injection ([`faults`]).
 //!
 //! `e2e/run kubernetes` starts the cluster and runs the tests of `e2e/tests/kubernetes` on the node network, where they
@@ -33,12 +33,21 @@ pub use outside::LoadBalancer;
 pub use prometheus::Prometheus;
 pub use proxy::Proxy;
 pub use release::{Release, Version};
-pub use repeat::Repeated;
+pub use repeat::RequestLoop;
 pub use resource::{ADMIN_PORT, Resource};
-pub use space::Space;
-pub use tftp::{TftpCluster, UnderWay};
+pub use space::Namespace;
+pub use tftp::{RunningDownload, TftpCluster};
 pub use traffic::Traffic;
 
 /// Default timeout when a test waits for a state of the cluster. It is generous because pods start slowly on a busy
 /// machine; a passing test never waits this long.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const DEADLINE: Duration = Duration::from_secs(180);
+
+#[doc(hidden)]
+pub use DEADLINE as PATIENCE;
+#[doc(hidden)]
+pub use Namespace as Space;
+#[doc(hidden)]
+pub use RequestLoop as Repeated;
+#[doc(hidden)]
+pub use RunningDownload as UnderWay;

@@ -6,7 +6,10 @@ mod etcd;
 pub mod faults;
 pub mod load;
 pub mod local_reads;
-pub mod remembered;
+pub mod offline_writes;
 pub mod request;
 
 pub use request::{Answer, Kv, Reply, Request};
+
+#[doc(hidden)]
+pub use crate::compat::remembered;

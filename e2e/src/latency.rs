@@ -12,7 +12,7 @@ pub struct Latencies(Histogram<u64>);
 /// Percentiles of durations in milliseconds.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Spread {
+pub struct Percentiles {
     /// The median.
     pub p50: f64,
     /// The 99th percentile.
@@ -52,8 +52,8 @@ impl Latencies {
 
     /// The usual percentiles.
     #[must_use]
-    pub fn spread(&self) -> Spread {
-        Spread {
+    pub fn spread(&self) -> Percentiles {
+        Percentiles {
             p50: self.percentile_ms(0.5),
             p99: self.percentile_ms(0.99),
             p999: self.percentile_ms(0.999),
@@ -61,6 +61,9 @@ impl Latencies {
         }
     }
 }
+
+#[doc(hidden)]
+pub use Percentiles as Spread;
 
 #[cfg(test)]
 mod tests {
@@ -73,7 +76,7 @@ mod tests {
         for ms in 1..=1000 {
             latencies.add(Duration::from_millis(ms));
         }
-        let Spread { p50, p99, p999, max } = latencies.spread();
+        let Percentiles { p50, p99, p999, max } = latencies.spread();
         for (found, expected) in [(p50, 500.0), (p99, 990.0), (p999, 999.0), (max, 1000.0)] {
             assert!((found - expected).abs() < expected * 0.001, "{found} {expected}");
         }

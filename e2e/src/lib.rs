@@ -9,6 +9,7 @@ pub mod adc_user;
 pub mod admin;
 pub mod client;
 pub mod clock;
+mod compat;
 pub mod data;
 pub mod disk;
 pub mod etcd;
@@ -18,7 +19,6 @@ pub mod group;
 pub mod kubernetes;
 pub mod kv;
 pub mod latency;
-pub mod line;
 pub mod machines;
 pub mod namespace;
 pub mod panels;
@@ -30,12 +30,15 @@ pub mod raw;
 pub mod scenario;
 pub mod serving;
 pub mod stored;
+pub mod wan;
 pub mod wire;
 
 pub use adc_user::AdcUser;
 pub use admin::Admin;
 pub use client::Client;
 pub use clock::eventually;
+#[doc(hidden)]
+pub use compat::line;
 pub use group::{Group, GroupOptions};
 pub use proxy::{Link, Proxy};
 
@@ -52,5 +55,5 @@ pub fn setting<T: std::str::FromStr>(variable: &str, default: T) -> anyhow::Resu
         return Ok(default);
     };
     text.parse()
-        .map_err(|_| anyhow::anyhow!("{variable}={text} is no number, or too large"))
+        .map_err(|_| anyhow::anyhow!("{variable}={text} is not a number, or too large"))
 }

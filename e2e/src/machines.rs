@@ -9,14 +9,14 @@ use anyhow::{Context, ensure};
 use operator_api::MemberStatus;
 use rustix::process::Signal;
 
-use crate::clock::{PATIENCE, now};
+use crate::clock::{DEADLINE, now};
 use crate::data::ensure_same_bytes;
 use crate::firmware::{Firmware, Switch};
-use crate::line::{BadLine, Quality};
 use crate::namespace::{ip, run};
 use crate::process::Process;
 use crate::program::agent;
 use crate::scenario::DOWNLOAD_WITHIN;
+use crate::wan::{LinkQuality, WanLink};
 use crate::{Admin, Client, Link, Proxy, eventually};
 
 /// The initial address of a machine. Machines are numbered from 1.
@@ -40,7 +40,7 @@ pub struct Machines {
 
 /// The ways in which a machine can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Loss {
+pub enum MachineFault {
     /// Its agent is killed.
     Killed,
     /// It is disconnected from the network.
@@ -51,7 +51,7 @@ pub enum Loss {
     Drained,
 }
 
-impl Loss {
+impl MachineFault {
     /// All kinds of failure.
     pub const ALL: [Self; 4] = [Self::Killed, Self::CutOff, Self::Paused, Self::Drained];
 }
@@ -97,7 +97,7 @@ impl Machines {
     }
 
     /// Kills all agents, and empties all disks.
-    pub fn begin_anew(&mut self) -> anyhow::Result<()> {
+    pub fn reset(&mut self) -> anyhow::Result<()> {
         for number in 1..=self.agents.len() {
             self.kill(number);
             std::fs::remove_dir_all(self.disk(number)).context("emptying a machine's disk")?;
@@ -197,7 +197,7 @@ impl Machines {
     }
 
     /// Permanently puts an emulated WAN link between a machine and all others.
-    pub fn worsen(&self, number: usize, quality: Quality) -> anyhow::Result<BadLine> {
+    pub fn add_wan_link(&self, number: usize, quality: LinkQuality) -> anyhow::Result<WanLink> {
         ip(&format!("link set port{number} nomaster"))?;
         ip(&format!("link add far{number} type veth peer name near{number}"))?;
         ip(&format!("link set near{number} master lan"))?;
@@ -213,7 +213,7 @@ impl Machines {
                 &[&["netns", "exec", &machine, "ethtool"], &of_machine[..]].concat(),
             )?;
         }
-        BadLine::start(&format!("port{number}"), &format!("far{number}"), quality)
+        WanLink::start(&format!("port{number}"), &format!("far{number}"), quality)
     }
 
     /// Downloads a file on a machine from the TFTP server there.
@@ -250,7 +250,7 @@ impl Machines {
     /// Waits until these machines are ready members of one group with that many voters, and returns the leader's
     /// number.
     pub fn leader(&self, numbers: &[usize], voters: usize) -> anyhow::Result<usize> {
-        eventually("one group", PATIENCE, || {
+        eventually("one group", DEADLINE, || {
             let mut leader = None;
             let mut groups = Vec::new();
             for number in numbers {
@@ -276,26 +276,26 @@ impl Machines {
     }
 
     /// Makes a machine fail in the given way.
-    pub fn lose(&mut self, number: usize, how: Loss) -> anyhow::Result<()> {
+    pub fn lose(&mut self, number: usize, how: MachineFault) -> anyhow::Result<()> {
         match how {
-            Loss::Killed => {
+            MachineFault::Killed => {
                 self.kill(number);
                 Ok(())
             }
-            Loss::CutOff => self.plug(number, false),
-            Loss::Paused => self.agent(number)?.signal(Signal::STOP),
-            Loss::Drained => self.agent(number)?.signal(Signal::TERM),
+            MachineFault::CutOff => self.plug(number, false),
+            MachineFault::Paused => self.agent(number)?.signal(Signal::STOP),
+            MachineFault::Drained => self.agent(number)?.signal(Signal::TERM),
         }
     }
 
     /// Recovers a machine from the given failure. `line` holds the arguments for restarting its agent.
-    pub fn bring_back(&mut self, number: usize, how: Loss, line: &[&str]) -> anyhow::Result<()> {
+    pub fn bring_back(&mut self, number: usize, how: MachineFault, line: &[&str]) -> anyhow::Result<()> {
         match how {
-            Loss::CutOff => self.plug(number, true),
-            Loss::Paused => self.agent(number)?.signal(Signal::CONT),
-            Loss::Killed | Loss::Drained => {
+            MachineFault::CutOff => self.plug(number, true),
+            MachineFault::Paused => self.agent(number)?.signal(Signal::CONT),
+            MachineFault::Killed | MachineFault::Drained => {
                 if let Some(agent) = &mut self.agents[number - 1] {
-                    agent.wait(PATIENCE)?;
+                    agent.wait(DEADLINE)?;
                 }
                 self.start(number, line)
             }
@@ -306,7 +306,7 @@ impl Machines {
     /// longest stall.
     pub fn boot(
         &mut self,
-        how: Loss,
+        how: MachineFault,
         line: &[&str],
         firmware: Firmware,
         server: &str,
@@ -317,7 +317,7 @@ impl Machines {
         firmware.fill(&root, "")?;
         let files = format!("/var/lib/quorate/{firmware:?}");
         self.run(leader, &["files", "import", &files])?;
-        let scratch = tempfile::tempdir_in(&self.place).context("making a directory")?;
+        let scratch = tempfile::tempdir_in(&self.place).context("creating a directory")?;
         let switch = Switch::of_machines(server, scratch.path())?;
         let mut machine = switch.boot(firmware, &root, scratch.path())?;
         let file = firmware.large_files()[0];
@@ -334,7 +334,7 @@ impl Machines {
     /// holds the arguments for restarting its agent. Returns the longest stall after the failure.
     pub fn lose_leader(
         &mut self,
-        how: Loss,
+        how: MachineFault,
         line: &[&str],
         client: Client,
         (server, name, content): (&str, &str, &[u8]),
@@ -345,7 +345,7 @@ impl Machines {
         let half = proxy.at_block((content.len() / client.block_size() / 2) as u64);
         let local = self.place.join("download");
         let mut download = client.start(proxy.port(), name, &local)?;
-        half.recv_timeout(PATIENCE)
+        half.recv_timeout(DEADLINE)
             .context("half of the file never came")?;
         let since = now();
         self.lose(leader, how)?;
@@ -359,3 +359,6 @@ impl Machines {
         Ok(proxy.conversation()?.longest_silence_since(since))
     }
 }
+
+#[doc(hidden)]
+pub use MachineFault as Loss;

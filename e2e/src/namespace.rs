@@ -15,19 +15,19 @@ const INSIDE: &str = "QUORATE_E2E_INSIDE";
 pub fn isolated(test: &str, body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let arguments = ["--exact", test, "--nocapture", "--test-threads=1"];
     // The marker file is needed because a test binary also exits with 0 when no test matches the name.
-    apart(&arguments.map(OsString::from), body).with_context(|| format!("{test} in its own network"))
+    run_isolated(&arguments.map(OsString::from), body).with_context(|| format!("{test} in its own network"))
 }
 
 /// Runs `body` in new namespaces, as [`isolated`] does for a test. It re-executes the running binary with `arguments`,
 /// which must lead to this call again.
-pub fn apart(arguments: &[OsString], body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub fn run_isolated(arguments: &[OsString], body: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     if let Some(passed) = std::env::var_os(INSIDE) {
         ip("link set lo up")?;
         body()?;
         return std::fs::write(passed, "").context("telling that the test passed");
     }
     let program = std::env::current_exe().context("finding the running test")?;
-    let place = tempfile::tempdir().context("making a directory")?;
+    let place = tempfile::tempdir().context("creating a directory")?;
     let passed = place.path().join("passed");
     let status = Command::new("setpriv")
         .args([
@@ -69,3 +69,6 @@ pub fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     );
     Ok(())
 }
+
+#[doc(hidden)]
+pub use run_isolated as apart;

@@ -118,7 +118,7 @@ pub fn signal(pid: u32, with: Signal) -> anyhow::Result<()> {
     let id = i32::try_from(pid)
         .ok()
         .and_then(Pid::from_raw)
-        .with_context(|| format!("{pid} is no process id"))?;
+        .with_context(|| format!("{pid} is not a process ID"))?;
     kill_process(id, with).with_context(|| format!("sending {with:?} to process {pid}"))
 }
 
@@ -172,7 +172,7 @@ fn memory(pid: u32, label: &str) -> anyhow::Result<u64> {
 const TICKS_PER_SECOND: u32 = 100;
 
 /// The CPU time that a process has used so far, in user mode and in the kernel.
-pub fn processor_time(pid: u32) -> anyhow::Result<Duration> {
+pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
     // Fields 14 and 15, in ticks (proc_pid_stat(5)); the first
@@ -182,7 +182,10 @@ pub fn processor_time(pid: u32) -> anyhow::Result<Duration> {
         .split(' ')
         .skip(11)
         .take(2)
-        .map(|field| field.parse::<u64>().context("reading processor time"))
+        .map(|field| field.parse::<u64>().context("reading CPU time"))
         .sum::<anyhow::Result<u64>>()?;
     Ok(Duration::from_secs(ticks) / TICKS_PER_SECOND)
 }
+
+#[doc(hidden)]
+pub use cpu_time as processor_time;

@@ -22,7 +22,7 @@ pub fn release_program(name: &str, named_by: &str) -> anyhow::Result<PathBuf> {
     let path = match named {
         Some(path) => path,
         None => {
-            let exe = std::env::current_exe().context("finding the running program")?;
+            let exe = std::env::current_exe().context("finding the running binary")?;
             let target = exe
                 .ancestors()
                 .find(|dir| {

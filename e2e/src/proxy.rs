@@ -54,13 +54,13 @@ const DATAGRAM_BYTES_MAX: usize = 65_535;
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
-    watched: Arc<Mutex<Watched>>,
+    watched: Arc<Mutex<Observations>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Watched {
+struct Observations {
     conversations: BTreeMap<SocketAddr, Conversation>,
     triggers: Vec<(u64, Sender<Instant>)>,
 }
@@ -78,7 +78,7 @@ impl Proxy {
             .set_nonblocking(true)
             .context("making the proxy's socket non-blocking")?;
         let port = front.local_addr().context("reading the proxy's port")?.port();
-        let watched = Arc::new(Mutex::new(Watched::default()));
+        let watched = Arc::new(Mutex::new(Observations::default()));
         let stop = Arc::new(AtomicBool::new(false));
         let mut relay = Relay {
             front,
@@ -160,7 +160,7 @@ struct Peer {
 
 /// A delayed packet that awaits delivery.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Travelling {
+struct DelayedPacket {
     due: Instant,
     sequence: u64,
     peer: usize,
@@ -175,9 +175,9 @@ struct Relay {
     link: Link,
     rng: StdRng,
     peers: Vec<Peer>,
-    waiting: BinaryHeap<Reverse<Travelling>>,
+    waiting: BinaryHeap<Reverse<DelayedPacket>>,
     sequence: u64,
-    watched: Arc<Mutex<Watched>>,
+    watched: Arc<Mutex<Observations>>,
 }
 
 impl Relay {
@@ -276,7 +276,7 @@ impl Relay {
                 continue;
             }
             self.sequence += 1;
-            self.waiting.push(Reverse(Travelling {
+            self.waiting.push(Reverse(DelayedPacket {
                 due: now() + delay,
                 sequence: self.sequence,
                 peer,
@@ -328,7 +328,7 @@ fn open_back(server: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Notifies the triggers for all blocks up to `reached`.
-fn fire(watched: &Mutex<Watched>, reached: u64) {
+fn fire(watched: &Mutex<Observations>, reached: u64) {
     lock(watched).triggers.retain(|(block, sender)| {
         let wait_on = *block > reached;
         if !wait_on {
@@ -340,6 +340,6 @@ fn fire(watched: &Mutex<Watched>, reached: u64) {
 }
 
 /// A poisoned lock only means that another thread's test has failed already.
-fn lock(watched: &Mutex<Watched>) -> MutexGuard<'_, Watched> {
+fn lock(watched: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
     watched.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
-use crate::clock::{PATIENCE, now};
+use crate::clock::{DEADLINE, now};
 use crate::wire::{Packet, ack, decode, request, unwrap_block};
 
 /// The retransmission timeout.
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 
 /// A client's socket, connected to the server: an ICMP port-unreachable shows as a refused connection.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct RawDownload {
 
 /// The outcome of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum RawOutcome {
     /// The file was downloaded.
     File(RawDownload),
     /// The server refused.
@@ -68,7 +68,7 @@ impl RawClient {
     pub fn receive(&mut self, within: Duration) -> anyhow::Result<Option<&[u8]>> {
         self.socket
             .set_read_timeout(Some(within))
-            .context("setting a read time-out")?;
+            .context("setting a read timeout")?;
         match self.socket.recv(&mut self.buffer) {
             Ok(len) => Ok(Some(&self.buffer[..len])),
             Err(error)
@@ -95,19 +95,19 @@ impl RawClient {
         let started = now();
         loop {
             self.send(datagram)?;
-            if let Some(len) = self.receive(REPEAT_AFTER)?.map(<[u8]>::len) {
+            if let Some(len) = self.receive(RETRANSMIT_AFTER)?.map(<[u8]>::len) {
                 return Ok(&self.buffer[..len]);
             }
             ensure!(
-                started.elapsed() < PATIENCE,
-                "no answer to the request after {} s",
-                PATIENCE.as_secs()
+                started.elapsed() < DEADLINE,
+                "no response to the request after {} s",
+                DEADLINE.as_secs()
             );
         }
     }
 
     /// Reads a file in octet mode with the given options (RFC 2347, 2348, 2349, 7440).
-    pub fn download(&mut self, name: &str, options: &[(&str, &str)]) -> anyhow::Result<Answer> {
+    pub fn download(&mut self, name: &str, options: &[(&str, &str)]) -> anyhow::Result<RawOutcome> {
         self.download_as(name, "octet", options, |_| Ok(()))
     }
 
@@ -118,7 +118,7 @@ impl RawClient {
         mode: &str,
         options: &[(&str, &str)],
         mut on_block: impl FnMut(u64) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<RawOutcome> {
         let mut last_sent = request(1, name, mode, options);
         let mut download = RawDownload {
             bytes: Vec::new(),
@@ -129,15 +129,15 @@ impl RawClient {
         self.send(&last_sent)?;
         let mut heard = now();
         loop {
-            let Some(datagram) = self.receive(REPEAT_AFTER)? else {
-                ensure!(heard.elapsed() < PATIENCE, "nothing more after block {blocks}");
+            let Some(datagram) = self.receive(RETRANSMIT_AFTER)? else {
+                ensure!(heard.elapsed() < DEADLINE, "nothing more after block {blocks}");
                 self.send(&last_sent)?;
                 in_window = 0;
                 continue;
             };
             heard = now();
             match decode(datagram)? {
-                Packet::Error { code, message } => return Ok(Answer::Refused { code, message }),
+                Packet::Error { code, message } => return Ok(RawOutcome::Refused { code, message }),
                 Packet::Oack { options: granted } if blocks == 0 => {
                     block_size = granted_number(&granted, "blksize")?.unwrap_or(512);
                     window = granted_number(&granted, "windowsize")?.unwrap_or(1);
@@ -162,7 +162,7 @@ impl RawClient {
                         self.send(&last_sent)?;
                     }
                     if in_order && ended {
-                        return Ok(Answer::File(download));
+                        return Ok(RawOutcome::File(download));
                     }
                 }
                 other => bail!("unexpected packet {other:?}"),
@@ -171,7 +171,7 @@ impl RawClient {
     }
 }
 
-impl Answer {
+impl RawOutcome {
     /// The file; a refusal is an error.
     pub fn file(self) -> anyhow::Result<RawDownload> {
         match self {
@@ -197,3 +197,6 @@ fn granted_number(options: &[(String, String)], name: &str) -> anyhow::Result<Op
         format!("the server granted {name} = {value:?}")
     })?))
 }
+
+#[doc(hidden)]
+pub use RawOutcome as Answer;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use crate::clock::{PATIENCE, eventually, now};
+use crate::clock::{DEADLINE, eventually, now};
 use crate::gaps::Conversation;
 use crate::group::Group;
 use crate::proxy::{Link, Proxy};
@@ -17,7 +17,7 @@ pub const DOWNLOAD_WITHIN: Duration = Duration::from_secs(240);
 
 /// Observations from a disturbed download that ended with an identical file.
 #[derive(Debug, Clone)]
-pub struct Disturbed {
+pub struct DisturbedDownload {
     /// When the first disturbance began.
     pub since: Instant,
     /// What the client saw.
@@ -36,7 +36,7 @@ pub fn disturbed_download(
     name: &str,
     content: &[u8],
     disturbances: &mut [Disturbance<'_>],
-) -> anyhow::Result<Disturbed> {
+) -> anyhow::Result<DisturbedDownload> {
     let what = || format!("{} downloading {name}", client.name());
     let proxy = Proxy::start(group.tftp_port(), Link::default())?;
     let triggers: Vec<_> = disturbances
@@ -66,7 +66,7 @@ pub fn disturbed_download(
     download
         .ends_identical(content, DOWNLOAD_WITHIN)
         .with_context(what)?;
-    Ok(Disturbed {
+    Ok(DisturbedDownload {
         since: since.unwrap_or_else(now),
         seen: proxy.conversation()?,
     })
@@ -110,7 +110,7 @@ pub fn serve(group: &Group, name: &str, seed: u64, len: usize) -> anyhow::Result
             name,
             &group.scratch().join("first"),
             &content,
-            PATIENCE,
+            DEADLINE,
         )
         .context("the first download")?;
     Ok(content)
@@ -125,3 +125,6 @@ pub fn serve(group: &Group, name: &str, seed: u64, len: usize) -> anyhow::Result
 fn block_at(client: Client, content: &[u8], part: f64) -> u64 {
     (part * (content.len() / client.block_size()) as f64) as u64
 }
+
+#[doc(hidden)]
+pub use DisturbedDownload as Disturbed;

@@ -21,7 +21,7 @@ use crate::{Group, GroupOptions};
 
 pub use adc::{check_adc, store_adc};
 pub use etcd::{check_etcd, store_etcd, use_lease};
-pub use kv::{check_kv, check_restored_kv, remember_kv, store_kv, store_kv_owned};
+pub use kv::{check_kv, check_restored_kv, queue_offline_write, store_kv, store_kv_owned};
 pub use tftp::{check_tftp, store_tftp};
 
 /// The first port of the archived groups. It is fixed, since a group stores its members' addresses, and lies below the
@@ -97,3 +97,6 @@ fn curl(port: u16, path: &str, options: &[&str]) -> anyhow::Result<String> {
     ensure!(output.status.success(), "curl {path}: {error}");
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
+
+#[doc(hidden)]
+pub use queue_offline_write as remember_kv;

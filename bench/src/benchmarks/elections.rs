@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::clock::{PATIENCE, now};
+use e2e::clock::{DEADLINE, now};
 use e2e::group::detail;
 use e2e::process::Process;
 use e2e::{Group, GroupOptions};
@@ -157,8 +157,8 @@ fn kill_leaders(time_outs: &str, trials: usize) -> anyhow::Result<Counts> {
         group.kill(&leader)?;
         while !has_successor(group, &leader) {
             ensure!(
-                killed.elapsed() < PATIENCE,
-                "no leader was elected within {PATIENCE:?}"
+                killed.elapsed() < DEADLINE,
+                "no leader was elected within {DEADLINE:?}"
             );
             // Polling faster would take CPU time from the members.
             std::thread::sleep(Duration::from_millis(1));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::etcd::{RunningStore, Store, programs};
-use e2e::process::processor_time;
+use e2e::process::cpu_time;
 use serde::Deserialize;
 
 use crate::cost::{allow_many_files, largest_resident_mib};
@@ -176,7 +176,7 @@ impl Bench {
     ) -> anyhow::Result<EtcdMeasurement> {
         let mut benchmark = self.command("benchmark", store);
         benchmark.arg("--precise").args(clients).args(load);
-        let cpu = || -> anyhow::Result<Duration> { store.pids.iter().copied().map(processor_time).sum() };
+        let cpu = || -> anyhow::Result<Duration> { store.pids.iter().copied().map(cpu_time).sum() };
         let before = cpu()?;
         let output = stdout_of(benchmark)?;
         let spent = cpu()? - before;

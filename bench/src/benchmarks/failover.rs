@@ -15,7 +15,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::clock::now;
 use e2e::kubernetes::faults::{CutNode, PausedPod, kill_pod, kill_processes};
-use e2e::kubernetes::{ADMIN_PORT, Cluster, KvCluster, Operator, PATIENCE, Resource, Space, TftpCluster};
+use e2e::kubernetes::{ADMIN_PORT, Cluster, DEADLINE, KvCluster, Namespace, Operator, Resource, TftpCluster};
 
 use crate::results::ResultWriter;
 use crate::results::failover::{Fault, Service, Trial};
@@ -76,7 +76,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 fn measure(arguments: &Arguments) -> anyhow::Result<Vec<Trial>> {
     let cluster = Cluster::connect()?;
     Operator::define(&cluster)?;
-    let space = Space::new(&cluster, "failover")?;
+    let space = Namespace::new(&cluster, "failover")?;
     let mut operator = Some(Operator::start(&space)?);
     let boot = TftpCluster::apply(&space, "boot", GROUPS)?;
     boot.put("probe", b"one block")?;
@@ -147,7 +147,7 @@ fn block(
 
 fn set_probe(settings: &KvCluster<'_>) -> anyhow::Result<()> {
     let entries = settings.node_ports()?;
-    let kv = e2e::kv::request::Kv::at(entries, PATIENCE)?;
+    let kv = e2e::kv::request::Kv::at(entries, DEADLINE)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -188,17 +188,17 @@ impl<'a> Bench<'a> {
         let uid = self.resource.uid(&leader)?;
         let uid = uid.as_str().context("the leader's pod has no UID")?;
         let probe = Probe::start(self.entry(&leader)?, self.asked());
-        probe.await_answers_since(now(), ANSWERS_AROUND, PATIENCE)?;
+        probe.await_answers_since(now(), ANSWERS_AROUND, DEADLINE)?;
         let admin = format!("{}:{ADMIN_PORT}", self.resource.address_of(&leader)?);
         let election = Election::watch(self.others(&leader)?);
         let commanded = now();
         let undo = self.happen(fault, &leader, &admin)?;
-        let moved = e2e::eventually("the route moves", PATIENCE, || {
+        let moved = e2e::eventually("the route moves", DEADLINE, || {
             self.route
                 .moved(commanded, uid)
                 .context("it still names the old leader")
         })?;
-        probe.await_answers_since(moved + ROUTES_SETTLE, ANSWERS_AROUND, PATIENCE)?;
+        probe.await_answers_since(moved + ROUTES_SETTLE, ANSWERS_AROUND, DEADLINE)?;
         let requests = probe.finish()?;
         let won = election.won();
         drop(election);
@@ -286,7 +286,7 @@ enum Undo<'a> {
 }
 
 impl Undo<'_> {
-    fn undo(self, space: &Space<'_>) -> anyhow::Result<()> {
+    fn undo(self, space: &Namespace<'_>) -> anyhow::Result<()> {
         match self {
             Self::Nothing => Ok(()),
             Self::Replace(pod) => kill_pod(space, &pod),
@@ -294,7 +294,7 @@ impl Undo<'_> {
                 drop(paused);
                 Ok(())
             }
-            Self::Heal(cut) => cut.heal(PATIENCE),
+            Self::Heal(cut) => cut.heal(DEADLINE),
         }
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::clock::{PATIENCE, eventually, now};
+use e2e::clock::{DEADLINE, eventually, now};
 use e2e::data::{MIB, random_bytes};
 use e2e::group::pid;
 use e2e::ports::free_run;
-use e2e::process::{Process, processor_time};
+use e2e::process::{Process, cpu_time};
 use e2e::{Group, GroupOptions};
 use rustix::process::Signal;
 
@@ -77,7 +77,7 @@ impl Drop for Nginx {
     /// Stops nginx gracefully, because its workers would survive a SIGKILL of the master process.
     fn drop(&mut self) {
         self.process.signal(Signal::TERM).ok();
-        self.process.wait(PATIENCE).ok();
+        self.process.wait(DEADLINE).ok();
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..arguments.rounds {
             ours.push(measure(group.tftp_port(), clients, megabytes, || {
-                processor_time(member)
+                cpu_time(member)
             })?);
             theirs.push(measure(nginx.port, clients, megabytes, || {
                 nginx.cgroup.cpu_time()
@@ -128,7 +128,7 @@ fn measure(
     used: impl Fn() -> anyhow::Result<Duration>,
 ) -> anyhow::Result<Throughput> {
     let url = format!("http://127.0.0.1:{port}/image");
-    eventually("the server responds", PATIENCE, || {
+    eventually("the server responds", DEADLINE, || {
         let answered = Command::new("curl")
             .args(["-sSfI", "-o", "/dev/null", &url])
             .status()?;

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use e2e::clock::{eventually, now};
 use e2e::etcd::{Store, programs};
-use e2e::kubernetes::{Cluster, PATIENCE, Proxy};
+use e2e::kubernetes::{Cluster, DEADLINE, Proxy};
 use e2e::kv::load::lock;
 use e2e::program::{agent, source_root};
 use reqwest::Method;
@@ -142,7 +142,7 @@ fn measure(arguments: &Arguments) -> anyhow::Result<Round> {
         .build()
         .context("starting threads")?;
     let api = Arc::new(Proxy::start(&cluster)?);
-    eventually("the proxy responds", PATIENCE, || {
+    eventually("the proxy responds", DEADLINE, || {
         runtime.block_on(api.get("/readyz")).map(drop)?;
         Ok(())
     })?;
@@ -183,7 +183,7 @@ impl Pods<'_> {
         });
         self.runtime
             .block_on(self.api.send(Method::POST, &deployments, &deployment))?;
-        eventually("all pods run", PATIENCE, || {
+        eventually("all pods run", DEADLINE, || {
             let text = self.read(&format!("{deployments}/{name}"))?;
             let now: Value = serde_json::from_str(&text).context("reading a deployment")?;
             let ready = &now["status"]["readyReplicas"];
@@ -319,7 +319,7 @@ async fn write_on(api: Arc<Proxy>, number: usize, writes: Arc<Mutex<Vec<Write>>>
 
 /// Waits until all members and all writers have been healthy for a while, and returns that moment.
 fn await_healthy(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Result<Instant> {
-    eventually("all members of the datastore are healthy", PATIENCE, || {
+    eventually("all members of the datastore are healthy", DEADLINE, || {
         for member in MEMBERS {
             let health =
                 runtime.block_on(async { reqwest::get(format!("{member}/health")).await?.text().await })?;
@@ -329,7 +329,7 @@ fn await_healthy(runtime: &Runtime, writes: &Mutex<Vec<Write>>) -> anyhow::Resul
     })?;
     // The API server may still be waiting for a response from the killed leader.
     let whole = now();
-    eventually("all objects are written again", PATIENCE, || {
+    eventually("all objects are written again", DEADLINE, || {
         let writes = lock(writes);
         let new = writes.iter().filter(|write| write.begun > whole);
         let writers: BTreeSet<_> = new.map(|write| write.writer).collect();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use e2e::clock::{eventually, now};
-use e2e::kubernetes::{Cluster, Operator, PATIENCE, Space};
-use e2e::process::{processor_time, resident_bytes};
+use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator};
+use e2e::process::{cpu_time, resident_bytes};
 use serde_json::{Value, json};
 
 use crate::fake_node::FakeNode;
@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let cluster = Cluster::connect()?;
     Operator::define(&cluster)?;
     let _pods = FakeNode::start(&cluster)?;
-    let space = Space::new(&cluster, "many")?;
+    let space = Namespace::new(&cluster, "many")?;
     let operator = Operator::start(&space)?;
     let begun = now();
     let mut looks = Vec::new();
@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         let seen = UsageSample {
             resources,
             memory_mib: resident_bytes(operator.pid())? as f64 / f64::from(1 << 20),
-            cpu_seconds: processor_time(operator.pid())?.as_secs_f64(),
+            cpu_seconds: cpu_time(operator.pid())?.as_secs_f64(),
             seconds: begun.elapsed().as_secs_f64(),
         };
         println!("{seen:?}");
@@ -107,12 +107,12 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 
 /// Changes a group's pod template, and returns the seconds until the API server has the new template, including the run
 /// time of `kubectl`.
-fn change(space: &Space<'_>, number: u64) -> anyhow::Result<f64> {
+fn change(space: &Namespace<'_>, number: u64) -> anyhow::Result<f64> {
     let (kind, name) = (KINDS[0], name(number * KINDS.len() as u64));
     let patch = json!({"spec": {"pod": {"annotations": {"changed": "yes"}}}}).to_string();
     let begun = now();
     space.kubectl(&["patch", kind, &name, "--type=merge", "-p", &patch])?;
-    space.await_object("statefulset", &name, PATIENCE, |object| {
+    space.await_object("statefulset", &name, DEADLINE, |object| {
         let annotations = &object["spec"]["template"]["metadata"]["annotations"];
         ensure!(annotations["changed"] == "yes", "{annotations}");
         Ok(())

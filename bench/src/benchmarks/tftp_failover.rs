@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::clock::{PATIENCE, eventually, now};
+use e2e::clock::{DEADLINE, eventually, now};
 use e2e::data::{MIB, random_bytes};
 use e2e::{Client, Group, Link, Proxy};
 use rand::rngs::StdRng;
@@ -112,7 +112,7 @@ fn quorate_trial(
     std::fs::remove_file(&local).ok();
     let mut download = client.start(proxy.port(), NAME, &local)?;
     passed
-        .recv_timeout(PATIENCE)
+        .recv_timeout(DEADLINE)
         .with_context(|| format!("block {at_block} never passed"))?;
     let since = now();
     match event {
@@ -166,7 +166,7 @@ fn reference_trial(
     std::fs::remove_file(local).ok();
     let mut download = client.start(server.address().port(), NAME, local)?;
     let bytes = at_block * client.block_size() as u64;
-    eventually("the download reaches the chosen block", PATIENCE, || {
+    eventually("the download reaches the chosen block", DEADLINE, || {
         ensure!(
             download.arrived() >= bytes,
             "{} bytes have arrived",

@@ -10,7 +10,7 @@ use clap::Args;
 use e2e::clock::now;
 use e2e::data::{MIB, ensure_identical, random_bytes};
 use e2e::group::pid;
-use e2e::process::{processor_time, resident_bytes};
+use e2e::process::{cpu_time, resident_bytes};
 use e2e::{Client, Group, GroupOptions};
 
 use crate::reference::Reference;
@@ -224,7 +224,7 @@ fn group_cpu_time(group: &Group) -> anyhow::Result<Duration> {
     members
         .iter()
         .flatten()
-        .map(|member| processor_time(pid(member)?))
+        .map(|member| cpu_time(pid(member)?))
         .sum()
 }
 
@@ -232,12 +232,8 @@ fn group_cpu_time(group: &Group) -> anyhow::Result<Duration> {
 #[expect(clippy::cast_precision_loss, reason = "MiB for display")]
 fn watch_idle(group: &Group, when: &str, watch: Duration) -> anyhow::Result<Vec<Idle>> {
     let members: Vec<_> = group.statuses().into_iter().flatten().collect();
-    let times = || -> anyhow::Result<Vec<Duration>> {
-        members
-            .iter()
-            .map(|member| processor_time(pid(member)?))
-            .collect()
-    };
+    let times =
+        || -> anyhow::Result<Vec<Duration>> { members.iter().map(|member| cpu_time(pid(member)?)).collect() };
     let before = times()?;
     std::thread::sleep(watch);
     let after = times()?;

@@ -1,6 +1,6 @@
 //! Results of the key-value store compared with etcd.
 
-use e2e::latency::Spread;
+use e2e::latency::Percentiles;
 use serde::{Deserialize, Serialize};
 
 use super::Summary;
@@ -16,7 +16,7 @@ pub(crate) struct KvMeasurement {
     /// Correct responses per second.
     pub(crate) per_second: f64,
     /// Request latency, in milliseconds.
-    pub(crate) latency: Spread,
+    pub(crate) latency: Percentiles,
     /// Total CPU time of all members.
     #[serde(rename = "processorSeconds")]
     pub(crate) cpu_seconds: f64,

@@ -29,7 +29,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 /// The pause after a request that got no response.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Timeout of each request of the final check, when all members are up.
-const PATIENCE: Duration = Duration::from_secs(40);
+const DEADLINE: Duration = Duration::from_secs(40);
 /// How many revisions are read at every member at the end, besides the newest one.
 const COMPARED: u64 = 6;
 /// The key that is written at the end.
@@ -76,12 +76,12 @@ pub struct Load {
 
 /// The connection to one member.
 #[derive(Clone)]
-struct Way {
+struct MemberConnection {
     members: Arc<dyn Members>,
     member: usize,
 }
 
-impl Service<http::Request<Body>> for Way {
+impl Service<http::Request<Body>> for MemberConnection {
     type Response = http::Response<Body>;
     type Error = StdError;
     type Future = Sending;
@@ -142,8 +142,8 @@ impl Load {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn way(&self, member: usize) -> Way {
-        Way {
+    fn connection(&self, member: usize) -> MemberConnection {
+        MemberConnection {
             members: self.members.clone(),
             member,
         }
@@ -153,7 +153,7 @@ impl Load {
     /// other request.
     pub async fn ask(&self, client: &str, member: usize, request: Request, time: Option<Duration>) -> Answer {
         let called = self.members.now();
-        let asked = messages::ask(self.way(member), &request, time);
+        let asked = messages::ask(self.connection(member), &request, time);
         let answer = tokio::time::timeout(ANSWER_WITHIN, asked).await;
         let answer = answer.unwrap_or(Answer::Unknown);
         if let Answer::Done {
@@ -230,8 +230,8 @@ impl Load {
             }
             last
         };
-        let ended = tokio::time::timeout(PATIENCE, ending).await;
-        let last = ended.map_err(|_| format!("no change is made and told within {PATIENCE:?} at the end"))?;
+        let ended = tokio::time::timeout(DEADLINE, ending).await;
+        let last = ended.map_err(|_| format!("no change is made and told within {DEADLINE:?} at the end"))?;
         let oldest = self
             .compacted
             .load(Ordering::Relaxed)
@@ -246,7 +246,7 @@ impl Load {
                     local: false,
                 };
                 let read = self.ask("end", member, read, None).await;
-                match messages::hash(self.way(member), revision).await {
+                match messages::hash(self.connection(member), revision).await {
                     Ok(hash) => hashes.push(hash),
                     // A compaction that got no response may have taken effect.
                     Err(_) if read == Answer::Compacted && revision < last => {}

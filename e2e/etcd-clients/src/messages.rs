@@ -19,7 +19,7 @@ use futures::{StreamExt as _, stream};
 use linearizability::revisions::{Answer, Change, Event, Keys, Record, Request};
 use tonic::{Code, Status};
 
-use crate::Way;
+use crate::MemberConnection;
 
 /// The prefix of these clients' keys.
 const PREFIX: &str = "etcd/";
@@ -27,28 +27,28 @@ const PREFIX: &str = "etcd/";
 const AFTER: &str = "etcd0";
 
 /// Sends a request and returns its outcome.
-pub(crate) async fn ask(way: Way, request: &Request, time: Option<Duration>) -> Answer {
+pub(crate) async fn ask(connection: MemberConnection, request: &Request, time: Option<Duration>) -> Answer {
     let done = match request {
-        Request::Change(change) => write(way, change, time).await,
-        Request::Read { revision, local } => read(way, *revision, *local, time).await,
+        Request::Change(change) => write(connection, change, time).await,
+        Request::Read { revision, local } => read(connection, *revision, *local, time).await,
         Request::Compact { revision } => {
             let revision = signed(*revision);
             let message = CompactionRequest {
                 revision,
                 physical: false,
             };
-            let answered = KvClient::new(way).compact(timed(message, time)).await;
+            let answered = KvClient::new(connection).compact(timed(message, time)).await;
             answered.map(|answer| done(answer.into_inner().header, true, None))
         }
-        Request::Watch { from } => watch(way, *from, time.unwrap_or_default()).await,
+        Request::Watch { from } => watch(connection, *from, time.unwrap_or_default()).await,
     };
     done.unwrap_or_else(|status| refused(&status))
 }
 
 /// The hash of all keys at a revision, including those of other clients.
-pub(crate) async fn hash(way: Way, revision: u64) -> Result<u32, Status> {
+pub(crate) async fn hash(connection: MemberConnection, revision: u64) -> Result<u32, Status> {
     let revision = signed(revision);
-    let answered = MaintenanceClient::new(way)
+    let answered = MaintenanceClient::new(connection)
         .hash_kv(HashKvRequest { revision })
         .await;
     answered.map(|answer| answer.into_inner().hash)
@@ -63,14 +63,18 @@ fn timed<T>(message: T, time: Option<Duration>) -> tonic::Request<T> {
 }
 
 /// A change of one key without conditions is a plain put, any other one a transaction.
-async fn write(way: Way, change: &Change, time: Option<Duration>) -> Result<Answer, Status> {
+async fn write(
+    connection: MemberConnection,
+    change: &Change,
+    time: Option<Duration>,
+) -> Result<Answer, Status> {
     let put = |key: &String| PutRequest {
         key: named(key),
         value: change.value.clone().into(),
         ..PutRequest::default()
     };
     if let ([key], [], true) = (&change.puts[..], &change.deletes[..], change.compare.is_empty()) {
-        let answer = KvClient::new(way).put(timed(put(key), time)).await?;
+        let answer = KvClient::new(connection).put(timed(put(key), time)).await?;
         return Ok(done(answer.into_inner().header, true, None));
     }
     let compared = change.compare.iter().map(|(key, revision)| Compare {
@@ -93,14 +97,19 @@ async fn write(way: Way, change: &Change, time: Option<Duration>) -> Result<Answ
         success: puts.chain(deletes).chain([read()]).map(step).collect(),
         failure: vec![step(read())],
     };
-    let answer = KvClient::new(way).txn(timed(message, time)).await?;
+    let answer = KvClient::new(connection).txn(timed(message, time)).await?;
     Ok(transacted(answer.into_inner()))
 }
 
 /// Reads keys. A read of the current revision with a timeout uses a transaction and any other a range request, to cover
 /// both paths.
-async fn read(way: Way, revision: u64, local: bool, time: Option<Duration>) -> Result<Answer, Status> {
-    let mut client = KvClient::new(way);
+async fn read(
+    connection: MemberConnection,
+    revision: u64,
+    local: bool,
+    time: Option<Duration>,
+) -> Result<Answer, Status> {
+    let mut client = KvClient::new(connection);
     let range = range(revision, local);
     if time.is_some() && !local {
         let message = TxnRequest {
@@ -114,7 +123,7 @@ async fn read(way: Way, revision: u64, local: bool, time: Option<Duration>) -> R
 }
 
 /// Collects the events that arrive within `lasts`. If the member stops earlier, the events so far are still valid.
-async fn watch(way: Way, from: u64, lasts: Duration) -> Result<Answer, Status> {
+async fn watch(connection: MemberConnection, from: u64, lasts: Duration) -> Result<Answer, Status> {
     let create = WatchCreateRequest {
         key: PREFIX.into(),
         range_end: AFTER.into(),
@@ -126,7 +135,7 @@ async fn watch(way: Way, from: u64, lasts: Duration) -> Result<Answer, Status> {
     };
     // etcd ends a watch whose client has no further requests.
     let requests = stream::iter([create]).chain(stream::pending());
-    let mut told = WatchClient::new(way).watch(requests).await?.into_inner();
+    let mut told = WatchClient::new(connection).watch(requests).await?.into_inner();
     let mut events = Vec::new();
     let mut is_compacted = false;
     let listening = async {

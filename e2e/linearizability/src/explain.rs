@@ -14,7 +14,7 @@ pub(crate) fn explain(key: &str, operations: &[Operation]) -> String {
     let all: Vec<&Operation> = operations.iter().collect();
     let prepared = prepare(&all);
     let mut text = format!(
-        "no order of these {} operations on {key:?} explains every answer (times in ms since the first call):\n",
+        "no order of these {} operations on {key:?} explains every response (times in ms since the first call):\n",
         operations.len()
     );
     let first = operations

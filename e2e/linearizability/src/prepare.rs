@@ -72,7 +72,7 @@ pub(crate) struct Prepared {
 
 /// Prepares one key's operations, which are sorted by the time of their call.
 pub(crate) fn prepare(operations: &[&Operation]) -> Prepared {
-    let mut numbers = Numbers::default();
+    let mut numbers = ValueInterner::default();
     let mut prepared = Prepared::default();
     for (index, operation) in operations.iter().enumerate() {
         let event = |step| Event {
@@ -100,7 +100,7 @@ pub(crate) fn prepare(operations: &[&Operation]) -> Prepared {
     prepared
 }
 
-fn possible<'a>(action: &'a Action, numbers: &mut Numbers<'a>) -> Option<Step> {
+fn possible<'a>(action: &'a Action, numbers: &mut ValueInterner<'a>) -> Option<Step> {
     match action {
         Action::Get => None,
         Action::Set(value) => Some(Step::Write(numbers.of(value))),
@@ -109,7 +109,7 @@ fn possible<'a>(action: &'a Action, numbers: &mut Numbers<'a>) -> Option<Step> {
     }
 }
 
-fn answered<'a>(action: &'a Action, valid: bool, value: &'a str, numbers: &mut Numbers<'a>) -> Step {
+fn answered<'a>(action: &'a Action, valid: bool, value: &'a str, numbers: &mut ValueInterner<'a>) -> Step {
     match (action, valid) {
         (Action::Get, true) => Step::Read(numbers.of(value)),
         (Action::Get, false) if value.is_empty() => Step::Read(ABSENT),
@@ -163,11 +163,11 @@ fn drop_unseen(prepared: &mut Prepared, unnamed: Value) {
 
 /// Interns values as numbers.
 #[derive(Debug, Default)]
-struct Numbers<'a> {
+struct ValueInterner<'a> {
     numbers: BTreeMap<&'a str, Value>,
 }
 
-impl<'a> Numbers<'a> {
+impl<'a> ValueInterner<'a> {
     fn of(&mut self, text: &'a str) -> Value {
         if text.is_empty() {
             return EMPTY;

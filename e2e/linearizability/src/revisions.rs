@@ -236,7 +236,7 @@ fn check_answer(call: &Call, replay: &Replay<'_>) -> Result<(), String> {
         }
         (Request::Read { revision: asked, .. }, Answer::Done { revision, keys, .. }) => {
             if revision < asked {
-                return Err("the answer is older than the revision that was read".to_owned());
+                return Err("the response is older than the revision that was read".to_owned());
             }
             replay.check_keys(keys.as_ref(), read_at(*asked, *revision))
         }
@@ -268,7 +268,7 @@ fn check_compaction(call: &Call, compactions: &[&Call]) -> Result<(), String> {
                 later.any(|other| other.called < call.returned && other.answer != Answer::Never);
             is_explained
                 .then_some(())
-                .ok_or_else(|| "nobody has compacted it".to_owned())
+                .ok_or_else(|| "no client has compacted it".to_owned())
         }
         Answer::Done { .. } if !is_local => {
             let earlier = later

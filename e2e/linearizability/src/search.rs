@@ -10,7 +10,7 @@ const STEPS_PER_LOOK: u64 = 1024;
 
 /// What the search found.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct SearchResult {
     pub(crate) verdict: Verdict,
     pub(crate) steps: u64,
 }
@@ -78,7 +78,7 @@ impl Configuration {
 }
 
 /// A configuration to visit, and how it was reached.
-struct Waiting {
+struct Frontier {
     configuration: Configuration,
     /// The index of its predecessor in the trail.
     parent: usize,
@@ -87,13 +87,13 @@ struct Waiting {
 }
 
 /// Searches for an order of the operations that explains every response.
-pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool) -> Found {
+pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool) -> SearchResult {
     let mut visited = BTreeSet::new();
     // How each visited configuration was reached: (predecessor, operation).
     let mut trail: Vec<(usize, usize)> = Vec::new();
     let mut furthest: Option<(usize, Configuration)> = None;
     let mut steps = 0;
-    let mut waiting = vec![Waiting {
+    let mut waiting = vec![Frontier {
         configuration: Configuration {
             low: 0,
             above: Vec::new(),
@@ -103,20 +103,20 @@ pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool)
         parent: usize::MAX,
         acted: usize::MAX,
     }];
-    while let Some(Waiting {
+    while let Some(Frontier {
         configuration,
         parent,
         acted,
     }) = waiting.pop()
     {
         if configuration.answered() == prepared.answered.len() {
-            return Found {
+            return SearchResult {
                 verdict: Verdict::Legal,
                 steps,
             };
         }
         if steps % STEPS_PER_LOOK == STEPS_PER_LOOK - 1 && out_of_time() {
-            return Found {
+            return SearchResult {
                 verdict: Verdict::OutOfTime,
                 steps,
             };
@@ -134,7 +134,7 @@ pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool)
             furthest = Some((here, configuration.clone()));
         }
         Candidates::of(prepared, &configuration).follow(prepared, &configuration, |configuration, acted| {
-            waiting.push(Waiting {
+            waiting.push(Frontier {
                 configuration,
                 parent: here,
                 acted,
@@ -142,7 +142,7 @@ pub(crate) fn search(prepared: &Prepared, mut out_of_time: impl FnMut() -> bool)
         });
     }
     let (place, configuration) = furthest.expect("the first configuration was visited");
-    Found {
+    SearchResult {
         verdict: Verdict::Illegal(DeadEnd {
             order: order(&trail, place),
             value: configuration.value,

@@ -317,7 +317,7 @@ fn failure_reads_like_this() {
     assert_eq!(
         explanation,
         "\
-no order of these 3 operations on \"k\" explains every answer (times in ms since the first call):
+no order of these 3 operations on \"k\" explains every response (times in ms since the first call):
   #0           0.000 .. 1.000        c0        set \"a\": done
   #1           2.000 .. 3.000        c2000000  set \"b\": done
   #2           4.000 .. 4.500        c4000000  get: \"a\"

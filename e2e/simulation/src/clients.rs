@@ -11,7 +11,7 @@ use linearizability::{Action, Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::member::{Inside, Machine, NoAnswer, Reply};
+use crate::member::{Machine, MemberHandles, NoAnswer, Reply};
 use crate::world::World;
 use crate::{etcd, leases, local, pairs, records, watchers};
 
@@ -24,7 +24,7 @@ const OPERATIONS_A_ROUND: u64 = 1500;
 /// Request timeout.
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// How long a read at the end of the simulation may take.
-const PATIENCE: Duration = Duration::from_secs(40);
+const DEADLINE: Duration = Duration::from_secs(40);
 /// The fraction of requests whose client disconnects before the response, and the maximum milliseconds until it does.
 const LEAVES: f64 = 0.02;
 const LEAVES_MS_MAX: u64 = 100;
@@ -39,7 +39,7 @@ pub(crate) async fn ask(
     within: Duration,
 ) -> Reply {
     let key = key.to_owned();
-    let asked = machine.ask(within, move |inside: Inside| {
+    let asked = machine.ask(within, move |inside: MemberHandles| {
         Box::pin(async move {
             let front = inside.front;
             if pairs::is_pair(&key) {
@@ -81,7 +81,7 @@ pub(crate) fn text(value: &Value) -> String {
 pub(crate) async fn session(world: &World, rng: &mut StdRng) -> Option<u64> {
     while !world.stopped() {
         let machine = &world.machines[rng.random_range(0..world.machines.len())];
-        let opened = machine.ask(ANSWER_WITHIN, |inside: Inside| {
+        let opened = machine.ask(ANSWER_WITHIN, |inside: MemberHandles| {
             Box::pin(async move {
                 inside
                     .front
@@ -167,7 +167,7 @@ async fn read_all(world: &World) {
                 blocking: true,
                 ..Terms::default()
             };
-            let reply = ask(machine, Action::Get, &key, Lifetime::Forever, terms, PATIENCE).await;
+            let reply = ask(machine, Action::Get, &key, Lifetime::Forever, terms, DEADLINE).await;
             if !matches!(&reply, Reply::Answer(answer) if !answer.timeout) {
                 world.broke(format!(
                     "{key} cannot be read at {} at the end: {reply:?}",

@@ -16,20 +16,20 @@ use crate::membership;
 use crate::world::{Plan, TICK, World, note_step};
 
 /// Timeout for reaching a state, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_secs(60);
 /// One-way latency in the Raft paper's cluster, where a request, its disk write and its response took about 15 ms.
 const PAPER_LATENCY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(8));
 /// The leader dies at a random moment between two heartbeats. No profile has a longer pause between them.
 const HEARTBEAT_MAX_MS: u64 = 100;
 /// `membership` polls the group at least this often.
-const SEEN_ANEW: Duration = Duration::from_millis(400);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(400);
 
 /// A latency at which a response arrives after the next heartbeat of the `lan` profile is due.
 const SLOW_LATENCY: (Duration, Duration) = (Duration::from_millis(18), Duration::from_millis(22));
 /// The length of a stall: longer than a leader lease, and shorter than any election timeout.
-const STANDS_STILL: Duration = Duration::from_millis(215);
+const STALL: Duration = Duration::from_millis(215);
 /// Number of stalls, alternating between the leader and its followers.
-const STANDSTILLS: usize = 20;
+const STALLS: usize = 20;
 
 /// A group in virtual time whose members have no clients.
 struct Group<'a> {
@@ -78,12 +78,12 @@ impl Group<'_> {
 
     /// Waits until `found` finds something.
     fn until<T>(&mut self, what: &str, found: impl Fn(&World) -> Option<T>) -> anyhow::Result<T> {
-        let latest = self.sim.elapsed() + PATIENCE;
+        let latest = self.sim.elapsed() + DEADLINE;
         loop {
             if let Some(found) = found(&self.world) {
                 return Ok(found);
             }
-            ensure!(self.sim.elapsed() < latest, "{what}: not within {PATIENCE:?}");
+            ensure!(self.sim.elapsed() < latest, "{what}: not within {DEADLINE:?}");
             self.pass(TICK)?;
         }
     }
@@ -137,37 +137,37 @@ pub(crate) fn measure(times: u64, seed: u64) -> anyhow::Result<()> {
         println!("{} {}", missed.as_millis(), voting_messages() - messages);
         group.sim.bounce(machine.name.as_str());
         // By then no status poll from before the kill is in flight.
-        group.pass(SEEN_ANEW)?;
+        group.pass(POLL_INTERVAL_MAX)?;
     }
     Ok(())
 }
 
 /// Stalls the leader and its followers alternately. No member dies, so none may start an election.
-pub(crate) fn stand_still(seed: u64) -> anyhow::Result<()> {
+pub(crate) fn stall_members(seed: u64) -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     let mut group = Group::new(3, seed, root.path(), SLOW_LATENCY);
     let leader = group.whole()?;
     let followers: Vec<_> = (0..3).filter(|member| *member != leader).collect();
     let messages = voting_messages();
-    for time in 0..STANDSTILLS {
-        let (who, still) = if time % 2 == 0 {
+    for time in 0..STALLS {
+        let (who, stalled) = if time % 2 == 0 {
             ("its leader", vec![leader])
         } else {
             ("the followers", followers.clone())
         };
-        group.hold(&still, STANDS_STILL)?;
+        group.hold(&stalled, STALL)?;
         if time % 2 == 1 {
             // When the followers resume, their election timeouts have expired and the heartbeats wait in their sockets.
-            for follower in &still {
-                group.world.machines[*follower].jump(STANDS_STILL);
+            for follower in &stalled {
+                group.world.machines[*follower].jump(STALL);
             }
         }
         group.pass(Duration::from_secs(1))?;
         ensure!(
             voting_messages() == messages,
-            "a member stood for election after {who} had stood still for {STANDS_STILL:?}"
+            "a member stood for election after {who} had stalled for {STALL:?}"
         );
     }
-    println!("nobody stood for election while members stood still {STANDSTILLS} times");
+    println!("no election started while members stalled {STALLS} times");
     Ok(())
 }

@@ -7,7 +7,7 @@ use etcd_clients::{Body, Load, Members, Sending, http};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::member::Inside;
+use crate::member::MemberHandles;
 use crate::world::{World, lock};
 
 /// Number of clients, not counting the one that watches all changes.
@@ -20,9 +20,9 @@ const BEGIN_MS_MAX: u64 = 1500;
 /// Transport timeout. The clients themselves give up sooner.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-struct Doors(Arc<World>);
+struct SimulatedMembers(Arc<World>);
 
-impl Members for Doors {
+impl Members for SimulatedMembers {
     fn count(&self) -> usize {
         self.0.machines.len()
     }
@@ -30,7 +30,7 @@ impl Members for Doors {
     fn send(&self, member: usize, request: http::Request<Body>) -> Sending {
         let machine = self.0.machines[member].clone();
         Box::pin(async move {
-            let asked = machine.ask(ANSWER_WITHIN, |inside: Inside| {
+            let asked = machine.ask(ANSWER_WITHIN, |inside: MemberHandles| {
                 Box::pin(async move { inside.front.answer_etcd(request).await })
             });
             asked.await.map_err(|why| format!("{why:?}").into())
@@ -52,7 +52,7 @@ impl Members for Doors {
 
 /// Creates the clients' shared state: the transport to the members, and the record of their calls.
 pub(crate) fn load(world: &Arc<World>) -> Arc<Load> {
-    Load::new(Arc::new(Doors(world.clone())), world.plan.seed, PAUSE)
+    Load::new(Arc::new(SimulatedMembers(world.clone())), world.plan.seed, PAUSE)
 }
 
 /// Runs the clients until the simulation ends, and then reads the MVCC history at every member.

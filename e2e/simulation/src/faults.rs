@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use crate::lost_vote::{self, Step};
-use crate::staged::{Scene, Staged};
+use crate::staged::{Staged, StagedKind};
 use crate::world::{World, event, lock};
 
 /// Delay before a failed member is restarted.
@@ -37,13 +37,13 @@ pub(crate) struct Faults {
     full_until: BTreeMap<usize, Duration>,
     staged: Option<Staged>,
     /// A staged fault that starts once the group is healthy.
-    wanted: Option<Scene>,
+    wanted: Option<StagedKind>,
     stall: Option<Stall>,
-    count: Count,
+    count: FaultCounts,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Count {
+pub(crate) struct FaultCounts {
     pub(crate) faults: usize,
     pub(crate) lost_votes: usize,
     pub(crate) restarted_voters: usize,
@@ -75,11 +75,11 @@ impl Faults {
             staged: None,
             wanted: None,
             stall: None,
-            count: Count::default(),
+            count: FaultCounts::default(),
         }
     }
 
-    pub(crate) fn count(&self) -> Count {
+    pub(crate) fn count(&self) -> FaultCounts {
         self.count
     }
 
@@ -104,7 +104,7 @@ impl Faults {
             !over
         });
         if self.stall.as_ref().is_some_and(|stall| stall.until <= now) {
-            self.go_on(sim);
+            self.resume(sim);
         }
         self.play(sim, now);
         let at_rest = self.down.is_empty() && self.cut_until.is_none() && self.stall.is_none();
@@ -126,7 +126,7 @@ impl Faults {
         for number in resets {
             if !self.down.contains_key(&number) {
                 event(format!(
-                    "{} starts anew: its node id was removed",
+                    "{} restarts with an empty disk: its node id was removed",
                     self.name(number)
                 ));
                 self.crash_and_empty(sim, number, now + RESTARTED_AFTER);
@@ -154,7 +154,7 @@ impl Faults {
 
     /// Ends all faults, and starts every member that is down.
     pub(crate) fn end(&mut self, sim: &mut Sim<'_>, now: Duration) {
-        self.go_on(sim);
+        self.resume(sim);
         self.end_staged(sim);
         self.heal(sim);
         self.quicken(sim);
@@ -296,8 +296,8 @@ impl Faults {
                 self.world.machines[number].skew_ms.store(skew, Ordering::Relaxed);
             }
             95..100 => self.lose_disk(sim, number, until),
-            100..110 => self.wanted = Some(Scene::LostVote),
-            110..122 => self.wanted = Some(Scene::RestartedVoter),
+            100..110 => self.wanted = Some(StagedKind::LostVote),
+            110..122 => self.wanted = Some(StagedKind::RestartedVoter),
             122..130 => {
                 // A transfer takes some milliseconds, an admission longer.
                 let most = if self.rng.random_bool(0.5) {
@@ -339,7 +339,7 @@ impl Faults {
         if self.cut_until.is_some() || self.stall.is_some() {
             return;
         }
-        event(format!("{} stands still", self.name(number)));
+        event(format!("{} stalls", self.name(number)));
         self.count.stalls += 1;
         self.world.note_jump();
         let machine = &self.world.machines[number];
@@ -361,7 +361,7 @@ impl Faults {
         });
     }
 
-    fn go_on(&mut self, sim: &mut Sim<'_>) {
+    fn resume(&mut self, sim: &mut Sim<'_>) {
         let Some(stall) = self.stall.take() else {
             return;
         };

@@ -12,9 +12,9 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::clients::session;
-use crate::member::{Inside, Machine, Reply};
+use crate::member::{Machine, MemberHandles, Reply};
 use crate::pairs::{self, halves};
-use crate::records::{Certain, certain};
+use crate::records::{DefiniteOutcome, certain};
 use crate::world::{World, lock};
 
 /// Number of clients with leases.
@@ -26,7 +26,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// longest lease (2 s) together.
 const LATEST_MS: i64 = 65_000;
 /// How long the remaining leases may take to end after the last fault.
-const PATIENCE: Duration = Duration::from_secs(40);
+const DEADLINE: Duration = Duration::from_secs(40);
 
 /// What is known of all leases.
 #[derive(Default)]
@@ -84,11 +84,11 @@ async fn hold(world: Arc<World>, number: u64) {
 
 impl Holder {
     /// Applies a change exactly once. Returns `None` if the session is lost.
-    async fn change(&mut self, change: Operation) -> Option<Certain> {
+    async fn change(&mut self, change: Operation) -> Option<DefiniteOutcome> {
         self.seq += 1;
         let ask = async |machine: &Machine, terms: Terms| {
             let change = change.clone();
-            let asked = machine.ask(ANSWER_WITHIN, move |inside: Inside| {
+            let asked = machine.ask(ANSWER_WITHIN, move |inside: MemberHandles| {
                 Box::pin(async move { inside.front.perform(change, &terms).await })
             });
             Reply::from(asked.await)
@@ -100,8 +100,8 @@ impl Holder {
     async fn one(&mut self) -> Option<()> {
         let ttl_ms = self.rng.random_range(200..2000);
         let lease = match self.change(Operation::GrantLease { ttl_ms }).await? {
-            Certain::Answer(answer) => answer.lease,
-            Certain::NotThere => None,
+            DefiniteOutcome::Answer(answer) => answer.lease,
+            DefiniteOutcome::NotThere => None,
         };
         // Without a lease, the request for it has timed out.
         let Some(lease) = lease else { return Some(()) };
@@ -114,10 +114,10 @@ impl Holder {
                 lifetime: Lifetime::Lease(lease),
             };
             match self.change(change).await? {
-                Certain::Answer(answer) if answer.timeout => {}
-                Certain::Answer(_) => bound += 1,
+                DefiniteOutcome::Answer(answer) if answer.timeout => {}
+                DefiniteOutcome::Answer(_) => bound += 1,
                 // The lease has ended already.
-                Certain::NotThere => return Some(()),
+                DefiniteOutcome::NotThere => return Some(()),
             }
         }
         let is_whole = bound == halves(&pair(self.number)).len();
@@ -137,7 +137,7 @@ impl Holder {
         }
         if !is_whole || self.rng.random_bool(0.2) {
             // A revocation that timed out has not taken effect, and is retried.
-            while let Certain::Answer(answer) = self.change(Operation::Revoke { lease }).await?
+            while let DefiniteOutcome::Answer(answer) = self.change(Operation::Revoke { lease }).await?
                 && answer.timeout
             {}
         } else {
@@ -170,9 +170,9 @@ impl Holder {
     async fn keeps_alive(&mut self, lease: u64) -> Option<bool> {
         loop {
             match self.change(Operation::KeepAlive { lease }).await? {
-                Certain::Answer(answer) if answer.timeout => {}
-                Certain::Answer(_) => return Some(true),
-                Certain::NotThere => return Some(false),
+                DefiniteOutcome::Answer(answer) if answer.timeout => {}
+                DefiniteOutcome::Answer(_) => return Some(true),
+                DefiniteOutcome::NotThere => return Some(false),
             }
         }
     }
@@ -193,7 +193,7 @@ impl Holder {
 
 /// Whether both keys are gone according to one member, or `None` if it does not respond.
 async fn gone(world: &World, machine: &Machine, holder: u64, text: &str, by_range: bool) -> Option<bool> {
-    let asked = machine.ask(ANSWER_WITHIN, move |inside: Inside| {
+    let asked = machine.ask(ANSWER_WITHIN, move |inside: MemberHandles| {
         let terms = Terms {
             // With a timeout, `pairs::ask` reads a range; without one it sends a transaction.
             timeout: by_range.then_some(TIMEOUT),
@@ -219,7 +219,7 @@ pub(crate) async fn end(world: &World) {
     for machine in &world.machines {
         machine.skew_ms.store(LATEST_MS, Ordering::Relaxed);
     }
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + DEADLINE;
     for (holder, text) in left {
         loop {
             // A read without a timeout is a transaction. It goes through the log, whose timestamps expire leases.

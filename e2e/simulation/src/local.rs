@@ -22,7 +22,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 
 /// A writer's progress on one of its keys, whose values are counters.
 #[derive(Debug, Clone, Copy, Default)]
-struct Promise {
+struct CounterProgress {
     /// The newest value that a quorum has committed.
     stored: u64,
     /// The newest value that was accepted.
@@ -33,7 +33,7 @@ struct Promise {
 
 /// The observations of all local writers and readers.
 pub(crate) struct Local {
-    promises: Mutex<BTreeMap<String, Promise>>,
+    promises: Mutex<BTreeMap<String, CounterProgress>>,
     pub(crate) accepted_alone: AtomicU64,
     lost_disks: Vec<AtomicU64>,
     lives: Vec<AtomicU64>,
@@ -68,7 +68,7 @@ impl Local {
         }
     }
 
-    fn update(&self, key: &str, change: impl FnOnce(&mut Promise)) -> Promise {
+    fn update(&self, key: &str, change: impl FnOnce(&mut CounterProgress)) -> CounterProgress {
         let mut promises = lock(&self.promises);
         let promise = promises.entry(key.to_owned()).or_default();
         change(promise);
@@ -278,7 +278,7 @@ pub(crate) async fn watch_order(world: Arc<World>) {
             let last = seen.entry(key.clone()).or_default();
             if number < *last {
                 world.broke(format!(
-                    "{key} fell from {last} to {number}: a remembered write acted twice, or out of order"
+                    "{key} fell from {last} to {number}: a queued offline write was applied twice or out of order"
                 ));
             }
             *last = number;

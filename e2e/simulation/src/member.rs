@@ -28,11 +28,11 @@ const PEER_PORT: u16 = 7000;
 const STALL_STEP: Duration = Duration::from_millis(1);
 
 /// A request to a member: a future that runs inside of it.
-pub(crate) type Job = Box<dyn FnOnce(Inside) -> LocalBoxFuture<'static, ()> + Send>;
+pub(crate) type Job = Box<dyn FnOnce(MemberHandles) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// What a request can use inside of a running member.
 #[derive(Clone)]
-pub(crate) struct Inside {
+pub(crate) struct MemberHandles {
     pub(crate) front: Front,
     pub(crate) node: Node,
 }
@@ -155,7 +155,7 @@ impl Machine {
                 tokio::time::sleep(TICK).await;
             }
         });
-        let inside = Inside {
+        let inside = MemberHandles {
             front: front.clone(),
             node: node.clone(),
         };
@@ -213,7 +213,7 @@ impl Machine {
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         within: Duration,
-        run: impl FnOnce(Inside) -> LocalBoxFuture<'static, T> + Send + 'static,
+        run: impl FnOnce(MemberHandles) -> LocalBoxFuture<'static, T> + Send + 'static,
     ) -> Result<T, NoAnswer> {
         let door = lock(&self.door).clone().ok_or(NoAnswer::Closed)?;
         let (sender, answer) = oneshot::channel();

@@ -10,7 +10,7 @@ use replication::simulation::transfer;
 use replication::{Identity, MembershipError, NodeStatus, Role};
 use uuid::Uuid;
 
-use crate::member::{Inside, Machine};
+use crate::member::{Machine, MemberHandles};
 use crate::world::{World, event, lock};
 
 /// Interval for polling the group.
@@ -19,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(150);
 const STATUS_WITHIN: Duration = Duration::from_millis(500);
 const STEP_WITHIN: Duration = Duration::from_secs(10);
 
-struct Seen {
+struct MemberSample {
     status: NodeStatus,
     remembered: usize,
 }
@@ -62,7 +62,7 @@ pub(crate) async fn keep(world: Arc<World>) -> turmoil::Result {
 async fn found(world: &World) {
     let group = Uuid::from_u128(u128::from(world.plan.seed));
     loop {
-        let asked = world.machines[0].ask(STEP_WITHIN, move |inside: Inside| {
+        let asked = world.machines[0].ask(STEP_WITHIN, move |inside: MemberHandles| {
             Box::pin(async move { inside.node.initialize(group).await })
         });
         if let Ok(Ok(_)) = asked.await {
@@ -72,10 +72,10 @@ async fn found(world: &World) {
     }
 }
 
-async fn look(machine: &Machine) -> Option<Seen> {
-    let asked = machine.ask(STATUS_WITHIN, |inside: Inside| {
+async fn look(machine: &Machine) -> Option<MemberSample> {
+    let asked = machine.ask(STATUS_WITHIN, |inside: MemberHandles| {
         Box::pin(async move {
-            Seen {
+            MemberSample {
                 status: inside.node.status(),
                 remembered: inside.front.remembered(),
             }
@@ -84,7 +84,7 @@ async fn look(machine: &Machine) -> Option<Seen> {
     asked.await.ok()
 }
 
-fn leader(seen: &[Option<Seen>]) -> Option<(usize, &NodeStatus)> {
+fn leader(seen: &[Option<MemberSample>]) -> Option<(usize, &NodeStatus)> {
     let statuses = seen.iter().enumerate();
     let statuses = statuses.filter_map(|(number, seen)| Some((number, &seen.as_ref()?.status)));
     statuses
@@ -92,7 +92,7 @@ fn leader(seen: &[Option<Seen>]) -> Option<(usize, &NodeStatus)> {
         .max_by_key(|(_, status)| status.term)
 }
 
-fn is_whole(world: &World, seen: &[Option<Seen>], led: &NodeStatus) -> bool {
+fn is_whole(world: &World, seen: &[Option<MemberSample>], led: &NodeStatus) -> bool {
     seen.iter().flatten().count() == world.machines.len()
         && led.members.len() == world.machines.len()
         && led.members.iter().all(|member| member.voter)
@@ -113,14 +113,14 @@ async fn step(
     world: &World,
     leader: usize,
     led: &NodeStatus,
-    seen: &[Option<Seen>],
+    seen: &[Option<MemberSample>],
     within: Duration,
 ) -> anyhow::Result<()> {
     let at_leader = &world.machines[leader];
     if world.wishes.swap(0, Ordering::Relaxed) > 0 {
         event(format!("{} hands over", at_leader.name));
         at_leader
-            .ask(within, |inside: Inside| {
+            .ask(within, |inside: MemberHandles| {
                 Box::pin(async move { transfer(&inside.node).await })
             })
             .await
@@ -128,7 +128,7 @@ async fn step(
         return Ok(());
     }
     for (number, machine) in world.machines.iter().enumerate() {
-        let Some(Seen { status, .. }) = &seen[number] else {
+        let Some(MemberSample { status, .. }) = &seen[number] else {
             continue;
         };
         let recorded = led.members.iter().find(|member| member.name == machine.name);
@@ -164,7 +164,7 @@ type Step = futures::future::LocalBoxFuture<'static, Result<(), MembershipError>
 async fn change(
     at: &Machine,
     within: Duration,
-    step: impl FnOnce(Inside) -> Step + Send + 'static,
+    step: impl FnOnce(MemberHandles) -> Step + Send + 'static,
 ) -> anyhow::Result<()> {
     at.ask(within, step)
         .await
@@ -175,7 +175,7 @@ async fn change(
 async fn admit(leader: &Machine, machine: &Machine, within: Duration) -> anyhow::Result<()> {
     let name = machine.name.clone();
     let admitted = leader
-        .ask(within, move |inside: Inside| {
+        .ask(within, move |inside: MemberHandles| {
             Box::pin(async move {
                 let (peer, admin) = (format!("{name}:7000"), format!("{name}:1"));
                 inside.node.add_learner(name, peer, admin).await

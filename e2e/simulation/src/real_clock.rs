@@ -14,20 +14,20 @@ const CLOCK_REALTIME: c_int = 0;
 
 /// What the clocks showed when they were stopped.
 #[derive(Clone, Copy)]
-struct Reading {
+struct ClockReading {
     wall: Timespec,
     monotonic: Timespec,
 }
 
-static STOPPED_AT: Mutex<Option<Reading>> = Mutex::new(None);
+static STOPPED_AT: Mutex<Option<ClockReading>> = Mutex::new(None);
 
-fn stopped_at() -> MutexGuard<'static, Option<Reading>> {
+fn stopped_at() -> MutexGuard<'static, Option<ClockReading>> {
     STOPPED_AT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Asks the kernel; rustix does not go through the C library.
-fn read() -> Reading {
-    Reading {
+fn read() -> ClockReading {
+    ClockReading {
         wall: rustix::time::clock_gettime(ClockId::Realtime),
         monotonic: rustix::time::clock_gettime(ClockId::Monotonic),
     }

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::clients::{session, text};
-use crate::member::{Inside, Machine, NoAnswer, Reply};
+use crate::member::{Machine, MemberHandles, NoAnswer, Reply};
 use crate::world::{World, lock};
 
 /// Callers that take records, and clients that append entries.
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(60);
 const TIMEOUT: Duration = Duration::from_millis(500);
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// How long a request at the end of the simulation may take.
-const PATIENCE: Duration = Duration::from_secs(40);
+const DEADLINE: Duration = Duration::from_secs(40);
 /// How many of the last lines a caller's copy of the log may lack.
 const OLDER_MAX: usize = 12;
 /// One in so many copies lacks its first lines.
@@ -70,7 +70,7 @@ pub(crate) fn start(world: &Arc<World>) -> Vec<tokio::task::JoinHandle<()>> {
 
 /// The definite outcome of a request.
 #[derive(Debug)]
-pub(crate) enum Certain {
+pub(crate) enum DefiniteOutcome {
     Answer(Box<Answer>),
     /// The request's object does not exist, for example its lease.
     NotThere,
@@ -83,7 +83,7 @@ pub(crate) async fn certain(
     rng: &mut StdRng,
     request: (u64, u64),
     ask: impl AsyncFn(&Machine, Terms) -> Reply,
-) -> Option<Certain> {
+) -> Option<DefiniteOutcome> {
     let mut first = true;
     loop {
         let machine: &Machine = &world.machines[rng.random_range(0..world.machines.len())];
@@ -97,8 +97,10 @@ pub(crate) async fn certain(
             ..Terms::default()
         };
         match ask(machine, terms).await {
-            Reply::Answer(answer) if !answer.unknown => return Some(Certain::Answer(Box::new(answer))),
-            Reply::Refused(404, _) => return Some(Certain::NotThere),
+            Reply::Answer(answer) if !answer.unknown => {
+                return Some(DefiniteOutcome::Answer(Box::new(answer)));
+            }
+            Reply::Refused(404, _) => return Some(DefiniteOutcome::NotThere),
             Reply::Refused(410, why) => {
                 world.broke(format!("session {} was refused: {why}", request.0));
                 return None;
@@ -111,7 +113,7 @@ pub(crate) async fn certain(
 }
 
 async fn extract(machine: &Machine, copy: String, terms: Terms, within: Duration) -> Reply {
-    let asked = machine.ask(within, move |inside: Inside| {
+    let asked = machine.ask(within, move |inside: MemberHandles| {
         let extract = Operation::Extract {
             server: SERVER.into(),
             log: Value::from(copy.as_str()),
@@ -137,7 +139,9 @@ async fn call(world: Arc<World>, number: u64) {
             extract(machine, copy.lines.concat(), terms, ANSWER_WITHIN).await
         };
         match certain(&world, &mut rng, (session, seq), ask).await {
-            Some(Certain::Answer(answer)) => take(&world, &copy, &answer, &format!("caller {number}")),
+            Some(DefiniteOutcome::Answer(answer)) => {
+                take(&world, &copy, &answer, &format!("caller {number}"))
+            }
             Some(refused) => world.broke(format!("caller {number} was answered {refused:?}")),
             None => return,
         }
@@ -146,14 +150,14 @@ async fn call(world: Arc<World>, number: u64) {
 }
 
 /// A caller's copy of the log.
-struct Copy {
+struct LogCopy {
     /// How many of the log's first lines it lacks.
     lacks: usize,
     lines: Vec<String>,
 }
 
 /// Lets the log grow, and copies it without some of its last lines, or of its first ones.
-fn copy(world: &World, rng: &mut StdRng) -> Copy {
+fn copy(world: &World, rng: &mut StdRng) -> LogCopy {
     let known = lock(&world.records.handed).last().map_or(0, |last| last + 1);
     let mut lines = lock(&world.records.lines);
     for _ in 0..rng.random_range(0..4) {
@@ -171,14 +175,14 @@ fn copy(world: &World, rng: &mut StdRng) -> Copy {
     } else {
         0
     };
-    Copy {
+    LogCopy {
         lacks,
         lines: lines[lacks..end].to_vec(),
     }
 }
 
 /// Records the lines that a response hands out. A timeout hands out none.
-fn take(world: &World, Copy { lacks, lines }: &Copy, answer: &Answer, who: &str) {
+fn take(world: &World, LogCopy { lacks, lines }: &LogCopy, answer: &Answer, who: &str) {
     if answer.timeout {
         return;
     }
@@ -222,14 +226,16 @@ async fn append(world: Arc<World>, number: u64) {
                 journal: JOURNAL.into(),
                 value: Value::from(entry.as_str()),
             };
-            let asked = machine.ask(ANSWER_WITHIN, move |inside: Inside| {
+            let asked = machine.ask(ANSWER_WITHIN, move |inside: MemberHandles| {
                 Box::pin(async move { inside.front.perform(append, &terms).await })
             });
             Reply::from(asked.await)
         };
         match certain(&world, &mut rng, (session, seq), ask).await {
-            Some(Certain::Answer(answer)) if answer.timeout => drop(lock(&world.records.never).insert(entry)),
-            Some(Certain::Answer(answer)) if answer.index.is_some() => {
+            Some(DefiniteOutcome::Answer(answer)) if answer.timeout => {
+                drop(lock(&world.records.never).insert(entry))
+            }
+            Some(DefiniteOutcome::Answer(answer)) if answer.index.is_some() => {
                 agree(&world, answer.index.unwrap_or_default(), &entry, "its client");
             }
             Some(other) => world.broke(format!("entry {entry} was answered {other:?}")),
@@ -255,7 +261,7 @@ async fn page(machine: &Machine, from: u64, terms: Terms, within: Duration) -> O
         from: Some(from),
         limit: PAGE,
     };
-    let asked = machine.ask(within, move |inside: Inside| {
+    let asked = machine.ask(within, move |inside: MemberHandles| {
         Box::pin(async move { inside.front.perform(entries, &terms).await })
     });
     match Reply::from(asked.await) {
@@ -301,7 +307,7 @@ async fn read_along(world: Arc<World>) {
 
 /// Checks at the end that every record was handed out, and that all members have every entry once.
 pub(crate) async fn end(world: &World) {
-    let copy = Copy {
+    let copy = LogCopy {
         lacks: 0,
         lines: lock(&world.records.lines).clone(),
     };
@@ -309,7 +315,7 @@ pub(crate) async fn end(world: &World) {
         blocking: true,
         ..Terms::default()
     };
-    match extract(&world.machines[0], copy.lines.concat(), blocking, PATIENCE).await {
+    match extract(&world.machines[0], copy.lines.concat(), blocking, DEADLINE).await {
         Reply::Answer(answer) => take(world, &copy, &answer, "the last caller"),
         other => world.broke(format!("the last caller was answered {other:?}")),
     }
@@ -319,14 +325,14 @@ pub(crate) async fn end(world: &World) {
     };
     if let Some(place) = missing {
         world.broke(format!(
-            "record {place} of {} was handed to nobody",
+            "record {place} of {} was handed to no caller",
             copy.lines.len()
         ));
     }
     for machine in &world.machines {
         let mut next = 1;
         loop {
-            let Some(answer) = page(machine, next, blocking, PATIENCE).await else {
+            let Some(answer) = page(machine, next, blocking, DEADLINE).await else {
                 break world.broke(format!("{} does not show the journal", machine.name));
             };
             let from = next;

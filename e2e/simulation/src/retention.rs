@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::checks::digest;
 use crate::etcd::load;
-use crate::member::Inside;
+use crate::member::MemberHandles;
 use crate::world::{World, lock};
 
 /// Each revision writes both keys.
@@ -149,7 +149,7 @@ async fn end(world: &World, load: &Load, retention: Retention, last: u64) -> any
     if is_by_age {
         for _ in 0..2 * LEADERS {
             if let Some(leader) = world.machines.iter().find(|machine| machine.serves()) {
-                let handing = |inside: Inside| -> futures::future::LocalBoxFuture<'static, _> {
+                let handing = |inside: MemberHandles| -> futures::future::LocalBoxFuture<'static, _> {
                     Box::pin(async move { transfer(&inside.node).await })
                 };
                 // If this transfer fails, the next one comes soon enough.

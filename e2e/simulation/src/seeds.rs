@@ -82,7 +82,7 @@ pub fn main() -> ExitCode {
     } else if let Some(hours) = arguments.suspicion {
         with_seed(seed, || suspicion::compare(hours, seed))
     } else if arguments.standstills {
-        with_seed(seed, || elections::stand_still(seed))
+        with_seed(seed, || elections::stall_members(seed))
     } else if let Some(seed) = arguments.one {
         one(&arguments, seed)
     } else {
@@ -179,7 +179,7 @@ fn all(arguments: &Arguments) -> anyhow::Result<()> {
     let first = arguments.seed.unwrap_or_else(|| rand::random::<u64>() >> 16);
     if arguments.plant.is_none() {
         let (passed, said) = output(Command::new(std::env::current_exe()?).arg("--standstills"))?;
-        ensure!(passed, "members that stand still: {said}");
+        ensure!(passed, "stalled members: {said}");
         print!("{said}");
     }
     println!("seeds {first} to {}", first + arguments.seeds - 1);

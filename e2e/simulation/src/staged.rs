@@ -11,7 +11,7 @@ use crate::world::World;
 
 /// Kinds of staged faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scene {
+pub(crate) enum StagedKind {
     LostVote,
     RestartedVoter,
 }
@@ -25,15 +25,17 @@ pub(crate) enum Staged {
 impl Staged {
     /// Starts a staged fault. Returns `None` while the group is not healthy.
     pub(crate) fn begin(
-        scene: Scene,
+        scene: StagedKind,
         sim: &mut Sim<'_>,
         world: &World,
         rng: &mut StdRng,
         now: Duration,
     ) -> Option<Self> {
         match scene {
-            Scene::LostVote => LostVote::begin(sim, world, rng, now).map(Self::LostVote),
-            Scene::RestartedVoter => RestartedVoter::begin(sim, world, rng, now).map(Self::RestartedVoter),
+            StagedKind::LostVote => LostVote::begin(sim, world, rng, now).map(Self::LostVote),
+            StagedKind::RestartedVoter => {
+                RestartedVoter::begin(sim, world, rng, now).map(Self::RestartedVoter)
+            }
         }
     }
 

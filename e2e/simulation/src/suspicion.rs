@@ -80,7 +80,7 @@ fn exponential(rng: &mut StdRng, mean: f64) -> u64 {
 struct Member {
     patience: Patience,
     runs_until: u64,
-    goes_on: u64,
+    resumes_at: u64,
     /// The arrival times of the heartbeats in flight, in order.
     coming: VecDeque<u64>,
     heard: u64,
@@ -108,7 +108,7 @@ impl Model {
         let member = |_| Member {
             patience: Patience::new(Timing::Lan),
             runs_until: 0,
-            goes_on: 0,
+            resumes_at: 0,
             coming: VecDeque::new(),
             heard: 0,
             bears: PROMISE * 2,
@@ -128,10 +128,10 @@ impl Model {
 
     fn runs(&mut self, member: usize, now: u64) -> bool {
         let turns = &mut self.members[member];
-        if now >= turns.goes_on && now >= turns.runs_until {
-            let (runs, stands_still) = self.network.turn(&mut self.rng);
+        if now >= turns.resumes_at && now >= turns.runs_until {
+            let (runs, stalls) = self.network.turn(&mut self.rng);
             turns.runs_until = now + runs;
-            turns.goes_on = turns.runs_until + stands_still;
+            turns.resumes_at = turns.runs_until + stalls;
         }
         now < turns.runs_until
     }
@@ -197,7 +197,7 @@ impl Model {
                 let read = if asked < turns.runs_until {
                     asked
                 } else {
-                    asked.max(turns.goes_on)
+                    asked.max(turns.resumes_at)
                 };
                 answers.push(read + SYNC + back - now);
             }

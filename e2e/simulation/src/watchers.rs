@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::member::{Inside, Machine, NoAnswer};
+use crate::member::{Machine, MemberHandles, NoAnswer};
 use crate::world::{World, lock};
 
 /// Number of watchers. Each goes from member to member.
@@ -22,7 +22,7 @@ const WATCHERS: usize = 2;
 const PAUSE: Duration = Duration::from_millis(20);
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// How long a member may take to name the last revision at the end.
-const PATIENCE: Duration = Duration::from_secs(40);
+const DEADLINE: Duration = Duration::from_secs(40);
 
 /// The events that all watchers received.
 #[derive(Default)]
@@ -95,12 +95,12 @@ async fn watch(world: Arc<World>, number: usize) {
     }
 }
 
-type Told = mpsc::UnboundedReceiver<Result<Vec<Event>, Compacted>>;
+type EventReceiver = mpsc::UnboundedReceiver<Result<Vec<Event>, Compacted>>;
 
 /// Starts a watch at a member from revision `from`. Returns `None` if some of those changes are compacted.
-async fn begin(machine: &Machine, from: u64) -> Result<Option<Told>, NoAnswer> {
+async fn begin(machine: &Machine, from: u64) -> Result<Option<EventReceiver>, NoAnswer> {
     let (sender, told) = mpsc::unbounded_channel();
-    let asked = machine.ask(ANSWER_WITHIN, move |inside: Inside| {
+    let asked = machine.ask(ANSWER_WITHIN, move |inside: MemberHandles| {
         Box::pin(async move {
             let mut changes = match inside.front.watch(from).await {
                 Ok(changes) => changes,
@@ -136,7 +136,7 @@ fn take(world: &World, together: &[Event], next: u64, who: &str) {
 /// Gives the watchers the last revision, once all writers have stopped.
 pub(crate) async fn end(world: &World) {
     for machine in &world.machines {
-        let asked = machine.ask(PATIENCE, |inside: Inside| {
+        let asked = machine.ask(DEADLINE, |inside: MemberHandles| {
             Box::pin(async move {
                 let terms = Terms {
                     blocking: true,

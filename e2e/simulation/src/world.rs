@@ -13,7 +13,7 @@ use linearizability::revisions::{Call, Checked};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::faults::{Count, Faults};
+use crate::faults::{FaultCounts, Faults};
 use crate::leases::Leases;
 use crate::local::Local;
 use crate::member::Machine;
@@ -126,7 +126,7 @@ pub(crate) struct Summary {
     /// What clients of etcd's API did.
     pub(crate) etcd: Checked,
     pub(crate) lives: i64,
-    pub(crate) faults: Count,
+    pub(crate) faults: FaultCounts,
     pub(crate) snapshots: u64,
     /// Hash of everything that the clients saw. The same seed must give the same one.
     pub(crate) digest: u32,
@@ -230,7 +230,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(60);
 /// Runs one simulation, and then `check`. The error says what went wrong, and lists all events.
 pub(crate) fn run<T>(
     plan: Plan,
-    check: impl FnOnce(&World, Count) -> anyhow::Result<T>,
+    check: impl FnOnce(&World, FaultCounts) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let root = tempfile::tempdir()?;
     let mut rng = StdRng::seed_from_u64(plan.seed);
@@ -243,7 +243,7 @@ pub(crate) fn run<T>(
         .map_err(failed)
 }
 
-fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<Count> {
+fn simulate(world: &Arc<World>, rng: &mut StdRng) -> anyhow::Result<FaultCounts> {
     let plan = world.plan;
     let mut sim = turmoil::Builder::new()
         .rng_seed(rng.random())

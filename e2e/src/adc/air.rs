@@ -13,9 +13,9 @@ use anyhow::{Context, ensure};
 
 use super::Identity;
 use super::line::escape;
-use crate::clock::{PATIENCE, eventually};
-pub use view::{Shared, User, View};
-use worker::{Order, Worker};
+use crate::clock::{DEADLINE, eventually};
+pub use view::{SharedFile, User, View};
+use worker::{AirCommand, Worker};
 
 /// How the client is set up.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub struct AirOptions {
     /// The password of a registered nick.
     pub password: Option<String>,
     /// The files that the client shares.
-    pub shares: Vec<Shared>,
+    pub shares: Vec<SharedFile>,
     /// Factor for AirDC++'s own delays, so that a test need not wait
     /// minutes. Delays that a hub demands stay as they are.
     pub delays: f64,
@@ -56,7 +56,7 @@ impl AirOptions {
 pub struct Air {
     options: AirOptions,
     view: Arc<Mutex<View>>,
-    orders: Sender<Order>,
+    orders: Sender<AirCommand>,
     worker: Option<JoinHandle<()>>,
 }
 
@@ -100,7 +100,7 @@ impl Air {
     /// Waits until `probe` returns a value for the client's view of the hub.
     pub fn until<T>(&self, what: &str, mut probe: impl FnMut(&View) -> Option<T>) -> anyhow::Result<T> {
         let nick = &self.options.nick;
-        eventually(&format!("{nick}: {what}"), PATIENCE, || {
+        eventually(&format!("{nick}: {what}"), DEADLINE, || {
             let view = self.view();
             probe(&view).with_context(|| format!("the last lines were {:#?}", view.last_lines()))
         })
@@ -126,12 +126,12 @@ impl Air {
 
     /// Sends a chat message to all users.
     pub fn say(&self, text: &str) -> anyhow::Result<()> {
-        self.order(Order::Say(text.to_owned()))
+        self.order(AirCommand::Say(text.to_owned()))
     }
 
     /// Sends a private message.
     pub fn tell(&self, nick: &str, text: &str) -> anyhow::Result<()> {
-        self.order(Order::Tell {
+        self.order(AirCommand::Tell {
             nick: nick.to_owned(),
             text: text.to_owned(),
         })
@@ -140,12 +140,12 @@ impl Air {
     /// Searches for a word. Like AirDC++, a passive client sends two searches: one for reachable users without NAT
     /// traversal, and one for users with it.
     pub fn search(&self, word: &str) -> anyhow::Result<()> {
-        self.order(Order::Search(word.to_owned()))
+        self.order(AirCommand::Search(word.to_owned()))
     }
 
     /// Sends a line as it is; `{sid}` in it is its own SID.
     pub fn send(&self, line: &str) -> anyhow::Result<()> {
-        self.order(Order::Raw(line.to_owned()))
+        self.order(AirCommand::Raw(line.to_owned()))
     }
 
     /// Fails when the hub broke a rule that AirDC++ relies on.
@@ -161,16 +161,19 @@ impl Air {
         Ok(())
     }
 
-    fn order(&self, order: Order) -> anyhow::Result<()> {
+    fn order(&self, order: AirCommand) -> anyhow::Result<()> {
         self.orders.send(order).context("the client has ended")
     }
 }
 
 impl Drop for Air {
     fn drop(&mut self) {
-        self.orders.send(Order::Stop).ok();
+        self.orders.send(AirCommand::Stop).ok();
         if let Some(worker) = self.worker.take() {
             worker.join().ok();
         }
     }
 }
+
+#[doc(hidden)]
+pub use SharedFile as Shared;

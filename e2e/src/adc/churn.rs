@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use super::swarm::Phase;
 use super::{Air, Swarm};
 use crate::Group;
-use crate::clock::{PATIENCE, eventually, now};
+use crate::clock::{DEADLINE, eventually, now};
 use crate::group::pid;
 
 /// The pause between two user actions.
@@ -41,7 +41,7 @@ pub struct Churn {
 
 /// Counters of a churn run.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Done {
+pub struct ChurnCounts {
     /// Number of logins.
     pub joins: u64,
     /// Number of logouts.
@@ -59,7 +59,7 @@ pub struct Done {
 }
 
 /// Runs the churn on a group. Fails if the members disagree, leak state, or violate the protocol towards the watchers.
-pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<Done> {
+pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<ChurnCounts> {
     let ports = group.adc_member_ports();
     // One watcher on each member.
     let watchers = ports
@@ -72,9 +72,9 @@ pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<Done> {
     let before = sockets(group)?;
     let mut swarm = Swarm::new(ports, churn.users)?;
     swarm.returning = true;
-    let mut done = Crowd {
+    let mut done = ChurnDriver {
         random: StdRng::seed_from_u64(churn.seed),
-        done: Done::default(),
+        done: ChurnCounts::default(),
     }
     .churn(group, &mut swarm, churn)?;
     arrive(&mut swarm)?;
@@ -94,7 +94,7 @@ pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<Done> {
     }
     // A restarted member is a new process, so its descriptor count is not comparable.
     if churn.kills == 0 {
-        eventually("the members close their sockets", PATIENCE, || {
+        eventually("the members close their sockets", DEADLINE, || {
             let after = sockets(group)?;
             ensure!(
                 after <= before + SPARE_SOCKETS,
@@ -106,13 +106,13 @@ pub fn run(group: &Group, churn: &Churn) -> anyhow::Result<Done> {
     Ok(done)
 }
 
-struct Crowd {
+struct ChurnDriver {
     random: StdRng,
-    done: Done,
+    done: ChurnCounts,
 }
 
-impl Crowd {
-    fn churn(mut self, group: &Group, swarm: &mut Swarm, churn: &Churn) -> anyhow::Result<Done> {
+impl ChurnDriver {
+    fn churn(mut self, group: &Group, swarm: &mut Swarm, churn: &Churn) -> anyhow::Result<ChurnCounts> {
         let started = now();
         let mut acted = started;
         let (mut kills, mut acts) = (0, 0);
@@ -182,7 +182,7 @@ fn arrive(swarm: &mut Swarm) -> anyhow::Result<()> {
             return Ok(());
         }
         ensure!(
-            started.elapsed() < PATIENCE,
+            started.elapsed() < DEADLINE,
             "{} users are still on their way, {waiting} wait to come back",
             swarm.in_flight
         );
@@ -201,7 +201,7 @@ fn while_turning<T>(swarm: &mut Swarm, mut probe: impl FnMut() -> anyhow::Result
 /// Waits until each watcher sees exactly these users, and none of them twice.
 fn all_see(watchers: &[Air], expected: &BTreeSet<String>) -> anyhow::Result<()> {
     for watcher in watchers {
-        eventually(&format!("{} sees who is there", watcher.nick()), PATIENCE, || {
+        eventually(&format!("{} sees who is there", watcher.nick()), DEADLINE, || {
             let view = watcher.view();
             ensure!(view.is_normal(), "it is not logged in");
             let seen = view.nicks();
@@ -230,7 +230,7 @@ fn only_watchers_are_counted(group: &Group, watchers: usize) -> anyhow::Result<(
     ];
     for index in 0..watchers {
         let port = group.admin_port(u16::try_from(index).context("a member's number")?);
-        eventually(&format!("member {index} keeps nobody else"), PATIENCE, || {
+        eventually(&format!("member {index} keeps no other users"), DEADLINE, || {
             let metrics = group.admin().get(port, "/metrics", "text/plain")?.body;
             for (name, wanted) in wanted {
                 let is_it = |line: &&str| line.split(['{', ' ']).next() == Some(name);
@@ -266,3 +266,6 @@ fn sockets(group: &Group) -> anyhow::Result<usize> {
     };
     pids.iter().map(open).sum()
 }
+
+#[doc(hidden)]
+pub use ChurnCounts as Done;

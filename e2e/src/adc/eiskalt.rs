@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::Identity;
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::ports::free_run;
 use crate::process::Process;
 use crate::program::stock;
@@ -45,9 +45,9 @@ impl Eiskalt {
         let home = tempfile::Builder::new()
             .prefix("quorate-eiskalt-")
             .tempdir()
-            .context("making a directory")?;
+            .context("creating a directory")?;
         for dir in ["conf", "local", "share", "got", "got/tmp"] {
-            fs::create_dir(home.path().join(dir)).context("making a directory")?;
+            fs::create_dir(home.path().join(dir)).context("creating a directory")?;
         }
         let identity = Identity::of(nick, 1);
         // Three ports in a row: for JSON-RPC, for clients, and for clients over TLS.
@@ -72,7 +72,7 @@ impl Eiskalt {
             rpc: Rpc::new()?,
             process,
         };
-        eventually("eiskaltdcpp-daemon answers", PATIENCE, || {
+        eventually("eiskaltdcpp-daemon answers", DEADLINE, || {
             eiskalt.call("show.version", json!({}))
         })?;
         Ok(eiskalt)
@@ -113,7 +113,7 @@ impl Eiskalt {
         let directory = format!("{}/", self.shared("").display().to_string().trim_end_matches('/'));
         self.call("share.add", json!({"directory": directory, "virtname": "pubeis"}))?;
         self.call("share.refresh", json!({}))?;
-        eventually("eiskaltdcpp-daemon has read its files", PATIENCE, || {
+        eventually("eiskaltdcpp-daemon has read its files", DEADLINE, || {
             let status = self.call("hash.status", json!({}))?;
             ensure!(status["filesleft"] == 0 && status["status"] == "idle", "{status}");
             Ok(())
@@ -152,9 +152,9 @@ impl Eiskalt {
 
     /// Searches for a word, retrying until a result has the name `hit`.
     pub fn search(&self, url: &str, word: &str, hit: &str) -> anyhow::Result<()> {
-        eventually("eiskaltdcpp-daemon finds", PATIENCE, || {
+        eventually("eiskaltdcpp-daemon finds", DEADLINE, || {
             self.call("search.send", json!({"searchstring": word}))?;
-            eventually("an answer comes", PATIENCE / 6, || {
+            eventually("a response arrives", DEADLINE / 6, || {
                 let answer = self.call("search.getresults", json!({"huburl": url}))?;
                 ensure!(answer.to_string().contains(hit), "the hits are {answer}");
                 Ok(())
@@ -166,9 +166,9 @@ impl Eiskalt {
     /// ame`), and downloads that file into [`Self::got`].
     pub fn download(&self, url: &str, nick: &str, target: &str) -> anyhow::Result<()> {
         let to = format!("{}/", self.got("").display().to_string().trim_end_matches('/'));
-        eventually("eiskaltdcpp-daemon gets a file list", PATIENCE, || {
+        eventually("eiskaltdcpp-daemon gets a file list", DEADLINE, || {
             self.call("list.download", json!({"huburl": url, "nick": nick}))?;
-            eventually("the list names the file", PATIENCE / 12, || {
+            eventually("the list names the file", DEADLINE / 12, || {
                 let lists = self.call("list.local", json!({"separator": SEPARATOR}))?;
                 let names = split(&lists);
                 let list = names.iter().find(|list| list.starts_with(&format!("{nick}.")));
@@ -301,7 +301,7 @@ impl Rpc {
             // The daemon serves one connection after the other, so none is kept open.
             .pool_max_idle_per_host(0)
             .build()
-            .context("making an HTTP client")?;
+            .context("creating an HTTP client")?;
         Ok(Self { runtime, client })
     }
 
@@ -313,7 +313,7 @@ impl Rpc {
             let text = answer
                 .text()
                 .await
-                .with_context(|| format!("reading the answer to {request}"))?;
+                .with_context(|| format!("reading the response to {request}"))?;
             serde_json::from_str(&text).with_context(|| format!("{request} is answered with {text:?}"))
         })
     }

@@ -2,14 +2,14 @@
 
 /// A line split at its spaces.
 #[derive(Debug, Clone, Copy)]
-pub struct Line<'a> {
+pub struct AdcLine<'a> {
     /// Type and command: `BMSG`.
     pub fourcc: &'a str,
     /// Everything after the first space: the SIDs of the header, then the parameters.
     pub rest: &'a str,
 }
 
-impl<'a> Line<'a> {
+impl<'a> AdcLine<'a> {
     /// Splits a line without its `\n`.
     #[must_use]
     pub fn new(line: &'a str) -> Self {
@@ -58,6 +58,9 @@ pub fn escape(value: &str) -> String {
         .replace('\n', "\\n")
 }
 
+#[doc(hidden)]
+pub use AdcLine as Line;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,7 +69,7 @@ mod tests {
     fn values_come_back() {
         let value = "two words\nand a \\s";
         assert_eq!(unescape(&escape(value)), value);
-        let line = Line::new("DMSG AAAB AAAC two\\swords PMAAAB");
+        let line = AdcLine::new("DMSG AAAB AAAC two\\swords PMAAAB");
         assert_eq!(
             (line.fourcc, line.param(2), line.named(3, "PM")),
             ("DMSG", "two\\swords", Some("AAAB"))

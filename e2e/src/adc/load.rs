@@ -73,8 +73,8 @@ pub fn broadcast_beside(
     let started = now();
     loop {
         probes.turn()?;
-        let goes_on = started.elapsed() < lasts || !probes.is_over();
-        while goes_on && left.len() - finished < window {
+        let continues = started.elapsed() < lasts || !probes.is_over();
+        while continues && left.len() - finished < window {
             let from = readers[left.len() * 7919 % readers.len()];
             let line = format!("BMSG {} {}\n", swarm.sid(from), stamp(left.len(), swarm.clock()));
             left.push(readers.len());
@@ -98,7 +98,7 @@ pub fn broadcast_beside(
         })?;
         ensure!(
             started.elapsed() < lasts + DRAIN_WITHIN,
-            "{} messages never reached everybody",
+            "{} messages never reached all users",
             left.len() - finished
         );
     }
@@ -143,7 +143,7 @@ impl Probes {
             if self.left > 0 {
                 self.left -= 1;
                 let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))
-                    .context("making a socket")?;
+                    .context("creating a socket")?;
                 socket.set_nonblocking(true).context("preparing a socket")?;
                 match socket.connect(&self.to.into()) {
                     Err(error)
@@ -165,8 +165,8 @@ pub fn relay(swarm: &mut Swarm, window: usize, lasts: Duration) -> anyhow::Resul
     let (mut delays, mut delivered, mut sent) = (Latencies::default(), 0_u64, 0_usize);
     let started = now();
     loop {
-        let goes_on = started.elapsed() < lasts;
-        while goes_on && sent as u64 - delivered < window as u64 {
+        let continues = started.elapsed() < lasts;
+        while continues && sent as u64 - delivered < window as u64 {
             let from = sent * 7919 % count;
             let to = (from + 1 + sent % (count - 1)) % count;
             let line = format!(
@@ -199,7 +199,7 @@ pub fn relay(swarm: &mut Swarm, window: usize, lasts: Duration) -> anyhow::Resul
 /// How users were affected when the hub or one of its members was killed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Loss {
+pub struct FailoverImpact {
     /// Number of users that were disconnected.
     pub cut: usize,
     /// The longest gap in a continuous chat, as seen by users that stayed connected.
@@ -218,7 +218,7 @@ pub fn survive(
     swarm: &mut Swarm,
     within: Duration,
     strike: impl FnOnce() -> anyhow::Result<()>,
-) -> anyhow::Result<Loss> {
+) -> anyhow::Result<FailoverImpact> {
     let count = swarm.len();
     let mut chat = Chat::new(count);
     swarm.returning = true;
@@ -242,7 +242,7 @@ pub fn survive(
             && chat.reached_all(count)
         {
             swarm.returning = false;
-            return Ok(Loss {
+            return Ok(FailoverImpact {
                 cut: chat.cut.iter().filter(|cut| **cut).count(),
                 silence_of_others_ms: chat.silence_ms(),
                 all_back_ms: back.as_secs_f64() * 1e3,
@@ -387,6 +387,9 @@ pub fn resident(pids: &[u32]) -> anyhow::Result<u64> {
         .map(|pid| crate::process::resident_bytes(*pid).context("reading a hub's memory"))
         .sum()
 }
+
+#[doc(hidden)]
+pub use FailoverImpact as Loss;
 
 #[cfg(test)]
 mod tests {

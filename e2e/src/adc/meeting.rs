@@ -8,9 +8,9 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-use super::air::{Air, AirOptions, Shared};
+use super::air::{Air, AirOptions, SharedFile};
 use super::{Eiskalt, Ncdc};
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::data::{MIB, random_bytes};
 
 /// How often the download step can run. Each run uses new files, since a client does not download a file that it
@@ -22,7 +22,7 @@ const NO_ROOT: &str = "LWPNACQDBZRYXW3VHJVCJ64QBZNGHOHHHZWCLNQ";
 
 /// Where each client finds the hub, and how it is set up.
 #[derive(Debug, Clone)]
-pub struct Places {
+pub struct HubAddresses {
     /// The address for ncdc.
     pub ncdc: String,
     /// The address for eiskaltdcpp-daemon.
@@ -33,7 +33,7 @@ pub struct Places {
     pub ncdc_is_active: bool,
 }
 
-impl Places {
+impl HubAddresses {
     /// All clients use the same hub address.
     #[must_use]
     pub fn all_at(url: &str) -> Self {
@@ -49,7 +49,7 @@ impl Places {
 /// Three clients on one hub.
 #[derive(Debug)]
 pub struct Meeting {
-    places: Places,
+    places: HubAddresses,
     /// ncdc, called `ncdcuser`.
     pub ncdc: Ncdc,
     /// eiskaltdcpp-daemon, called `eisuser`.
@@ -64,12 +64,12 @@ pub struct Meeting {
 
 impl Meeting {
     /// Starts the clients and waits until each sees the others.
-    pub fn start(places: Places) -> anyhow::Result<Self> {
+    pub fn start(places: HubAddresses) -> anyhow::Result<Self> {
         Self::start_from(places, Ipv4Addr::LOCALHOST, Ipv4Addr::LOCALHOST)
     }
 
     /// Starts the clients with ncdc and eiskaltdcpp-daemon at these addresses of this machine.
-    pub fn start_from(places: Places, ncdc: Ipv4Addr, eiskalt: Ipv4Addr) -> anyhow::Result<Self> {
+    pub fn start_from(places: HubAddresses, ncdc: Ipv4Addr, eiskalt: Ipv4Addr) -> anyhow::Result<Self> {
         let mut ncdc = Ncdc::start_at("ncdcuser", places.ncdc_is_active, ncdc)?;
         let eiskalt = Eiskalt::start_at("eisuser", eiskalt)?;
         for round in 0..ROUNDS_MAX {
@@ -81,7 +81,7 @@ impl Meeting {
         ncdc.open(&places.ncdc)?;
         eiskalt.open(&places.eiskalt)?;
         let air = Air::start(AirOptions {
-            shares: vec![Shared {
+            shares: vec![SharedFile {
                 name: "okapi.bin".to_owned(),
                 size: 4_096,
                 root: NO_ROOT.to_owned(),
@@ -112,7 +112,7 @@ impl Meeting {
         self.air.logged_in(1)?;
         self.air.sees("ncdcuser")?;
         self.air.sees("eisuser")?;
-        eventually("eiskaltdcpp-daemon sees the others", PATIENCE, || {
+        eventually("eiskaltdcpp-daemon sees the others", DEADLINE, || {
             let users = self.eiskalt.users(&self.places.eiskalt)?;
             ensure!(
                 ["ncdcuser", "airuser"]
@@ -274,9 +274,9 @@ impl Meeting {
 
     fn air_finds(&self, word: &str, hit: &str) -> anyhow::Result<()> {
         let before = self.air.view().count(hit);
-        eventually("our own client finds", PATIENCE, || {
+        eventually("our own client finds", DEADLINE, || {
             self.air.search(word)?;
-            eventually("an answer comes", PATIENCE / 6, || {
+            eventually("a response arrives", DEADLINE / 6, || {
                 let view = self.air.view();
                 ensure!(
                     view.count(hit) > before,
@@ -290,7 +290,7 @@ impl Meeting {
 
     fn eiskalt_hears(&self, text: &str) -> anyhow::Result<()> {
         let mut heard = Vec::new();
-        eventually(&format!("eiskaltdcpp-daemon hears {text:?}"), PATIENCE, || {
+        eventually(&format!("eiskaltdcpp-daemon hears {text:?}"), DEADLINE, || {
             heard.extend(self.eiskalt.chat(&self.places.eiskalt)?);
             ensure!(
                 heard.iter().any(|line| line.contains(text)),
@@ -302,7 +302,7 @@ impl Meeting {
 
     fn eiskalt_was_told(&self, text: &str) -> anyhow::Result<()> {
         // eiskaltdcpp-daemon shows private messages only in its output.
-        eventually(&format!("eiskaltdcpp-daemon is told {text:?}"), PATIENCE, || {
+        eventually(&format!("eiskaltdcpp-daemon is told {text:?}"), DEADLINE, || {
             let log = self.eiskalt.log();
             ensure!(log.contains(text), "it printed {log}");
             Ok(())
@@ -339,7 +339,7 @@ fn write(path: &Path, seed: usize, size: usize) -> anyhow::Result<()> {
 fn arrives(original: &Path, copy: &Path) -> anyhow::Result<()> {
     let wanted = fs::read(original).with_context(|| format!("reading {}", original.display()))?;
     // A client retries an unresponsive source after a minute.
-    eventually(&format!("{} arrives", copy.display()), PATIENCE * 2, || {
+    eventually(&format!("{} arrives", copy.display()), DEADLINE * 2, || {
         let got = fs::read(copy).with_context(|| format!("reading {}", copy.display()))?;
         ensure!(
             got.len() == wanted.len(),
@@ -351,3 +351,6 @@ fn arrives(original: &Path, copy: &Path) -> anyhow::Result<()> {
         Ok(())
     })
 }
+
+#[doc(hidden)]
+pub use HubAddresses as Places;

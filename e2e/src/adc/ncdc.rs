@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::ports::free_run;
 use crate::process::{runs_on, signal};
 use crate::program::stock;
@@ -36,9 +36,9 @@ impl Ncdc {
         let home = tempfile::Builder::new()
             .prefix("quorate-ncdc-")
             .tempdir()
-            .context("making a directory")?;
+            .context("creating a directory")?;
         for dir in ["share", "got"] {
-            fs::create_dir(home.path().join(dir)).context("making a directory")?;
+            fs::create_dir(home.path().join(dir)).context("creating a directory")?;
         }
         let mut ncdc = Self {
             nick: nick.to_owned(),
@@ -84,14 +84,14 @@ impl Ncdc {
     pub fn share(&mut self, files: usize) -> anyhow::Result<()> {
         let dir = self.shared("");
         self.enter(&format!("/share pub {}", dir.display()))?;
-        eventually("ncdc has read its files", PATIENCE, || {
+        eventually("ncdc has read its files", DEADLINE, || {
             let read = self.count("Completed hashing");
             ensure!(read >= files, "it has read {read} files");
             Ok(())
         })?;
         self.enter("/quit")?;
         let (processes, home) = (self.processes.clone(), self.home.path().to_owned());
-        eventually("ncdc ends", PATIENCE, || {
+        eventually("ncdc ends", DEADLINE, || {
             let left: Vec<_> = processes.iter().filter(|pid| runs_on(**pid, &home)).collect();
             ensure!(left.is_empty(), "{left:?} still run");
             Ok(())
@@ -118,9 +118,9 @@ impl Ncdc {
     /// Searches for a word and waits until the screen shows a hit of that name.
     pub fn search(&self, word: &str, hit: &str) -> anyhow::Result<()> {
         // A search can get lost during a failover. Users would search again, and so does the test.
-        eventually("a search finds", PATIENCE, || {
+        eventually("a search finds", DEADLINE, || {
             self.in_hub(&format!("/search {word}"))?;
-            eventually("the hit is shown", PATIENCE / 6, || self.screen_has(hit))
+            eventually("the hit is shown", DEADLINE / 6, || self.screen_has(hit))
         })
     }
 
@@ -133,7 +133,7 @@ impl Ncdc {
     pub fn browse(&self, nick: &str, directory: &str) -> anyhow::Result<()> {
         self.in_hub(&format!("/browse -f {nick}"))?;
         // The list gets a tab of its own, behind the one that is shown: `6!/nick`.
-        let tab = eventually("ncdc opens the list", PATIENCE, || {
+        let tab = eventually("ncdc opens the list", DEADLINE, || {
             let screen = self.tmux(&["capture-pane", "-p", "-t", "ncdc"])?;
             let tab = screen
                 .split_whitespace()
@@ -155,7 +155,7 @@ impl Ncdc {
 
     /// Waits until it has seen this text in an ADC line.
     pub fn hears(&self, text: &str) -> anyhow::Result<()> {
-        eventually(&format!("ncdc hears {text:?}"), PATIENCE, || {
+        eventually(&format!("ncdc hears {text:?}"), DEADLINE, || {
             ensure!(self.log().contains(text), "{}", self.state());
             Ok(())
         })
@@ -189,7 +189,7 @@ impl Ncdc {
     }
 
     fn see(&self, text: &str) -> anyhow::Result<()> {
-        eventually(&format!("ncdc shows {text:?}"), PATIENCE, || {
+        eventually(&format!("ncdc shows {text:?}"), DEADLINE, || {
             self.screen_has(text)
         })
     }
@@ -217,7 +217,7 @@ impl Ncdc {
         let home = self.home.path().to_owned();
         let line = format!("exec {} -n -c {}", ncdc.display(), home.display());
         // A tmux server that is shutting down still accepts connections and then drops them.
-        eventually("tmux starts", PATIENCE, || {
+        eventually("tmux starts", DEADLINE, || {
             self.tmux(&["new-session", "-d", "-s", "ncdc", "-x", "180", "-y", "50", &line])
         })?;
         let pids = self.tmux(&["list-panes", "-t", "ncdc", "-F", "#{pane_pid} #{pid}"])?;

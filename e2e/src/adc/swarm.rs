@@ -16,7 +16,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::Identity;
 use crate::clock::now;
 pub use user::Phase;
-use user::{Heard, User};
+use user::{Received, User};
 
 /// Maximum number of bytes read for one user before the next one's turn.
 const CHUNK: usize = 256 << 10;
@@ -57,7 +57,7 @@ impl Swarm {
         ensure!(!ports.is_empty(), "users need a port");
         raise_limit_of_files(count)?;
         Ok(Self {
-            epoll: epoll::create(epoll::CreateFlags::CLOEXEC).context("making an epoll")?,
+            epoll: epoll::create(epoll::CreateFlags::CLOEXEC).context("creating an epoll")?,
             users: (0..count)
                 .map(|number| User::new(Identity::of("swarm", number), number))
                 .collect(),
@@ -235,7 +235,7 @@ impl Swarm {
         if !answers.is_empty() {
             self.send(user, &answers);
         }
-        if let Heard::Quit(seconds) = heard {
+        if let Received::Quit(seconds) = heard {
             self.lose(user);
             self.users[user].retry_at = Some(now() + Duration::from_secs(seconds));
         }

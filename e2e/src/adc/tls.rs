@@ -21,9 +21,9 @@ pub fn key_print(certificate: &[u8]) -> String {
 pub fn client_config(key_print: Option<&str>) -> anyhow::Result<Arc<ClientConfig>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     if let Some(print) = key_print {
-        ensure!(print.starts_with("SHA256/"), "{print} is no key print");
+        ensure!(print.starts_with("SHA256/"), "{print} is not a key print");
     }
-    let verifier = Pinned {
+    let verifier = KeyPrintVerifier {
         key_print: key_print.map(str::to_owned),
         provider: Arc::clone(&provider),
     };
@@ -38,12 +38,12 @@ pub fn client_config(key_print: Option<&str>) -> anyhow::Result<Arc<ClientConfig
 }
 
 #[derive(Debug)]
-struct Pinned {
+struct KeyPrintVerifier {
     key_print: Option<String>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for KeyPrintVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

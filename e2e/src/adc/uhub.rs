@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use tempfile::TempDir;
 
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::ports::free_run;
 use crate::process::Process;
 use crate::program::stock;
@@ -39,7 +39,7 @@ impl Uhub {
         let temp = tempfile::Builder::new()
             .prefix("quorate-uhub-")
             .tempdir()
-            .context("making a directory")?;
+            .context("creating a directory")?;
         let mut hub = Self {
             port: free_run(1)?,
             cores: cores.map(str::to_owned),
@@ -76,7 +76,7 @@ impl Uhub {
         command.arg("-c").arg(self.file("uhub.conf"));
         let process = Process::start("uhub", command, self.file("uhub.output"))?;
         self.process = Some(process);
-        eventually("uhub takes connections", PATIENCE, || {
+        eventually("uhub takes connections", DEADLINE, || {
             TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).context("connecting")?;
             Ok(())
         })

@@ -7,7 +7,7 @@ use anyhow::Context;
 use clap::Parser;
 use e2e::Group;
 use e2e::stored::{
-    ARCHIVE_KEY, archive, pack, prepare, remember_kv, store_adc, store_kv, store_kv_owned, store_tftp,
+    ARCHIVE_KEY, archive, pack, prepare, queue_offline_write, store_adc, store_kv, store_kv_owned, store_tftp,
 };
 use operator_api::config::ServiceKind;
 
@@ -28,7 +28,7 @@ fn main() -> anyhow::Result<()> {
             store_tftp(group)?;
             back_up(group, ServiceKind::Tftp, backups)
         }),
-        (ServiceKind::Kv, store_and_remember_kv),
+        (ServiceKind::Kv, store_kv_and_queue_a_write),
         (ServiceKind::Adc, |group, backups| {
             store_adc(group)?;
             back_up(group, ServiceKind::Adc, backups)
@@ -47,13 +47,13 @@ fn main() -> anyhow::Result<()> {
 /// Stores something of every kind in a running group, and puts a backup of it into the directory.
 type Store = fn(&mut Group, &Path) -> anyhow::Result<()>;
 
-fn store_and_remember_kv(group: &mut Group, backups: &Path) -> anyhow::Result<()> {
+fn store_kv_and_queue_a_write(group: &mut Group, backups: &Path) -> anyhow::Result<()> {
     group.stop()?;
     store_kv_owned(group)?;
     group.launch()?;
     store_kv(group)?;
     back_up(group, ServiceKind::Kv, backups)?;
-    remember_kv(group)
+    queue_offline_write(group)
 }
 
 /// Writes the encrypted archive `SERVICE.archive` and, where one file can hold the state, the backup `SERVICE`.

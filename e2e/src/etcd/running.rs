@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::Store;
 use crate::admin::Admin;
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::group::{Group, GroupOptions, pid};
 use crate::ports::free_run;
 use crate::process::Process;
@@ -25,12 +25,12 @@ pub struct RunningStore {
     pub members: Vec<u16>,
     /// The process IDs of its members.
     pub pids: Vec<u32>,
-    _running: Running,
+    _running: Processes,
 }
 
 #[derive(Debug)]
 #[expect(dead_code, reason = "held so that the processes live as long")]
-enum Running {
+enum Processes {
     Quorate(Box<Group>),
     Etcd(Vec<Process>, TempDir),
 }
@@ -50,7 +50,7 @@ impl RunningStore {
             leader: group.kv_port(),
             members: group.kv_member_ports(),
             pids: pids.collect::<anyhow::Result<_>>()?,
-            _running: Running::Quorate(Box::new(group)),
+            _running: Processes::Quorate(Box::new(group)),
         })
     }
 
@@ -64,7 +64,7 @@ impl RunningStore {
         let directory = tempfile::Builder::new()
             .prefix("quorate-etcd-")
             .tempdir()
-            .context("making a directory")?;
+            .context("creating a directory")?;
         let first = free_run(2 * members)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let peer = |member: u16| url(first + members + member);
@@ -97,7 +97,7 @@ impl RunningStore {
             leader: etcd_leader(&ports)?,
             members: ports,
             pids: processes.iter().map(Process::pid).collect(),
-            _running: Running::Etcd(processes, directory),
+            _running: Processes::Etcd(processes, directory),
         })
     }
 }
@@ -105,7 +105,7 @@ impl RunningStore {
 /// The port of the member that leads, once all know a leader.
 fn etcd_leader(ports: &[u16]) -> anyhow::Result<u16> {
     let admin = Admin::new()?;
-    eventually("etcd has a leader", PATIENCE, || {
+    eventually("etcd has a leader", DEADLINE, || {
         let mut leader = None;
         for port in ports {
             let metrics = admin.get(*port, "/metrics", "text/plain")?.body;

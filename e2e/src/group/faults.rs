@@ -8,7 +8,7 @@ use operator_api::MemberStatus;
 use rustix::process::Signal;
 
 use super::{Group, pid};
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::process::signal;
 
 impl Group {
@@ -31,7 +31,7 @@ impl Group {
 
     /// Transfers leadership to this member, and waits until it leads.
     pub fn let_lead(&self, member: &str) -> anyhow::Result<()> {
-        eventually(&format!("{member} leads"), PATIENCE, || {
+        eventually(&format!("{member} leads"), DEADLINE, || {
             let leader = self.leader()?;
             if leader.name != member {
                 let mut statuses = self.statuses().into_iter().flatten();
@@ -49,7 +49,7 @@ impl Group {
     /// Waits until a member has sent `bytes` over one HTTP connection, and kills that member.
     pub fn kill_http_server_after(&self, bytes: u64) -> anyhow::Result<()> {
         let port = format!("sport = :{}", self.client_port);
-        let pid = eventually("a member sends a large file over HTTP", PATIENCE, || {
+        let pid = eventually("a member sends a large file over HTTP", DEADLINE, || {
             let output = Command::new("ss").args(["-HtnpiO", &port]).output();
             let connections = String::from_utf8(output.context("running ss")?.stdout)?;
             let number = |line: &str, before: &str| {
@@ -68,7 +68,7 @@ impl Group {
     /// Waits until the supervisor reports that a member exited with a fatal error (`EX_SOFTWARE`).
     pub fn await_failed_member(&self) -> anyhow::Result<()> {
         let output = self.scratch().join("local.output");
-        eventually("a member ends with its exit code", PATIENCE, || {
+        eventually("a member ends with its exit code", DEADLINE, || {
             let said = fs::read_to_string(&output).context("reading what the supervisor says")?;
             ensure!(said.contains("exit status: 70"), "it is not said");
             Ok(())

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::cluster::image;
-use super::{PATIENCE, Space};
+use super::{DEADLINE, Namespace};
 use crate::clock::eventually;
 use crate::data::sha256;
 use crate::process::Process;
@@ -15,19 +15,19 @@ use crate::process::Process;
 /// A pod that waits for commands, with curl, tftp, atftp and busybox.
 #[derive(Debug)]
 pub struct ClientPod<'a> {
-    space: &'a Space<'a>,
+    space: &'a Namespace<'a>,
     name: String,
 }
 
 impl<'a> ClientPod<'a> {
     /// Starts one on `node`, or anywhere, and waits until it runs.
-    pub fn start(space: &'a Space<'a>, name: &str, node: Option<&str>) -> anyhow::Result<Self> {
+    pub fn start(space: &'a Namespace<'a>, name: &str, node: Option<&str>) -> anyhow::Result<Self> {
         Self::start_as(space, name, node, "default")
     }
 
     /// Starts a pod as [`Self::start`] does, under a service account.
     pub fn start_as(
-        space: &'a Space<'a>,
+        space: &'a Namespace<'a>,
         name: &str,
         node: Option<&str>,
         account: &str,
@@ -57,7 +57,7 @@ impl<'a> ClientPod<'a> {
             pod["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": node});
         }
         space.apply(&pod.to_string())?;
-        space.await_condition("pod", name, "Ready", PATIENCE)?;
+        space.await_condition("pod", name, "Ready", DEADLINE)?;
         let name = name.to_owned();
         Ok(Self { space, name })
     }
@@ -73,7 +73,7 @@ impl<'a> ClientPod<'a> {
         let url = format!("http://{store}:2390/v1/kv/{key}?blocking=true");
         let mut command = vec!["curl", "-sS", "--max-time", "20", &url];
         command.extend(value.into_iter().flat_map(|value| ["-X", "PUT", "-d", value]));
-        eventually("the store responds", PATIENCE, || {
+        eventually("the store responds", DEADLINE, || {
             let response: Value = serde_json::from_str(&self.run(&command)?)?;
             ensure!(
                 response["valid"] == true && response["timeout"] == false,
@@ -109,7 +109,7 @@ impl<'a> ClientPod<'a> {
     fn start_download(&self, script: &str, url: &str) -> anyhow::Result<PodDownload<'_>> {
         let local = format!("/tmp/{:08x}", rand::random::<u32>());
         let command = self.command(&["sh", "-c", script, "sh", url, &local]);
-        let output = tempfile::NamedTempFile::new().context("making a file for the client's output")?;
+        let output = tempfile::NamedTempFile::new().context("creating a file for the client's output")?;
         let process = Process::start("curl in a pod", command, output.path().to_owned())?;
         Ok(PodDownload {
             pod: self,

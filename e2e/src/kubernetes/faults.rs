@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::{Cluster, Space};
+use super::{Cluster, Namespace};
 
 /// Deletes a pod with no grace period, so the API server removes it at once. The kubelet still sends SIGTERM a few
 /// tenths of a second before SIGKILL, which gives the process time to react. [`kill_processes`] gives it none.
-pub fn kill_pod(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
+pub fn kill_pod(space: &Namespace<'_>, pod: &str) -> anyhow::Result<()> {
     space
         .kubectl(&[
             "delete",
@@ -22,12 +22,12 @@ pub fn kill_pod(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
 }
 
 /// Sends SIGKILL to the processes of a pod, bypassing the API server. The kubelet restarts its containers.
-pub fn kill_processes(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
+pub fn kill_processes(space: &Namespace<'_>, pod: &str) -> anyhow::Result<()> {
     signal(space.cluster(), &Processes::of(space, pod)?, "KILL")
 }
 
 /// Throttles the disk of a pod to `writes` writes per second.
-pub fn slow_disk(space: &Space<'_>, pod: &str, writes: u32) -> anyhow::Result<()> {
+pub fn slow_disk(space: &Namespace<'_>, pod: &str, writes: u32) -> anyhow::Result<()> {
     let Processes { node, uid } = Processes::of(space, pod)?;
     let writes = writes.to_string();
     space
@@ -37,7 +37,7 @@ pub fn slow_disk(space: &Space<'_>, pod: &str, writes: u32) -> anyhow::Result<()
 }
 
 /// Fills the volume of a pod whose claim has the storage class `sized`.
-pub fn fill_disk(space: &Space<'_>, pod: &str) -> anyhow::Result<()> {
+pub fn fill_disk(space: &Namespace<'_>, pod: &str) -> anyhow::Result<()> {
     let object = space.get("pod", pod)?;
     let volumes = object["spec"]["volumes"].as_array().into_iter().flatten();
     let mut claims = volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
@@ -96,12 +96,12 @@ impl Drop for CutNode<'_> {
 
 /// A killed component of the control plane or of a node.
 #[derive(Debug)]
-pub struct StoppedProgram<'a> {
+pub struct StoppedComponent<'a> {
     cluster: &'a Cluster,
     program: &'static str,
 }
 
-impl<'a> StoppedProgram<'a> {
+impl<'a> StoppedComponent<'a> {
     /// Kills the component, which stays down until the guard is dropped.
     pub fn stop(cluster: &'a Cluster, program: &'static str) -> anyhow::Result<Self> {
         cluster.lab(&["stop", program])?;
@@ -109,7 +109,7 @@ impl<'a> StoppedProgram<'a> {
     }
 }
 
-impl Drop for StoppedProgram<'_> {
+impl Drop for StoppedComponent<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.cluster.lab(&["start", self.program]) {
             eprintln!("{} stays stopped: {error:#}", self.program);
@@ -125,7 +125,7 @@ struct Processes {
 }
 
 impl Processes {
-    fn of(space: &Space<'_>, pod: &str) -> anyhow::Result<Self> {
+    fn of(space: &Namespace<'_>, pod: &str) -> anyhow::Result<Self> {
         let object = space.get("pod", pod)?;
         let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
         Ok(Self {
@@ -149,7 +149,7 @@ pub struct PausedPod<'a> {
 
 impl<'a> PausedPod<'a> {
     /// Sends SIGSTOP to every process of the pod's containers.
-    pub fn pause(space: &Space<'a>, pod: &str) -> anyhow::Result<Self> {
+    pub fn pause(space: &Namespace<'a>, pod: &str) -> anyhow::Result<Self> {
         let paused = Self {
             cluster: space.cluster(),
             processes: Processes::of(space, pod)?,
@@ -160,7 +160,7 @@ impl<'a> PausedPod<'a> {
 
     /// Pauses a member, and gives its pod an image that cannot exist. Otherwise the member would fail its liveness probe, and
     /// the kubelet would start it again.
-    pub fn for_good(space: &Space<'a>, pod: &str) -> anyhow::Result<Self> {
+    pub fn for_good(space: &Namespace<'a>, pod: &str) -> anyhow::Result<Self> {
         let paused = Self::pause(space, pod)?;
         space.kubectl(&["set", "image", "pod", pod, "agent=INVALID"])?;
         Ok(paused)
@@ -174,3 +174,6 @@ impl Drop for PausedPod<'_> {
         }
     }
 }
+
+#[doc(hidden)]
+pub use StoppedComponent as StoppedProgram;

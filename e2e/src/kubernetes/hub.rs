@@ -10,7 +10,7 @@ use operator_api::admin::hub::HubUser;
 use tempfile::NamedTempFile;
 
 use super::cluster::run;
-use super::{ADMIN_PORT, PATIENCE, Resource, Space};
+use super::{ADMIN_PORT, DEADLINE, Namespace, Resource};
 use crate::Admin;
 use crate::clock::eventually_slowly;
 use crate::program::agent;
@@ -35,7 +35,7 @@ impl<'a> Deref for AdcHub<'a> {
 
 impl<'a> AdcHub<'a> {
     /// Applies a manifest that holds one named `name`, and waits until it is ready.
-    pub fn apply(space: &'a Space<'a>, name: &str, manifest: &str) -> anyhow::Result<Self> {
+    pub fn apply(space: &'a Namespace<'a>, name: &str, manifest: &str) -> anyhow::Result<Self> {
         Ok(Self {
             resource: Resource::apply(space, "adchub", name, manifest)?,
             admin: Admin::new()?,
@@ -46,11 +46,11 @@ impl<'a> AdcHub<'a> {
     /// directly, because only pods can resolve the name that members redirect to. Each attempt looks the leader up
     /// again.
     pub fn moderate(&self, words: &[&str], input: Option<&str>) -> anyhow::Result<String> {
-        let mut token = NamedTempFile::new().context("making a file")?;
+        let mut token = NamedTempFile::new().context("creating a file")?;
         token
             .write_all(self.token()?.as_bytes())
             .context("writing the token")?;
-        eventually_slowly("the leader takes the command", PATIENCE, || {
+        eventually_slowly("the leader takes the command", DEADLINE, || {
             let leader = self.address_of(&self.leader()?)?;
             let mut command = Command::new(agent()?);
             command.args(["adc", "--wait", "5", "--admin", &format!("{leader}:{ADMIN_PORT}")]);
@@ -62,7 +62,7 @@ impl<'a> AdcHub<'a> {
     /// Waits until the newest generation is fully rolled out, with no pod left to replace.
     pub fn await_complete(&self) -> anyhow::Result<()> {
         self.space()
-            .await_object("adchub", self.name(), PATIENCE, |object| {
+            .await_object("adchub", self.name(), DEADLINE, |object| {
                 let conditions = object["status"]["conditions"].as_array();
                 let mut progressing = conditions.into_iter().flatten();
                 let progressing = progressing.find(|found| found["type"] == "Progressing");
@@ -109,7 +109,7 @@ impl<'a> AdcHub<'a> {
 
     /// Waits until each of these nicks is connected to a live member, and returns the users in that order.
     pub fn await_connected(&self, nicks: &[&str]) -> anyhow::Result<Vec<HubUser>> {
-        eventually_slowly("all users are connected", PATIENCE, || {
+        eventually_slowly("all users are connected", DEADLINE, || {
             let users = self.users(&self.leader()?)?;
             let connected = |nick: &&str| {
                 let user = users.iter().find(|user| user.nick == **nick);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use linearizability::{Checked, History};
 
-use super::{Resource, Space};
-use crate::kv::load::{LoadOptions, Running};
+use super::{Namespace, Resource};
+use crate::kv::load::{LoadOptions, RunningLoad};
 
 /// How long the checker may take.
 const CHECK_WITHIN: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ impl<'a> Deref for KvCluster<'a> {
 
 impl<'a> KvCluster<'a> {
     /// Applies a manifest that holds one named `name`, and waits until it is ready.
-    pub fn apply(space: &'a Space<'a>, name: &str, manifest: &str) -> anyhow::Result<Self> {
+    pub fn apply(space: &'a Namespace<'a>, name: &str, manifest: &str) -> anyhow::Result<Self> {
         Resource::apply(space, "kvcluster", name, manifest).map(Self)
     }
 
@@ -47,24 +47,24 @@ impl<'a> KvCluster<'a> {
     }
 
     /// Starts clients outside the pod network that record their history.
-    pub fn load(&self) -> anyhow::Result<Running> {
+    pub fn load(&self) -> anyhow::Result<RunningLoad> {
         let options = LoadOptions {
             seed: rand::random(),
             clients: CLIENTS,
             local: false,
             etcd: false,
         };
-        Running::start_at(self.node_ports()?, options)
+        RunningLoad::start_at(self.node_ports()?, options)
     }
 }
 
 /// Stops a load and checks that its history is linearizable.
-pub fn end_and_check(load: Running) -> anyhow::Result<Checked> {
+pub fn end_and_check(load: RunningLoad) -> anyhow::Result<Checked> {
     let load = load.finish()?;
     let broken = load.broken();
     ensure!(broken.is_empty(), "{}", broken.join("; "));
     let operations = load.history();
     let checked = linearizability::check(&History { operations }, CHECK_WITHIN)?;
-    ensure!(load.answered() > 0, "nothing was answered: {:?}", load.refusals());
+    ensure!(load.answered() > 0, "no request succeeded: {:?}", load.refusals());
     Ok(checked)
 }

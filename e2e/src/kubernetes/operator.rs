@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use tempfile::NamedTempFile;
 
 use super::cluster::image;
-use super::{Cluster, PATIENCE, Space};
+use super::{Cluster, DEADLINE, Namespace};
 use crate::clock::eventually;
 use crate::process::Process;
 use crate::program::release_program;
@@ -38,14 +38,14 @@ impl Operator {
     }
 
     /// Starts an operator, and waits until one holds the lease.
-    pub fn start(space: &Space<'_>) -> anyhow::Result<Self> {
+    pub fn start(space: &Namespace<'_>) -> anyhow::Result<Self> {
         Self::start_as(space, None)
     }
 
     /// Starts an operator that uses this file of credentials.
-    pub fn start_as(space: &Space<'_>, credentials: Option<&Path>) -> anyhow::Result<Self> {
+    pub fn start_as(space: &Namespace<'_>, credentials: Option<&Path>) -> anyhow::Result<Self> {
         let port = ports::free_run(1)?;
-        let output = NamedTempFile::new().context("making a file for the operator's output")?;
+        let output = NamedTempFile::new().context("creating a file for the operator's output")?;
         let mut command = Command::new(release_program("quorate-operator", "QUORATE_OPERATOR")?);
         command.args(["run", "--namespaces", space.name(), "--namespace", space.name()]);
         command.args(["--agent-image", &image("agent")?]);
@@ -60,11 +60,11 @@ impl Operator {
             output,
             port,
         };
-        eventually("an operator works", PATIENCE, || {
+        eventually("an operator works", DEADLINE, || {
             let lease = space.get("lease", "quorate-operator")?;
             match lease["spec"]["holderIdentity"].as_str() {
                 Some(holder) if !holder.is_empty() => Ok(()),
-                _ => bail!("nobody holds the lease: {}", operator.process.output()),
+                _ => bail!("no operator holds the lease: {}", operator.process.output()),
             }
         })?;
         Ok(operator)
@@ -95,7 +95,7 @@ impl Operator {
     }
 
     /// How many reconciles of resources of that kind have ended without an error.
-    pub fn rounds(&self, kind: &str) -> anyhow::Result<u64> {
+    pub fn reconciles(&self, kind: &str) -> anyhow::Result<u64> {
         let reply = Admin::new()?.get(self.port, "/metrics", "text/plain")?;
         let name = format!("quorate_operator_reconciles_total{{kind=\"{kind}\",result=\"ok\"}} ");
         let count = reply.body.lines().find_map(|line| line.strip_prefix(&name));

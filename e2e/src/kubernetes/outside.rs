@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::cluster::run;
-use super::{Cluster, PATIENCE, Resource};
+use super::{Cluster, DEADLINE, Resource};
 use crate::clock::eventually;
 
 /// An external address for a Service of type `LoadBalancer` with the traffic policy `Local`, on the cluster of
@@ -67,7 +67,7 @@ impl LoadBalancer {
             watch,
             thread: Some(thread),
         };
-        eventually("the address leads to a node", PATIENCE, || {
+        eventually("the address leads to a node", DEADLINE, || {
             let routes = route(&["show", address])?;
             ensure!(!routes.trim().is_empty(), "no route to {address}");
             Ok(())

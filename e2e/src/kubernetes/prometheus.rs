@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
-use super::{ADMIN_PORT, Operator, PATIENCE, Space};
+use super::{ADMIN_PORT, DEADLINE, Namespace, Operator};
 use crate::clock::eventually_slowly;
 use crate::process::Process;
 use crate::program::{source_root, stock};
@@ -24,13 +24,13 @@ pub struct Prometheus {
 impl Prometheus {
     /// Starts a Prometheus that scrapes the operator and all member pods of the namespace every second. Alerts fire
     /// after seconds instead of minutes.
-    pub fn start(space: &Space<'_>, operator: &Operator) -> anyhow::Result<Self> {
+    pub fn start(space: &Namespace<'_>, operator: &Operator) -> anyhow::Result<Self> {
         Self::start_with(space, operator, &[])
     }
 
     /// Like [`Self::start`], but also scrapes local members at the admin ports `here`, as if they were in the
     /// namespace.
-    pub fn start_with(space: &Space<'_>, operator: &Operator, here: &[u16]) -> anyhow::Result<Self> {
+    pub fn start_with(space: &Namespace<'_>, operator: &Operator, here: &[u16]) -> anyhow::Result<Self> {
         let pods = space.list("pods", "app.kubernetes.io/name=quorate")?;
         // Backup pods have no metrics.
         let members = pods
@@ -41,7 +41,7 @@ impl Prometheus {
             .map(|address| format!("{address}:{ADMIN_PORT}"))
             .chain(here.iter().map(|port| format!("127.0.0.1:{port}")))
             .collect();
-        let everybody = targets.len() + 1;
+        let target_count = targets.len() + 1;
         let scrapes = |name: &str, targets: Vec<String>, labels: Value| json!({"job_name": name, "static_configs": [{"targets": targets, "labels": labels}]});
         let operator = format!("127.0.0.1:{}", operator.port());
         let config = json!({
@@ -52,7 +52,7 @@ impl Prometheus {
                 scrapes("operator", vec![operator], json!({})),
             ],
         });
-        let place = tempfile::tempdir().context("making a folder for Prometheus")?;
+        let place = tempfile::tempdir().context("creating a folder for Prometheus")?;
         let file = place.path().join("prometheus.yml");
         // JSON is YAML, too.
         std::fs::write(&file, config.to_string()).context("writing Prometheus' configuration")?;
@@ -65,7 +65,7 @@ impl Prometheus {
             place.path().join("data").display()
         ));
         command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
-        let output = NamedTempFile::new().context("making a file for Prometheus' output")?;
+        let output = NamedTempFile::new().context("creating a file for Prometheus' output")?;
         let process = Process::start("prometheus", command, output.path().to_owned())?;
         let running = Self {
             port,
@@ -74,9 +74,9 @@ impl Prometheus {
             _place: place,
         };
         // Wait for all targets, because alerts miss whatever a counter counted before its first scrape.
-        eventually_slowly("Prometheus has seen everybody", PATIENCE, || {
+        eventually_slowly("Prometheus has scraped all targets", DEADLINE, || {
             let seen = running.query("up == 1")?.len();
-            ensure!(seen == everybody, "{seen} of {everybody}");
+            ensure!(seen == target_count, "{seen} of {target_count}");
             Ok(())
         })?;
         Ok(running)
@@ -85,7 +85,7 @@ impl Prometheus {
     /// Waits until an alert fires.
     pub fn await_alert(&self, name: &str) -> anyhow::Result<()> {
         let query = format!("ALERTS{{alertname=\"{name}\", alertstate=\"firing\"}}");
-        eventually_slowly(&format!("{name} fires"), PATIENCE, || {
+        eventually_slowly(&format!("{name} fires"), DEADLINE, || {
             ensure!(!self.query(&query)?.is_empty(), "it does not");
             Ok(())
         })
@@ -117,7 +117,7 @@ impl Prometheus {
         Ok(match answer["data"]["resultType"].as_str() {
             // A scalar is a pair of a timestamp and the value as text.
             Some("scalar") => vec![found[0].clone()],
-            _ => found.as_array().cloned().context("an answer without a result")?,
+            _ => found.as_array().cloned().context("a response without a result")?,
         })
     }
 }

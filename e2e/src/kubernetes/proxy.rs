@@ -24,7 +24,7 @@ impl Proxy {
         let port = ports::free_run(1)?;
         let mut command = cluster.command(&["proxy", "--port", &port.to_string()]);
         command.args(["--reject-paths", "^$"]);
-        let output = tempfile::NamedTempFile::new().context("making a file for kubectl's output")?;
+        let output = tempfile::NamedTempFile::new().context("creating a file for kubectl's output")?;
         Ok(Self {
             address: format!("http://127.0.0.1:{port}"),
             http: Client::builder()

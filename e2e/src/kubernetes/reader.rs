@@ -4,7 +4,7 @@ use anyhow::Context;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::{Cluster, PATIENCE, Proxy};
+use super::{Cluster, DEADLINE, Proxy};
 
 /// The kinds that tests read often, by API group. Each forms its plural by appending `s`.
 const GROUPS: [(&str, &[&str]); 3] = [
@@ -41,7 +41,7 @@ impl Reader {
         let ask = async { self.proxy.get(&path).await?.error_for_status()?.text().await };
         let answer = self
             .runtime
-            .block_on(async { tokio::time::timeout(PATIENCE, ask).await });
+            .block_on(async { tokio::time::timeout(DEADLINE, ask).await });
         let mut found: Value = serde_json::from_str(&answer.ok()?.ok()?).ok()?;
         match found.get_mut("items").and_then(Value::as_array_mut) {
             Some(items) => items.iter_mut().for_each(hide_managed_fields),

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use super::Space;
+use super::Namespace;
 use super::cluster::{image, until_certain, variable};
 use crate::program::source_root;
 
@@ -53,7 +53,7 @@ impl Version {
 
     /// The path of this version's CRDs, for `kubectl`.
     #[must_use]
-    pub fn definitions(&self) -> String {
+    pub fn crds(&self) -> String {
         self.path("crds")
     }
 }
@@ -61,7 +61,7 @@ impl Version {
 /// An installed chart. Dropping it uninstalls the chart and removes the CRDs.
 #[derive(Debug)]
 pub struct Release<'a> {
-    space: &'a Space<'a>,
+    space: &'a Namespace<'a>,
     version: Version,
     values: Vec<String>,
 }
@@ -69,7 +69,7 @@ pub struct Release<'a> {
 impl<'a> Release<'a> {
     /// Installs the chart and waits for the operators. The release adopts existing CRDs from another test or a user,
     /// even those of another version.
-    pub fn install(space: &'a Space<'a>, version: Version, values: &[&str]) -> anyhow::Result<Self> {
+    pub fn install(space: &'a Namespace<'a>, version: Version, values: &[&str]) -> anyhow::Result<Self> {
         let release = Self {
             space,
             version,
@@ -174,18 +174,12 @@ impl Drop for Release<'_> {
         // Delete the resources first, while the operators are still there to finalize them.
         let kinds = "tftpclusters,kvclusters,adchubs";
         let resources = ["delete", kinds, "--all", "--ignore-not-found", "--timeout=60s"];
-        let definitions = self.version.definitions();
-        let definitions = [
-            "delete",
-            "-f",
-            &definitions,
-            "--ignore-not-found",
-            "--timeout=60s",
-        ];
+        let crds = self.version.crds();
+        let crds = ["delete", "-f", &crds, "--ignore-not-found", "--timeout=60s"];
         let ended = [
             self.space.kubectl(&resources).map(drop),
             self.uninstall(),
-            self.space.kubectl(&definitions).map(drop),
+            self.space.kubectl(&crds).map(drop),
         ];
         for error in ended.into_iter().filter_map(Result::err) {
             eprintln!("{error:#}");

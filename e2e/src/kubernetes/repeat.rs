@@ -2,13 +2,13 @@
 
 use anyhow::{Context, ensure};
 
-use super::{ClientPod, PATIENCE};
+use super::{ClientPod, DEADLINE};
 use crate::clock::eventually;
 use crate::process::Process;
 
 /// A command that a pod runs in a loop until it is stopped. Every failure is recorded.
 #[derive(Debug)]
-pub struct Repeated<'a> {
+pub struct RequestLoop<'a> {
     pod: &'a ClientPod<'a>,
     name: String,
     process: Process,
@@ -24,7 +24,7 @@ while [ ! -e "$1" ]; do
     export n
     if said=$(sh -c "$2" 2>&1); then
         good=$((good + 1))
-        # In one step, for whoever reads it.
+        # Replace the file atomically, for concurrent readers.
         echo "$good" >"$1.next" && mv "$1.next" "$1.good"
     else
         echo "request $n failed: $said"
@@ -33,12 +33,12 @@ done
 echo "good: $good"
 "#;
 
-impl<'a> Repeated<'a> {
+impl<'a> RequestLoop<'a> {
     /// Starts running a shell command in a loop.
     pub fn start(pod: &'a ClientPod<'a>, name: &str, script: &str) -> anyhow::Result<Self> {
         let flag = format!("/tmp/{name}");
         let command = pod.command(&["sh", "-c", LOOP, "sh", &flag, script]);
-        let output = tempfile::NamedTempFile::new().context("making a file for the client's output")?;
+        let output = tempfile::NamedTempFile::new().context("creating a file for the client's output")?;
         let process = Process::start(name, command, output.path().to_owned())?;
         Ok(Self {
             pod,
@@ -57,7 +57,7 @@ impl<'a> Repeated<'a> {
     /// Waits for `more` further successful requests.
     pub fn await_more(&self, more: u64) -> anyhow::Result<()> {
         let before = self.good().unwrap_or(0);
-        eventually(&format!("{} goes on", self.name), PATIENCE, || {
+        eventually(&format!("{} goes on", self.name), DEADLINE, || {
             let good = self.good()?;
             ensure!(
                 good >= before + more,
@@ -74,7 +74,7 @@ impl<'a> Repeated<'a> {
         let good = self.good()?;
         self.pod
             .run(&["sh", "-c", "> \"$1\"", "sh", &format!("/tmp/{}", self.name)])?;
-        self.process.succeed(PATIENCE)?;
+        self.process.succeed(DEADLINE)?;
         let said = self.process.output();
         ensure!(!said.contains("failed"), "{}: {said}", self.name);
         Ok(good)

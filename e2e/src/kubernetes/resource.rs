@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use operator_api::{MemberStatus, Role};
 use serde_json::Value;
 
-use super::{PATIENCE, Space};
+use super::{DEADLINE, Namespace};
 use crate::Admin;
 use crate::clock::eventually_slowly;
 
@@ -16,7 +16,7 @@ pub const ADMIN_PORT: u16 = 9400;
 /// A custom resource in a namespace.
 #[derive(Debug)]
 pub struct Resource<'a> {
-    space: &'a Space<'a>,
+    space: &'a Namespace<'a>,
     kind: &'static str,
     name: String,
     slice: String,
@@ -26,7 +26,7 @@ pub struct Resource<'a> {
 impl<'a> Resource<'a> {
     /// Applies a manifest that holds one of `kind` (`tftpcluster`) named `name`, and waits until it is ready.
     pub fn apply(
-        space: &'a Space<'a>,
+        space: &'a Namespace<'a>,
         kind: &'static str,
         name: &str,
         manifest: &str,
@@ -53,14 +53,14 @@ impl<'a> Resource<'a> {
 
     /// The namespace it is in.
     #[must_use]
-    pub fn space(&self) -> &'a Space<'a> {
+    pub fn space(&self) -> &'a Namespace<'a> {
         self.space
     }
 
     /// Waits until it is ready, in its newest generation.
     pub fn await_ready(&self) -> anyhow::Result<()> {
         self.space
-            .await_condition(self.kind, &self.name, "Ready", PATIENCE)
+            .await_condition(self.kind, &self.name, "Ready", DEADLINE)
     }
 
     /// Waits until one of its conditions is true for that reason, and returns its message.
@@ -129,7 +129,7 @@ impl<'a> Resource<'a> {
     /// Waits until the leader's Service routes to a pod other than the one with this UID.
     pub fn await_leader_after(&self, uid: &Value) -> anyhow::Result<String> {
         self.space
-            .await_object("endpointslice", self.slice(), PATIENCE, |slice| {
+            .await_object("endpointslice", self.slice(), DEADLINE, |slice| {
                 let now = &slice["endpoints"][0]["targetRef"]["uid"];
                 ensure!(!now.is_null() && now != uid, "it still names the pod {now}");
                 named_in(slice)
@@ -160,7 +160,7 @@ impl<'a> Resource<'a> {
     /// Waits until every member reports that all members vote and have caught up, and the Service routes to the leader.
     /// This queries the members, because the resource's conditions may be stale.
     pub fn await_settled(&self) -> anyhow::Result<()> {
-        eventually_slowly(&format!("all of {} have caught up", self.name), PATIENCE, || {
+        eventually_slowly(&format!("all of {} have caught up", self.name), DEADLINE, || {
             let wanted = self.get()?["spec"]["replicas"].as_u64().unwrap_or(3);
             let pods = self.pods()?;
             ensure!(

@@ -17,12 +17,12 @@ const LOG_LINES_SHOWN: &str = "60";
 /// A namespace with everything a test makes in it. Dropping it removes all of it; when the test is failing,
 /// pods, events and logs are shown first.
 #[derive(Debug)]
-pub struct Space<'a> {
+pub struct Namespace<'a> {
     cluster: &'a Cluster,
     name: String,
 }
 
-impl<'a> Space<'a> {
+impl<'a> Namespace<'a> {
     /// A new namespace, in which only pods of the security standard `restricted` are admitted.
     pub fn new(cluster: &'a Cluster, test: &str) -> anyhow::Result<Self> {
         let name = format!("e2e-{test}-{:04x}", rand::random::<u16>());
@@ -217,7 +217,7 @@ impl<'a> Space<'a> {
     }
 }
 
-impl Drop for Space<'_> {
+impl Drop for Namespace<'_> {
     fn drop(&mut self) {
         let failing = std::thread::panicking();
         if failing {

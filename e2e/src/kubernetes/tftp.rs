@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use tempfile::NamedTempFile;
 
 use super::cluster::run;
-use super::{PATIENCE, PodDownload, Resource, Space};
+use super::{DEADLINE, Namespace, PodDownload, Resource};
 use crate::client::Download;
 use crate::clock::eventually;
 use crate::program::agent;
@@ -29,7 +29,7 @@ impl<'a> Deref for TftpCluster<'a> {
 }
 
 /// A running download.
-pub trait UnderWay {
+pub trait RunningDownload {
     /// How many bytes have arrived.
     fn arrived(&self) -> anyhow::Result<u64>;
 
@@ -37,7 +37,7 @@ pub trait UnderWay {
     fn ends_identical(&mut self, expected: &[u8], within: Duration) -> anyhow::Result<()>;
 }
 
-impl UnderWay for PodDownload<'_> {
+impl RunningDownload for PodDownload<'_> {
     fn arrived(&self) -> anyhow::Result<u64> {
         PodDownload::arrived(self)
     }
@@ -47,7 +47,7 @@ impl UnderWay for PodDownload<'_> {
     }
 }
 
-impl UnderWay for Download {
+impl RunningDownload for Download {
     fn arrived(&self) -> anyhow::Result<u64> {
         Ok(Self::arrived(self))
     }
@@ -59,7 +59,7 @@ impl UnderWay for Download {
 
 impl<'a> TftpCluster<'a> {
     /// Applies a manifest that holds one named `name`, and waits until it is ready.
-    pub fn apply(space: &'a Space<'a>, name: &str, manifest: &str) -> anyhow::Result<Self> {
+    pub fn apply(space: &'a Namespace<'a>, name: &str, manifest: &str) -> anyhow::Result<Self> {
         Resource::apply(space, "tftpcluster", name, manifest).map(Self)
     }
 
@@ -78,7 +78,7 @@ impl<'a> TftpCluster<'a> {
         let token = file_with(self.token()?.as_bytes())?;
         // Contact the leader directly, because only pods can resolve the name that members redirect to. On a busy
         // machine it may change several times, so each attempt looks it up again.
-        eventually("files are stored", PATIENCE, || {
+        eventually("files are stored", DEADLINE, || {
             let address = self.address_of(&self.leader()?)?;
             let mut command = Command::new(agent()?);
             command.arg("files").args(what).args(["--wait", "5"]);
@@ -92,13 +92,13 @@ impl<'a> TftpCluster<'a> {
     /// `content`.
     pub fn downloads_across<T>(
         &self,
-        mut downloads: Vec<Box<dyn UnderWay + '_>>,
+        mut downloads: Vec<Box<dyn RunningDownload + '_>>,
         content: &[u8],
         fault: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let leader = self.leader()?;
         let uid = self.uid(&leader)?;
-        eventually("the downloads are under way", PATIENCE, || {
+        eventually("the downloads are under way", DEADLINE, || {
             for download in &downloads {
                 if download.arrived()? == 0 {
                     bail!("nothing has arrived");
@@ -116,14 +116,14 @@ impl<'a> TftpCluster<'a> {
         }
         self.await_leader_after(&uid)?;
         for download in &mut downloads {
-            download.ends_identical(content, PATIENCE)?;
+            download.ends_identical(content, DEADLINE)?;
         }
         Ok(done)
     }
 }
 
 fn file_with(bytes: &[u8]) -> anyhow::Result<NamedTempFile> {
-    let mut file = NamedTempFile::new().context("making a file")?;
+    let mut file = NamedTempFile::new().context("creating a file")?;
     file.write_all(bytes).context("writing a file")?;
     Ok(file)
 }

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use anyhow::{anyhow, ensure};
 
-use super::{ClientPod, KvCluster, LoadBalancer, PATIENCE, Repeated, TftpCluster, end_and_check};
+use super::{ClientPod, DEADLINE, KvCluster, LoadBalancer, RequestLoop, TftpCluster, end_and_check};
 use crate::Client;
 use crate::clock::eventually;
 use crate::data::{random_bytes, sha256};
@@ -22,9 +22,9 @@ const SOME: u64 = 10;
 /// Clients of a TFTP server and of a key-value store, in pods and outside the pod network.
 #[derive(Debug)]
 pub struct Traffic<'a> {
-    inside: [Repeated<'a>; 2],
+    inside: [RequestLoop<'a>; 2],
     outside: Downloads,
-    load: load::Running,
+    load: load::RunningLoad,
     _balancer: LoadBalancer,
 }
 
@@ -69,8 +69,8 @@ spec:
         );
         Ok(Self {
             inside: [
-                Repeated::start(one, "fetch", &fetch)?,
-                Repeated::start(other, "set", &set)?,
+                RequestLoop::start(one, "fetch", &fetch)?,
+                RequestLoop::start(other, "set", &set)?,
             ],
             outside: Downloads::start(balancer.address().to_owned(), content),
             load: settings.load()?,
@@ -79,7 +79,7 @@ spec:
     }
 
     /// Waits until each client has had some more successes.
-    pub fn goes_on(&self) -> anyhow::Result<()> {
+    pub fn await_progress(&self) -> anyhow::Result<()> {
         for repeated in &self.inside {
             repeated.await_more(SOME)?;
         }
@@ -95,7 +95,7 @@ spec:
         let refusals = self.load.load.refusals();
         ensure!(refusals.is_empty(), "refused: {refusals:?}");
         let checked = end_and_check(self.load)?;
-        ensure!(checked.unknown == 0, "requests without an answer: {checked:?}");
+        ensure!(checked.unknown == 0, "requests without a response: {checked:?}");
         Ok(format!(
             "{fetched} downloads and {set} writes inside, {downloads} downloads outside, {checked:?}"
         ))
@@ -119,7 +119,7 @@ impl Downloads {
             let local = directory.path().join(FILE);
             while !end.load(Ordering::Relaxed) {
                 let mut download = Client::TftpHpa.start_at(&host, 69, FILE, &local)?;
-                download.ends_identical(&content, PATIENCE)?;
+                download.ends_identical(&content, DEADLINE)?;
                 count.fetch_add(1, Ordering::Relaxed);
             }
             Ok(())
@@ -129,7 +129,7 @@ impl Downloads {
 
     fn await_more(&self, more: u64) -> anyhow::Result<()> {
         let wanted = self.done.load(Ordering::Relaxed) + more;
-        eventually("downloads outside go on", PATIENCE, || {
+        eventually("external downloads make progress", DEADLINE, || {
             let done = self.done.load(Ordering::Relaxed);
             ensure!(done >= wanted || self.thread.is_finished(), "{done} downloads");
             Ok(())

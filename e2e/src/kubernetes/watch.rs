@@ -32,7 +32,7 @@ pub(super) fn watch<T>(
             .spawn()
             .context("starting kubectl")?;
         let output = child.stdout.take().context("kubectl has no output")?;
-        let watching = Watching::start(child, left);
+        let watching = WatchProcess::start(child, left);
         let events = serde_json::Deserializer::from_reader(BufReader::new(output)).into_iter::<Value>();
         for event in events.map_while(Result::ok) {
             let object = Some(&event["object"]).filter(|_| event["type"] != "DELETED");
@@ -47,13 +47,13 @@ pub(super) fn watch<T>(
 }
 
 /// A running kubectl that is killed on timeout or on drop.
-struct Watching {
+struct WatchProcess {
     child: Child,
     done: Option<Sender<()>>,
     timer: Option<thread::JoinHandle<()>>,
 }
 
-impl Watching {
+impl WatchProcess {
     fn start(child: Child, within: Duration) -> Self {
         let (done, end) = mpsc::channel::<()>();
         let pid = child.id();
@@ -71,7 +71,7 @@ impl Watching {
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchProcess {
     fn drop(&mut self) {
         drop(self.done.take());
         if let Some(timer) = self.timer.take() {

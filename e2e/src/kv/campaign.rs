@@ -12,9 +12,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::faults::{Fault, await_answers, await_changes};
-use super::load::{Load, LoadOptions, Running};
+use super::load::{Load, LoadOptions, RunningLoad};
 use super::request::{Kv, Request};
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::{Group, GroupOptions};
 
 /// The parameters of a campaign.
@@ -79,7 +79,7 @@ impl Campaign {
         })?;
         let mut rng = StdRng::seed_from_u64(self.seed);
         let mut summary = Summary::default();
-        let running = Running::start(
+        let running = RunningLoad::start(
             group.kv_member_ports(),
             LoadOptions {
                 seed: self.seed,
@@ -118,7 +118,7 @@ impl Campaign {
 }
 
 /// Stops a load once all members are healthy again, and checks everything that it observed.
-pub fn check(group: &mut Group, running: Running) -> anyhow::Result<Summary> {
+pub fn check(group: &mut Group, running: RunningLoad) -> anyhow::Result<Summary> {
     let mut summary = Summary::default();
     group.all_ready().context("after the last fault")?;
     await_answers(&running.load, 20).context("after the last fault")?;
@@ -136,7 +136,7 @@ pub fn check(group: &mut Group, running: Running) -> anyhow::Result<Summary> {
         summary.etcd = runtime.block_on(clients.check())?;
     }
     if load.is_local() {
-        check_remembered(group, &load, &runtime)?;
+        check_offline_writes(group, &load, &runtime)?;
         summary.accepted_alone = (0..load.kv.members())
             .map(|member| load.remembered.accepted_alone(member))
             .sum();
@@ -154,7 +154,7 @@ async fn read_everything(load: &Load) -> anyhow::Result<()> {
         .collect();
     for key in keys {
         for member in 0..load.kv.members() {
-            let request = Request::get(&key).within(PATIENCE);
+            let request = Request::get(&key).within(DEADLINE);
             let answer = load.operate("end", member, &request).await.answer();
             let answer = answer.with_context(|| format!("reading {key} at member {member} at the end"))?;
             ensure!(
@@ -174,7 +174,11 @@ fn check_history(load: &Load, summary: &mut Summary) -> anyhow::Result<()> {
     let contradictions = load.local_reads.contradictions();
     ensure!(contradictions.is_empty(), "{}", contradictions.join("\n"));
     let nowhere = load.local_reads.values_from_nowhere(&history.operations);
-    ensure!(nowhere.is_empty(), "nobody stored these: {}", nowhere.join("\n"));
+    ensure!(
+        nowhere.is_empty(),
+        "no client stored these values: {}",
+        nowhere.join("\n")
+    );
     let never = history
         .operations
         .iter()
@@ -186,12 +190,16 @@ fn check_history(load: &Load, summary: &mut Summary) -> anyhow::Result<()> {
 
 /// Checks that queued offline writes are committed once a quorum is back, and that replaying them after a restart of
 /// all members does not overwrite later writes.
-fn check_remembered(group: &mut Group, load: &Load, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
+fn check_offline_writes(
+    group: &mut Group,
+    load: &Load,
+    runtime: &tokio::runtime::Runtime,
+) -> anyhow::Result<()> {
     let kv = &load.patient;
     let promises = load.remembered.promises();
-    ensure!(!promises.is_empty(), "nobody wrote without a quorum");
+    ensure!(!promises.is_empty(), "no client wrote without a quorum");
     for (key, promise) in &promises {
-        eventually(&format!("{key} holds what was accepted"), PATIENCE, || {
+        eventually(&format!("{key} holds what was accepted"), DEADLINE, || {
             let value = read_number(kv, runtime, key)?;
             ensure!(
                 (promise.accepted..=promise.asked).contains(&value),
@@ -202,7 +210,7 @@ fn check_remembered(group: &mut Group, load: &Load, runtime: &tokio::runtime::Ru
     }
     let after = |key: &str| (promises[key].asked + 1).to_string();
     for key in promises.keys() {
-        let request = Request::set(key, after(key)).within(PATIENCE);
+        let request = Request::set(key, after(key)).within(DEADLINE);
         let answer = runtime.block_on(kv.ask(0, &request)).answer()?;
         ensure!(
             answer.valid && !answer.timeout,
@@ -214,7 +222,7 @@ fn check_remembered(group: &mut Group, load: &Load, runtime: &tokio::runtime::Ru
     // A member replays its queued writes when it regains a quorum, before it serves a consistent read.
     for key in promises.keys() {
         for member in 0..kv.members() {
-            let request = Request::get(key).within(PATIENCE);
+            let request = Request::get(key).within(DEADLINE);
             let answer = runtime.block_on(kv.ask(member, &request)).answer()?;
             if answer.value != after(key) {
                 bail!(
@@ -230,7 +238,7 @@ fn check_remembered(group: &mut Group, load: &Load, runtime: &tokio::runtime::Ru
 
 fn read_number(kv: &Kv, runtime: &tokio::runtime::Runtime, key: &str) -> anyhow::Result<u64> {
     let answer = runtime
-        .block_on(kv.ask(0, &Request::get(key).within(PATIENCE)))
+        .block_on(kv.ask(0, &Request::get(key).within(DEADLINE)))
         .answer()?;
     ensure!(!answer.timeout, "the read timed out");
     if !answer.valid {

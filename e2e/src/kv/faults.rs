@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use super::load::Load;
 use crate::Group;
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::group::pid;
 use crate::process::signal;
 
@@ -105,7 +105,7 @@ fn index(group: &Group, member: &MemberStatus) -> anyhow::Result<usize> {
     };
     place
         .or_else(number)
-        .with_context(|| format!("{} is no member", member.name))
+        .with_context(|| format!("{} is not a member", member.name))
 }
 
 fn new_lives(group: &Group, load: &Load, members: &[&MemberStatus]) -> anyhow::Result<()> {
@@ -138,9 +138,9 @@ fn pause(load: &Load, member: &MemberStatus) -> anyhow::Result<()> {
 /// Waits until `more` further consistent operations have completed.
 pub fn await_answers(load: &Load, more: u64) -> anyhow::Result<()> {
     let wanted = load.answered() + more;
-    eventually("the load goes on", PATIENCE, || {
+    eventually("the load makes progress", DEADLINE, || {
         let answered = load.answered();
-        ensure!(answered >= wanted, "{answered} answers, waiting for {wanted}");
+        ensure!(answered >= wanted, "{answered} responses, waiting for {wanted}");
         Ok(())
     })
 }
@@ -151,7 +151,7 @@ pub fn await_changes(load: &Load, more: u64) -> anyhow::Result<()> {
         return Ok(());
     };
     let wanted = clients.progress() + more;
-    eventually("clients of etcd's API go on", PATIENCE, || {
+    eventually("clients of etcd's API make progress", DEADLINE, || {
         let done = clients.progress();
         ensure!(
             done >= wanted,
@@ -177,7 +177,7 @@ fn leave_alone(group: &Group, load: &Load, members: &[MemberStatus], rng: &mut S
     let answered = kill(group, load, &others).and_then(|()| {
         let reads = load.local_reads.reads(place) + ANSWERS_ALONE;
         let writes = load.remembered.accepted_alone(place) + ANSWERS_ALONE;
-        eventually(&format!("{} answers alone", alone.name), PATIENCE, || {
+        eventually(&format!("{} answers alone", alone.name), DEADLINE, || {
             let (read, written) = (
                 load.local_reads.reads(place),
                 load.remembered.accepted_alone(place),
@@ -185,7 +185,7 @@ fn leave_alone(group: &Group, load: &Load, members: &[MemberStatus], rng: &mut S
             ensure!(read >= reads, "{read} local reads, waiting for {reads}");
             ensure!(
                 written >= writes,
-                "{written} remembered writes, waiting for {writes}"
+                "{written} queued offline writes, waiting for {writes}"
             );
             Ok(())
         })

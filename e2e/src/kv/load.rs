@@ -14,10 +14,10 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use super::etcd::EtcdClients;
-use super::local_reads::{self, LocalReads, Sighting};
-use super::remembered::{self, Remembered};
+use super::local_reads::{self, LocalReads, ObservedValue};
+use super::offline_writes::{self, OfflineWrites};
 use super::request::{Kv, Reply, Request, Ticket};
-use crate::clock::{PATIENCE, now};
+use crate::clock::{DEADLINE, now};
 
 /// Options of the load.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +63,7 @@ pub struct Load {
     /// Reads without a quorum, and what they must agree with.
     pub local_reads: LocalReads,
     /// Writes without a quorum.
-    pub remembered: Remembered,
+    pub remembered: OfflineWrites,
     /// Clients of etcd's API, if there are any.
     pub(super) etcd: Option<EtcdClients>,
     broken: Mutex<Vec<String>>,
@@ -72,13 +72,13 @@ pub struct Load {
 
 /// A running load.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningLoad {
     /// What its clients share.
     pub load: Arc<Load>,
     thread: Option<JoinHandle<anyhow::Result<()>>>,
 }
 
-impl Running {
+impl RunningLoad {
     /// Starts the clients.
     pub fn start(ports: Vec<u16>, options: LoadOptions) -> anyhow::Result<Self> {
         let members = ports.into_iter().map(|port| format!("127.0.0.1:{port}"));
@@ -93,7 +93,7 @@ impl Running {
         let etcd = options.etcd.then(etcd);
         let load = Arc::new(Load {
             kv: Kv::at(addresses.clone(), ANSWER_WITHIN)?,
-            patient: Kv::at(addresses, PATIENCE * 2)?,
+            patient: Kv::at(addresses, DEADLINE * 2)?,
             options,
             started,
             history: Mutex::default(),
@@ -101,7 +101,7 @@ impl Running {
             answered: AtomicU64::new(0),
             refusals: Mutex::default(),
             local_reads: LocalReads::new(members),
-            remembered: Remembered::new(members),
+            remembered: OfflineWrites::new(members),
             etcd,
             broken: Mutex::default(),
             stop,
@@ -129,7 +129,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningLoad {
     fn drop(&mut self) {
         self.end().ok();
     }
@@ -148,9 +148,9 @@ fn run(load: &Arc<Load>) -> anyhow::Result<()> {
         if load.options.local {
             for member in 0..load.kv.members() {
                 clients.spawn(local_reads::read_one_member(load.clone(), member));
-                clients.spawn(remembered::write_at_one_member(load.clone(), member));
+                clients.spawn(offline_writes::write_at_one_member(load.clone(), member));
             }
-            clients.spawn(remembered::watch_order(load.clone()));
+            clients.spawn(offline_writes::watch_order(load.clone()));
         }
         if let Some(etcd) = &load.etcd {
             for client in etcd.start()? {
@@ -268,7 +268,7 @@ impl Load {
                 Action::Delete => None,
             };
             if let Some(value) = value {
-                let sighting = Sighting {
+                let sighting = ObservedValue {
                     revision,
                     value: value.clone(),
                     seen_by: client.to_owned(),
@@ -400,3 +400,6 @@ impl Client {
         }
     }
 }
+
+#[doc(hidden)]
+pub use RunningLoad as Running;

@@ -14,7 +14,7 @@ use super::request::{Reply, Request};
 
 /// A value that a client read, with its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sighting {
+pub struct ObservedValue {
     /// The revision that wrote it.
     pub revision: u64,
     /// The value.
@@ -29,7 +29,7 @@ pub struct LocalReads {
     /// Changes whenever a member is killed or loses its disk. Only
     /// then may the member show older revisions again.
     lives: Vec<AtomicU64>,
-    seen: Mutex<BTreeMap<(String, u64), Sighting>>,
+    seen: Mutex<BTreeMap<(String, u64), ObservedValue>>,
     contradictions: Mutex<Vec<String>>,
     reads: Vec<AtomicU64>,
 }
@@ -84,7 +84,7 @@ impl LocalReads {
     }
 
     /// Checks that all readers saw the same value for a revision.
-    pub(super) fn agree(&self, key: &str, sighting: Sighting) {
+    pub(super) fn agree(&self, key: &str, sighting: ObservedValue) {
         let mut seen = lock(&self.seen);
         let known = seen
             .entry((key.to_owned(), sighting.revision))
@@ -127,7 +127,7 @@ pub(super) async fn read_one_member(load: Arc<Load>, member: usize) -> anyhow::R
             let seen_by = format!("a local get at {member}");
             reads.agree(
                 &key,
-                Sighting {
+                ObservedValue {
                     revision,
                     value: answer.value,
                     seen_by,
@@ -138,3 +138,6 @@ pub(super) async fn read_one_member(load: Arc<Load>, member: usize) -> anyhow::R
     }
     Ok(())
 }
+
+#[doc(hidden)]
+pub use ObservedValue as Sighting;

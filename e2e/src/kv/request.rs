@@ -206,7 +206,7 @@ impl Kv {
             .connect_timeout(CONNECT_WITHIN)
             .timeout(answer_within)
             .build()
-            .context("making an HTTP client")?;
+            .context("creating an HTTP client")?;
         Ok(Self { http, members })
     }
 
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_promise_no_more_than_they_say() {
+    fn responses_guarantee_no_more_than_they_say() {
         let outcome = |status, text| read(status, text).outcome();
         assert_eq!(
             outcome(200, r#"{"valid":false,"timeout":true,"value":""}"#),

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 
 use crate::adc_user::AdcIdentity;
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::program::agent;
 use crate::{AdcUser, Group};
 
@@ -15,7 +15,7 @@ fn owner() -> AdcIdentity {
 }
 
 fn log_in(port: u16, who: &AdcIdentity) -> anyhow::Result<AdcUser> {
-    eventually("the hub lets them in", PATIENCE, || AdcUser::log_in(port, who))
+    eventually("the hub lets them in", DEADLINE, || AdcUser::log_in(port, who))
 }
 
 /// Registers an owner, bans and mutes users, chats, and leaves one user logged in.

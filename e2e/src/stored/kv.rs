@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::curl;
 use crate::Group;
-use crate::clock::{PATIENCE, eventually};
+use crate::clock::{DEADLINE, eventually};
 use crate::process::signal;
 
 /// A token as `tokensFile` has it.
@@ -99,7 +99,7 @@ fn fold_the_log(group: &Group) -> anyhow::Result<()> {
     for _ in 0..LARGE_VALUES {
         put(port, "/v1/kv/large", &format!("@{}", large.display()))?;
     }
-    eventually("every member has a snapshot", PATIENCE, || {
+    eventually("every member has a snapshot", DEADLINE, || {
         let indexes = group.statuses().into_iter().flatten();
         let folded =
             indexes.filter(|status| status.detail.as_ref().is_some_and(|one| one.snapshot_index > 0));
@@ -111,7 +111,7 @@ fn fold_the_log(group: &Group) -> anyhow::Result<()> {
 }
 
 /// Queues an offline write at one member. The others are paused, and all are killed before those can resume.
-pub fn remember_kv(group: &mut Group) -> anyhow::Result<()> {
+pub fn queue_offline_write(group: &mut Group) -> anyhow::Result<()> {
     let members = group.statuses().into_iter().flatten().collect::<Vec<_>>();
     let pids = members.iter().filter_map(|member| member.pid).collect::<Vec<_>>();
     for pid in &pids[1..] {
@@ -147,7 +147,7 @@ pub fn store_kv_owned(group: &Group) -> anyhow::Result<()> {
         group.kv_member_ports()[0],
         format!("Authorization: Bearer {TOKEN}"),
     );
-    let session = eventually("the members serve", PATIENCE, || {
+    let session = eventually("the members serve", DEADLINE, || {
         let opened = ask(port, "/v1/sessions", &["-X", "POST", "-H", &bearer])?;
         ensure!(opened["session"].is_number(), "{opened}");
         Ok(opened)
@@ -162,7 +162,7 @@ pub fn store_kv_owned(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks for everything that [`store_kv_owned`], [`store_kv`] and [`remember_kv`] stored.
+/// Checks for everything that [`store_kv_owned`], [`store_kv`] and [`queue_offline_write`] stored.
 pub fn check_kv(group: &Group) -> anyhow::Result<()> {
     check_restored_kv(group)?;
     let port = group.kv_member_ports()[1];
@@ -171,7 +171,7 @@ pub fn check_kv(group: &Group) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks for everything that [`store_kv_owned`] and [`store_kv`] stored. The write of [`remember_kv`] is in no backup.
+/// Checks for everything that [`store_kv_owned`] and [`store_kv`] stored. The write of [`queue_offline_write`] is in no backup.
 pub fn check_restored_kv(group: &Group) -> anyhow::Result<()> {
     let port = group.kv_member_ports()[2];
     let has = |key: &str, value: &str| {

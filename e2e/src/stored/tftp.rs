@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, ensure};
 
-use crate::clock::PATIENCE;
+use crate::clock::DEADLINE;
 use crate::data::random_bytes;
 use crate::raw::RawClient;
 use crate::wire::{ack, request};
@@ -25,7 +25,7 @@ pub fn store_tftp(group: &Group) -> anyhow::Result<()> {
     group.put(REPLACED.0, &random_bytes(REPLACED.1, FILE_BYTES))?;
     let local = group.scratch().join("switch.cfg");
     fs::write(&local, random_bytes(UPLOADED.1, FILE_BYTES)).context("writing the file to upload")?;
-    Client::Curl { block_size: 512 }.upload(group.tftp_port(), &local, UPLOADED.0, PATIENCE)?;
+    Client::Curl { block_size: 512 }.upload(group.tftp_port(), &local, UPLOADED.0, DEADLINE)?;
     ensure!(
         group.get(UPLOADED.0)?.len() == FILE_BYTES,
         "the upload is not stored"
@@ -56,5 +56,5 @@ pub fn check_tftp(group: &Group) -> anyhow::Result<()> {
         group.ls()?
     );
     let (local, content) = (group.scratch().join("loader"), random_bytes(PUT.1, FILE_BYTES));
-    Client::TftpHpa.fetch(group.tftp_port(), PUT.0, &local, &content, PATIENCE)
+    Client::TftpHpa.fetch(group.tftp_port(), PUT.0, &local, &content, DEADLINE)
 }

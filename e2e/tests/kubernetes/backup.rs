@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
 use e2e::kubernetes::faults::kill_processes;
-use e2e::kubernetes::{AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, end_and_check};
+use e2e::kubernetes::{AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, end_and_check};
 use e2e::kv::faults::await_answers;
 use e2e::program::release_program;
 use e2e::{AdcUser, eventually};
@@ -22,7 +22,7 @@ const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster.yaml");
 const SOME: u64 = 30;
 
 /// Runs `kubectl quorate` in the namespace.
-fn quorate(space: &Space<'_>, arguments: &[&str]) -> Output {
+fn quorate(space: &Namespace<'_>, arguments: &[&str]) -> Output {
     let program = release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap();
     let mut command = Command::new(program);
     command.args(["--namespace", space.name()]).args(arguments);
@@ -46,7 +46,7 @@ fn refused(output: &Output) -> String {
 fn ask(pod: &ClientPod<'_>, store: &str, arguments: &[&str]) -> Value {
     let url = format!("http://{store}:2390/v1/kv/marker?blocking=true");
     let command = [&["curl", "-sS", "--max-time", "20"], arguments, &[&url]].concat();
-    eventually("the Service answers", PATIENCE, || {
+    eventually("the Service responds", DEADLINE, || {
         let answer: Value = serde_json::from_str(&pod.run(&command)?)?;
         ensure!(answer["valid"] == true && answer["timeout"] == false, "{answer}");
         Ok(answer)
@@ -63,10 +63,10 @@ fn get(pod: &ClientPod<'_>, store: &str) -> Value {
 }
 
 #[test]
-fn backup_that_was_taken_under_load_founds_new_resources() {
+fn backup_taken_under_load_is_restored_into_new_resources() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "restore").unwrap();
+    let space = Namespace::new(&cluster, "restore").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SAMPLE).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -74,7 +74,7 @@ fn backup_that_was_taken_under_load_founds_new_resources() {
         .change(&json!({"service": {"type": "NodePort"}}))
         .unwrap();
     settings.await_ready().unwrap();
-    eventually("there is a node port", PATIENCE, || settings.node_ports()).unwrap();
+    eventually("there is a node port", DEADLINE, || settings.node_ports()).unwrap();
     set(&client, "settings", "before");
 
     let place = tempfile::tempdir().unwrap();
@@ -99,7 +99,7 @@ fn backup_that_was_taken_under_load_founds_new_resources() {
     let copy = KvCluster::apply(&space, "copy", &manifest("KvCluster", "copy", &json!({}))).unwrap();
     copy.await_settled().unwrap();
     assert_eq!(get(&client, "copy"), "before");
-    assert_eq!(get(&client, "settings"), "after", "the old one goes on");
+    assert_eq!(get(&client, "settings"), "after", "the old store keeps serving");
     set(&client, "copy", "its own");
     assert_eq!(get(&client, "settings"), "after");
 
@@ -161,10 +161,10 @@ fn refused_with(hub: &AdcHub<'_>, who: &AdcIdentity, code: &str) {
 }
 
 #[test]
-fn backup_of_a_hub_founds_a_new_one_with_its_users_bans_and_words() {
+fn restored_hub_has_its_users_bans_and_chat_history() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "restore-hub").unwrap();
+    let space = Namespace::new(&cluster, "restore-hub").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let people = json!([{"nick": "op", "password": "secret", "class": "owner"}]).to_string();
     let from = format!("--from-literal=users.json={people}");
@@ -176,7 +176,7 @@ fn backup_of_a_hub_founds_a_new_one_with_its_users_bans_and_words() {
     let place = tempfile::tempdir().unwrap();
     let op = AdcIdentity::new("op").with_password("secret");
     let bob = AdcIdentity::new("bob");
-    eventually("the Secret's users are registered", PATIENCE, || {
+    eventually("the Secret's users are registered", DEADLINE, || {
         let accounts = adc(&old, &["account", "ls"]);
         ensure!(accounts.contains("op "), "{accounts}");
         Ok(())

@@ -2,10 +2,10 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::clock::PATIENCE as SOON;
+use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster};
 use serde_json::{Value, json};
 
 const FILES: &str = include_str!("../../../crds/samples/tftpcluster-caches.yaml");
@@ -20,11 +20,11 @@ fn at_one_place(sample: &str, cluster: &Cluster) -> String {
 }
 
 /// Removes all members. The operator brings them back once the `quorate.dev/pause` annotation is removed.
-fn without_members(space: &Space<'_>, kind: &str, name: &str) {
+fn without_members(space: &Namespace<'_>, kind: &str, name: &str) {
     space
         .kubectl(&["annotate", kind, name, "quorate.dev/pause=true"])
         .unwrap();
-    space.await_condition(kind, name, "Paused", PATIENCE).unwrap();
+    space.await_condition(kind, name, "Paused", DEADLINE).unwrap();
     for arguments in [
         &["delete", "statefulset", name, "--cascade=orphan"][..],
         &[
@@ -43,7 +43,7 @@ fn without_members(space: &Space<'_>, kind: &str, name: &str) {
 fn cache_serves_when_all_members_are_gone() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "caches").unwrap();
+    let space = Namespace::new(&cluster, "caches").unwrap();
     let _operator = Operator::start(&space).unwrap();
     // The second edge cache exists only to test its removal.
     let sample = at_one_place(FILES, &cluster);
@@ -55,20 +55,20 @@ fn cache_serves_when_all_members_are_gone() {
     offices.change(&json!({"caches": [spec["caches"][0]]})).unwrap();
     let report = json!([{"name": "harbour", "replicas": 1, "readyReplicas": 1}]);
     space
-        .await_object("tftpcluster", "offices", PATIENCE, |offices| {
+        .await_object("tftpcluster", "offices", DEADLINE, |offices| {
             let caches = &offices["status"]["caches"];
             ensure!(*caches == report, "{caches}");
             Ok(())
         })
         .unwrap();
     let fetch = || client.fetch("tftp://offices-cache-harbour/boot/image", &content, SOON);
-    eventually("the file at the cache", PATIENCE, fetch).unwrap();
+    eventually("the file at the cache", DEADLINE, fetch).unwrap();
     for (kind, name) in [
         ("service", "offices-cache-pier"),
         ("statefulset", "offices-cache-pier"),
         ("persistentvolumeclaim", "data-offices-cache-pier-0"),
     ] {
-        space.await_gone(kind, name, PATIENCE).unwrap();
+        space.await_gone(kind, name, DEADLINE).unwrap();
     }
 
     without_members(&space, "tftpcluster", "offices");
@@ -76,10 +76,10 @@ fn cache_serves_when_all_members_are_gone() {
 }
 
 #[test]
-fn cache_of_a_store_reads_and_remembers_when_all_members_are_gone() {
+fn kv_cache_reads_and_queues_writes_when_all_members_are_gone() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "kv-caches").unwrap();
+    let space = Namespace::new(&cluster, "kv-caches").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let _branches = KvCluster::apply(&space, "branches", &at_one_place(KEYS, &cluster)).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -94,13 +94,13 @@ fn cache_of_a_store_reads_and_remembers_when_all_members_are_gone() {
         ensure!(answer["value"] == wanted, "{answer} instead of {wanted}");
         Ok(())
     };
-    eventually("a key is set", PATIENCE, || {
+    eventually("a key is set", DEADLINE, || {
         let answer = ask(&["-X", "PUT", "-d", "red", at_members])?;
         ensure!(answer["valid"] == true, "{answer}");
         Ok(())
     })
     .unwrap();
-    eventually("the cache has it", PATIENCE, || says(at_cache, "red")).unwrap();
+    eventually("the cache has it", DEADLINE, || says(at_cache, "red")).unwrap();
     without_members(&space, "kvcluster", "branches");
     says(at_cache, "red").unwrap();
     let answer = ask(&["-X", "PUT", "-d", "blue", at_cache]).unwrap();
@@ -108,7 +108,7 @@ fn cache_of_a_store_reads_and_remembers_when_all_members_are_gone() {
     space
         .kubectl(&["annotate", "kvcluster", "branches", "quorate.dev/pause-"])
         .unwrap();
-    eventually("the members have what the cache remembered", PATIENCE, || {
+    eventually("the members have the cache's queued write", DEADLINE, || {
         says(at_members, "blue")
     })
     .unwrap();

@@ -3,10 +3,10 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::Context as _;
-use e2e::clock::PATIENCE as SOON;
+use e2e::clock::DEADLINE as SOON;
 use e2e::clock::eventually;
 use e2e::data::random_bytes;
-use e2e::kubernetes::{ClientPod, Cluster, Operator, PATIENCE, Resource, Space, TftpCluster};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, Namespace, Operator, Resource, TftpCluster};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::json;
 
@@ -20,12 +20,12 @@ spec:
   tls: {mode: Secret, secretRef: {name: peers}}
 "#;
 
-pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
+pub(crate) type Ca = CertifiedIssuer<'static, KeyPair>;
 
-pub(crate) fn authority() -> Authority {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap()
+pub(crate) fn ca() -> Ca {
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap()
 }
 
 const SELF_ISSUED: &str = r#"
@@ -39,17 +39,17 @@ spec:
 "#;
 
 /// Issues a new certificate from the CA into the Secret that the members share.
-fn issue(space: &Space<'_>, authority: &Authority) {
+fn issue(space: &Namespace<'_>, ca: &Ca) {
     let name = format!("boot-members.{}.svc", space.name());
     let key = KeyPair::generate().unwrap();
     let member = CertificateParams::new(vec![name]).unwrap();
-    let certificate = member.signed_by(&key, authority).unwrap();
+    let certificate = member.signed_by(&key, ca).unwrap();
     let secret = json!({
         "apiVersion": "v1",
         "kind": "Secret",
         "metadata": {"name": "peers"},
         "stringData": {
-            "ca.crt": authority.pem(),
+            "ca.crt": ca.pem(),
             "tls.crt": certificate.pem(),
             "tls.key": key.serialize_pem(),
         },
@@ -68,7 +68,7 @@ fn standing(boot: &Resource<'_>) -> anyhow::Result<(Vec<serde_json::Value>, Stri
 /// Waits until all members use the same certificates, and these differ from `before`.
 fn await_read(boot: &Resource<'_>, before: &str) -> String {
     // The operator checks once a minute, and each kubelet syncs Secrets as often.
-    eventually("all members read the certificates", PATIENCE * 2, || {
+    eventually("all members read the certificates", DEADLINE * 2, || {
         let mut said = Vec::new();
         for ordinal in 0..3 {
             let detail = boot
@@ -85,12 +85,12 @@ fn await_read(boot: &Resource<'_>, before: &str) -> String {
 }
 
 /// One key of a Secret, or `None` while it does not exist.
-fn secret_file(space: &Space<'_>, secret: &str, key: &str) -> Option<String> {
+fn secret_file(space: &Namespace<'_>, secret: &str, key: &str) -> Option<String> {
     let template = format!("go-template={{{{index .data \"{key}\" | base64decode}}}}");
     space.kubectl(&["get", "secret", secret, "-o", &template]).ok()
 }
 
-fn events(space: &Space<'_>, reason: &str) -> String {
+fn events(space: &Namespace<'_>, reason: &str) -> String {
     let of_reason = format!("reason={reason}");
     let arguments = [
         "get",
@@ -104,13 +104,13 @@ fn events(space: &Space<'_>, reason: &str) -> String {
 }
 
 #[test]
-fn renewed_certificates_reach_members_that_go_on_running() {
+fn renewed_certificates_are_reloaded_without_a_restart() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "renewal").unwrap();
+    let space = Namespace::new(&cluster, "renewal").unwrap();
     let _operator = Operator::start(&space).unwrap();
-    let authority = authority();
-    issue(&space, &authority);
+    let ca = ca();
+    issue(&space, &ca);
     let boot = TftpCluster::apply(&space, "boot", BOOT).unwrap();
     boot.await_settled().unwrap();
     let content = random_bytes(4, 100_000);
@@ -118,7 +118,7 @@ fn renewed_certificates_reach_members_that_go_on_running() {
     let client = ClientPod::start(&space, "client", None).unwrap();
 
     let (before, read) = (standing(&boot).unwrap(), await_read(&boot, ""));
-    issue(&space, &authority);
+    issue(&space, &ca);
     await_read(&boot, &read);
     boot.await_settled().unwrap();
     assert_eq!(standing(&boot).unwrap(), before);
@@ -126,10 +126,10 @@ fn renewed_certificates_reach_members_that_go_on_running() {
 }
 
 #[test]
-fn what_is_deleted_of_the_operators_own_certificates_is_made_anew_underneath_the_group() {
+fn operator_recreates_its_deleted_certificates_under_a_running_group() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "self-issued").unwrap();
+    let space = Namespace::new(&cluster, "self-issued").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", SELF_ISSUED).unwrap();
     boot.await_settled().unwrap();
@@ -137,35 +137,29 @@ fn what_is_deleted_of_the_operators_own_certificates_is_made_anew_underneath_the
     boot.put("image", &content).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
     let (before, first) = (standing(&boot).unwrap(), await_read(&boot, ""));
-    let authority = secret_file(&space, "boot-peer-tls", "ca.crt").unwrap();
+    let ca = secret_file(&space, "boot-peer-tls", "ca.crt").unwrap();
 
     // A renewal keeps the CA.
     space.kubectl(&["delete", "secret", "boot-peer-tls"]).unwrap();
     await_read(&boot, &first);
-    assert_eq!(
-        secret_file(&space, "boot-peer-tls", "ca.crt").as_ref(),
-        Some(&authority)
-    );
+    assert_eq!(secret_file(&space, "boot-peer-tls", "ca.crt").as_ref(), Some(&ca));
     assert_eq!(standing(&boot).unwrap(), before);
     client.fetch("tftp://boot/image", &content, SOON).unwrap();
 
     // A CA rotation: members trust both CAs until each of them presents a certificate from the new one.
     space.kubectl(&["delete", "secret", "boot-peer-ca"]).unwrap();
     let waiting = boot
-        .await_reason("Progressing", "RenewingCertificates", PATIENCE)
+        .await_reason("Progressing", "RenewingCertificates", DEADLINE)
         .unwrap();
     assert!(waiting.contains("to read the newest certificates"), "{waiting}");
-    eventually("the former authority is forgotten", PATIENCE * 5, || {
+    eventually("the former CA is no longer trusted", DEADLINE * 5, || {
         let trusted = secret_file(&space, "boot-peer-tls", "ca.crt").context("no Secret")?;
         let count = trusted.matches("BEGIN CERTIFICATE").count();
-        anyhow::ensure!(
-            count == 1 && trusted != authority,
-            "{count} authorities are trusted"
-        );
+        anyhow::ensure!(count == 1 && trusted != ca, "{count} authorities are trusted");
         Ok(())
     })
     .unwrap();
-    eventually("every member has read it", PATIENCE * 2, || {
+    eventually("every member has read it", DEADLINE * 2, || {
         let conditions = boot.get()?["status"]["conditions"].clone();
         let is_complete = |condition: &serde_json::Value| condition["reason"] == "Complete";
         anyhow::ensure!(
@@ -186,7 +180,7 @@ fn what_is_deleted_of_the_operators_own_certificates_is_made_anew_underneath_the
         .kubectl(&["delete", "pod", "boot-0", "--wait=false"])
         .unwrap();
     boot.space()
-        .await_object("pod", "boot-0", PATIENCE, |pod| {
+        .await_object("pod", "boot-0", DEADLINE, |pod| {
             anyhow::ensure!(pod["metadata"]["uid"] != before.0[0], "it is the former pod");
             Ok(())
         })

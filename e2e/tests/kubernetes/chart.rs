@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use e2e::kubernetes::{Cluster, Release, Space, Version};
+use e2e::kubernetes::{Cluster, Namespace, Release, Version};
 use serde_json::{Value, json};
 
 /// An environment variable of the operator, as its Deployment has it.
-fn variable(space: &Space<'_>, name: &str) -> anyhow::Result<Value> {
+fn variable(space: &Namespace<'_>, name: &str) -> anyhow::Result<Value> {
     let deployment = space.get("deployment", "q-quorate")?;
     let variables = &deployment["spec"]["template"]["spec"]["containers"][0]["env"];
     let mut found = variables.as_array().into_iter().flatten();
@@ -26,7 +26,7 @@ fn store() -> String {
     .to_string()
 }
 
-fn await_ready(space: &Space<'_>) -> anyhow::Result<()> {
+fn await_ready(space: &Namespace<'_>) -> anyhow::Result<()> {
     let wait = [
         "wait",
         "--for=condition=Ready",
@@ -39,7 +39,7 @@ fn await_ready(space: &Space<'_>) -> anyhow::Result<()> {
 #[test]
 fn chart_installs_is_tested_upgrades_and_rolls_back() {
     let cluster = Cluster::connect().unwrap();
-    let space = Space::new(&cluster, "chart").unwrap();
+    let space = Namespace::new(&cluster, "chart").unwrap();
     let release = Release::install(&space, Version::present().unwrap(), &[]).unwrap();
     // `helm test` fetches a file and sets a key, through the Services of groups of its own.
     release.test().unwrap();
@@ -52,7 +52,7 @@ fn chart_installs_is_tested_upgrades_and_rolls_back() {
 #[test]
 fn uninstalling_keeps_the_resources_and_what_runs_for_them() {
     let cluster = Cluster::connect().unwrap();
-    let space = Space::new(&cluster, "uninstall").unwrap();
+    let space = Namespace::new(&cluster, "uninstall").unwrap();
     let release = Release::install(&space, Version::present().unwrap(), &[]).unwrap();
     space.apply(&store()).unwrap();
     await_ready(&space).unwrap();
@@ -68,12 +68,10 @@ fn uninstalling_keeps_the_resources_and_what_runs_for_them() {
 #[test]
 fn installed_for_one_namespace_it_needs_nothing_of_the_cluster() {
     let cluster = Cluster::connect().unwrap();
-    let space = Space::new(&cluster, "namespaced").unwrap();
+    let space = Namespace::new(&cluster, "namespaced").unwrap();
     let present = Version::present().unwrap();
-    let definitions = present.definitions();
-    cluster
-        .kubectl(&["apply", "--server-side", "-f", &definitions])
-        .unwrap();
+    let crds = present.crds();
+    cluster.kubectl(&["apply", "--server-side", "-f", &crds]).unwrap();
     let watched = format!("watchNamespaces={{{}}}", space.name());
     let values = [
         watched.as_str(),

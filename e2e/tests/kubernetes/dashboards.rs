@@ -12,7 +12,7 @@ use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
 use e2e::data::random_bytes;
 use e2e::kubernetes::{
-    AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Prometheus, Space, TftpCluster,
+    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Prometheus, TftpCluster,
 };
 use e2e::panels::{self, Panel};
 use e2e::program::source_root;
@@ -67,7 +67,7 @@ fn each_query_finds_something(prometheus: &Prometheus, dashboards: &BTreeMap<Str
         for panel in dashboard["panels"].as_array().unwrap() {
             let title = panel["title"].as_str().unwrap();
             for (query, _) in queries(panel) {
-                eventually(&format!("{name}, {title}"), PATIENCE, || {
+                eventually(&format!("{name}, {title}"), DEADLINE, || {
                     let found = prometheus.query(&query)?;
                     ensure!(
                         !found.is_empty() || MAY_BE_EMPTY.contains(&title),
@@ -122,8 +122,8 @@ fn manifest(kind: &str, name: &str, spec: &Value) -> String {
 
 /// Generates a little of every kind of traffic that the services count.
 fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow::Result<()> {
-    client.fetch("tftp://boot/kernel", kernel, PATIENCE)?;
-    client.fetch("http://boot/kernel", kernel, PATIENCE)?;
+    client.fetch("tftp://boot/kernel", kernel, DEADLINE)?;
+    client.fetch("http://boot/kernel", kernel, DEADLINE)?;
     client.run(&["sh", "-c", "curl -s tftp://boot/nothing; true"])?;
     client.run(&[
         "sh",
@@ -143,7 +143,7 @@ fn use_all(client: &ClientPod<'_>, kernel: &[u8], user: &mut AdcUser) -> anyhow:
 fn each_query_of_the_dashboards_finds_something() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "dashboards").unwrap();
+    let space = Namespace::new(&cluster, "dashboards").unwrap();
     let operator = Operator::start(&space).unwrap();
     let uploads = json!([{"prefix": "up/", "overwrite": true}]);
     let boot = manifest("TftpCluster", "boot", &json!({"http": {}, "uploads": uploads}));
@@ -165,7 +165,7 @@ fn each_query_of_the_dashboards_finds_something() {
     let dashboards = dashboards();
 
     // Rates need more than one scrape.
-    eventually("all services are used", PATIENCE, || {
+    eventually("all services are used", DEADLINE, || {
         use_all(&client, &kernel, &mut user)
     })
     .unwrap();

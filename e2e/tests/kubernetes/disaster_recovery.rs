@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::clock::eventually_slowly as eventually;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
 use e2e::program::release_program;
 use serde_json::json;
 
@@ -17,7 +17,7 @@ spec: {timing: Edge, drainSeconds: 0, storage: {size: 256Mi}}
 "#;
 
 /// Runs `kubectl quorate` in the namespace. Returns whether it succeeded, and all that it printed.
-fn quorate(space: &Space<'_>, arguments: &[&str]) -> (bool, String) {
+fn quorate(space: &Namespace<'_>, arguments: &[&str]) -> (bool, String) {
     let program = release_program("kubectl-quorate", "QUORATE_KUBECTL").unwrap();
     let mut command = Command::new(program);
     command.args(["-n", space.name()]).args(arguments);
@@ -29,7 +29,7 @@ fn quorate(space: &Space<'_>, arguments: &[&str]) -> (bool, String) {
 /// Waits until the condition `Degraded`, `status` and `doctor` all name a command. Returns what `doctor` printed.
 fn await_advice(store: &KvCluster<'_>, command: &str) -> String {
     let command = format!("`kubectl quorate -n {} {command}`", store.space().name());
-    let advised = eventually("the advice", PATIENCE, || {
+    let advised = eventually("the advice", DEADLINE, || {
         let resource = store.get()?;
         let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
         let degraded = conditions.find(|condition| condition["type"] == "Degraded");
@@ -49,7 +49,7 @@ fn await_advice(store: &KvCluster<'_>, command: &str) -> String {
 fn store_survives_two_lost_volumes_and_then_a_lost_node() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "recovery").unwrap();
+    let space = Namespace::new(&cluster, "recovery").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let store = KvCluster::apply(&space, "s", STORE).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -91,7 +91,7 @@ fn store_survives_two_lost_volumes_and_then_a_lost_node() {
 
 /// Leaves a member as the deletion of its node does, without disturbing other tests: its claim is bound to a local volume
 /// of a node that does not exist, so its pod stays pending.
-fn lose_node(space: &Space<'_>, pod: &str) {
+fn lose_node(space: &Namespace<'_>, pod: &str) {
     let (name, volume) = (format!("data-{pod}"), format!("{}-lost", space.name()));
     let claim = space.get("persistentvolumeclaim", &name).unwrap();
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["gone"]});
@@ -113,6 +113,6 @@ fn lose_node(space: &Space<'_>, pod: &str) {
         Ok(())
     };
     space
-        .await_object("persistentvolumeclaim", &name, PATIENCE, is_bound)
+        .await_object("persistentvolumeclaim", &name, DEADLINE, is_bound)
         .unwrap();
 }

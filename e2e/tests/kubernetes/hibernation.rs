@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
 use serde_json::{Value, json};
 
 /// Members may share nodes, because there may be fewer nodes than members.
@@ -28,7 +28,7 @@ const PODS: &str = "app.kubernetes.io/name=quorate";
 fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "hibernation").unwrap();
+    let space = Namespace::new(&cluster, "hibernation").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -43,12 +43,12 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
     assert_eq!(before.len(), 4, "{before:?}");
     settings.change(&json!({"hibernate": true})).unwrap();
     space
-        .await_condition("kvcluster", "settings", "Hibernated", PATIENCE)
+        .await_condition("kvcluster", "settings", "Hibernated", DEADLINE)
         .unwrap();
     assert_eq!(space.list("pods", PODS).unwrap(), [] as [Value; 0]);
     assert_eq!(volumes(&space), before);
     space
-        .await_object("endpointslice", settings.slice(), PATIENCE, |slice| {
+        .await_object("endpointslice", settings.slice(), DEADLINE, |slice| {
             let endpoints = slice["endpoints"].as_array();
             ensure!(endpoints.is_none_or(Vec::is_empty), "{slice}");
             Ok(())
@@ -66,9 +66,9 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
         .change(&json!({"hibernate": true, "replicas": 1}))
         .unwrap();
     space
-        .await_condition("kvcluster", "settings", "Hibernated", PATIENCE)
+        .await_condition("kvcluster", "settings", "Hibernated", DEADLINE)
         .unwrap();
-    eventually("two volumes are gone", PATIENCE, || {
+    eventually("two volumes are gone", DEADLINE, || {
         let volumes = volumes(&space);
         ensure!(volumes.len() == 2, "{volumes:?}");
         Ok(())
@@ -80,7 +80,7 @@ fn changed_fields_reach_running_pods_and_data_outlives_hibernation() {
 }
 
 /// The UID of each volume claim, by name.
-fn volumes(space: &Space<'_>) -> BTreeMap<String, String> {
+fn volumes(space: &Namespace<'_>) -> BTreeMap<String, String> {
     let claims = space.list("persistentvolumeclaims", PODS).unwrap();
     let text = |claim: &Value, field: &str| claim["metadata"][field].as_str().unwrap().to_owned();
     let claims = claims.iter();
@@ -116,7 +116,7 @@ fn pods_change_one_by_one(settings: &KvCluster<'_>) {
         "securityContext": {"runAsUser": 1000},
     });
     settings.change(&json!({"pod": pod})).unwrap();
-    eventually("all pods are as the resource asks", PATIENCE, || {
+    eventually("all pods are as the resource asks", DEADLINE, || {
         for pod in settings.pods()? {
             let (name, spec) = (&pod["metadata"]["name"], &pod["spec"]);
             let team = &pod["metadata"]["labels"]["example.com/team"];

@@ -4,7 +4,9 @@ use std::process::Command;
 
 use anyhow::ensure;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ADMIN_PORT, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, end_and_check};
+use e2e::kubernetes::{
+    ADMIN_PORT, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, end_and_check,
+};
 use e2e::kv::faults::await_answers;
 use e2e::{eventually, program::stock};
 use serde_json::json;
@@ -40,7 +42,7 @@ fn curl(arguments: &[&str]) -> anyhow::Result<String> {
 fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "kv-sample").unwrap();
+    let space = Namespace::new(&cluster, "kv-sample").unwrap();
     let operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SAMPLE).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -49,20 +51,20 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
     let url = "http://settings:2390/v1/kv/colour?blocking=true";
     // With the sample's timers, a busy machine has an occasional election.
     let set = || took(&inside(&["-X", "PUT", "-d", "red", url])?);
-    eventually("a pod sets a key", PATIENCE, set).unwrap();
-    eventually("a pod reads it", PATIENCE, || says(&inside(&[url])?, "red")).unwrap();
+    eventually("a pod sets a key", DEADLINE, set).unwrap();
+    eventually("a pod reads it", DEADLINE, || says(&inside(&[url])?, "red")).unwrap();
     // The Service is opened to clients outside the cluster while the group runs.
     settings
         .change(&json!({"service": {"type": "NodePort"}}))
         .unwrap();
     settings.await_ready().unwrap();
-    let entries = eventually("there is a node port", PATIENCE, || settings.node_ports()).unwrap();
+    let entries = eventually("there is a node port", DEADLINE, || settings.node_ports()).unwrap();
     for (number, entry) in entries.iter().enumerate() {
         let url = format!("http://{entry}/v1/kv/colour?blocking=true");
         let value = format!("red {number}");
         let set = || took(&curl(&["-X", "PUT", "-d", &value, &url])?);
-        eventually("the node port answers", PATIENCE, set).unwrap();
-        eventually("and shows what was set", PATIENCE, || {
+        eventually("the node port responds", DEADLINE, set).unwrap();
+        eventually("and shows what was set", DEADLINE, || {
             says(&curl(&[&url])?, &value)
         })
         .unwrap();
@@ -88,7 +90,7 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
     let checked = end_and_check(load).unwrap();
     println!("{checked:?}");
     let last = format!("red {}", entries.len() - 1);
-    eventually("the key is as it was", PATIENCE, || says(&inside(&[url])?, &last)).unwrap();
+    eventually("the key is as it was", DEADLINE, || says(&inside(&[url])?, &last)).unwrap();
 }
 
 /// The operator deletes a leader's pod as soon as another member leads, which may be before the EndpointSlice names the
@@ -97,7 +99,7 @@ fn sample_becomes_ready_and_its_leader_is_killed_under_load() {
 fn former_leader_answers_for_as_long_as_the_slice_names_it() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "kv-late").unwrap();
+    let space = Namespace::new(&cluster, "kv-late").unwrap();
     let operator = Operator::start(&space).unwrap();
     let spec = json!({"timing": "Edge", "drainSeconds": 120});
     let manifest = json!({
@@ -115,7 +117,7 @@ fn former_leader_answers_for_as_long_as_the_slice_names_it() {
     let account = pod["spec"]["serviceAccountName"].as_str().unwrap();
     let user = format!("system:serviceaccount:{}:{account}", space.name());
     let slice = format!("endpointslices/{}", store.slice());
-    eventually("members may not write the slice", PATIENCE, || {
+    eventually("members may not write the slice", DEADLINE, || {
         // `kubectl auth can-i` fails if the action is denied.
         let allowed = space.kubectl(&["auth", "can-i", "update", &slice, "--as", &user]);
         ensure!(allowed.is_err(), "they may");

@@ -6,11 +6,11 @@
 use anyhow::ensure;
 use e2e::eventually;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
 
-use super::certificates::{Authority, authority};
+use super::certificates::{Ca, ca};
 
 const STORE: &str = include_str!("../../../crds/samples/kvcluster-apiserver.yaml");
 
@@ -32,7 +32,7 @@ fn ask(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -> anyhow::
 /// Retries until the store gives a definite response. After losing its leader, a group reports for a while that it is
 /// unavailable.
 fn ask_certainly(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -> (String, Value) {
-    eventually("the Service answers", PATIENCE, || {
+    eventually("the Service responds", DEADLINE, || {
         let (status, answer) = ask(pod, token, arguments)?;
         ensure!(!status.starts_with('5'), "{status}: {answer}");
         Ok((status, answer))
@@ -41,10 +41,10 @@ fn ask_certainly(pod: &ClientPod<'_>, token: Option<&str>, arguments: &[&str]) -
 }
 
 #[test]
-fn tokens_come_from_a_secret_and_numbered_requests_stay_their_names() {
+fn tokens_come_from_a_secret_and_own_their_idempotent_requests() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "kv-access").unwrap();
+    let space = Namespace::new(&cluster, "kv-access").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let entry =
         |name: &str, token: &str| json!({"name": name, "token": token, "access": "write", "prefix": "app/"});
@@ -106,7 +106,7 @@ fn tokens_come_from_a_secret_and_numbered_requests_stay_their_names() {
 }
 
 /// Applies a Secret.
-fn keep(space: &Space<'_>, name: &str, data: &Value) {
+fn keep(space: &Namespace<'_>, name: &str, data: &Value) {
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data});
     space.apply(&secret.to_string()).unwrap();
@@ -121,28 +121,28 @@ fn bring(pod: &ClientPod<'_>, name: &str, text: &str) -> String {
 }
 
 /// Issues a certificate and its key in PEM. `name` is also the host name.
-fn signed(authority: &Authority, name: &str) -> (String, String) {
+fn signed(ca: &Ca, name: &str) -> (String, String) {
     let mut owner = CertificateParams::new(vec![name.to_owned()]).unwrap();
     // Otherwise the subject equals the CA's, and clients treat the certificate as self-signed.
     owner.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().unwrap();
-    let certificate = owner.signed_by(&key, authority).unwrap();
+    let certificate = owner.signed_by(&key, ca).unwrap();
     (certificate.pem(), key.serialize_pem())
 }
 
 /// Copies a client certificate and its key into the pod. Returns the path.
-fn give(pod: &ClientPod<'_>, authority: &Authority, name: &str) -> String {
-    let (certificate, key) = signed(authority, name);
+fn give(pod: &ClientPod<'_>, ca: &Ca, name: &str) -> String {
+    let (certificate, key) = signed(ca, name);
     bring(pod, name, &(certificate + &key))
 }
 
 #[test]
-fn clients_need_a_certificate_and_their_authority_is_replaced_without_a_restart() {
+fn clients_need_a_certificate_and_their_ca_is_rotated_without_a_restart() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "kv-certificates").unwrap();
+    let space = Namespace::new(&cluster, "kv-certificates").unwrap();
     let _operator = Operator::start(&space).unwrap();
-    let (servers, first, second) = (authority(), authority(), authority());
+    let (servers, first, second) = (ca(), ca(), ca());
     let (certificate, key) = signed(&servers, "apiserver-store");
     let shown = json!({"tls.crt": certificate, "tls.key": key});
     keep(&space, "apiserver-store-server", &shown);
@@ -159,7 +159,7 @@ fn clients_need_a_certificate_and_their_authority_is_replaced_without_a_restart(
     let asked = ["--cacert", &trusted, "-d", r#"{"key":"Z3JlZXRpbmc="}"#, url];
     let ask_as = |own: &str| ask(&client, None, &[&["--cert", own], &asked[..]].concat());
     let answers = |own: &str| {
-        eventually("a trusted client is answered", PATIENCE * 2, || {
+        eventually("a trusted client is answered", DEADLINE * 2, || {
             let (status, answer) = ask_as(own)?;
             ensure!(status == "200", "{status}: {answer}");
             Ok(())
@@ -177,7 +177,7 @@ fn clients_need_a_certificate_and_their_authority_is_replaced_without_a_restart(
         &json!({"ca.crt": second.pem()}),
     );
     answers(&new);
-    eventually("no member trusts the former authority", PATIENCE * 2, || {
+    eventually("no member trusts the former CA", DEADLINE * 2, || {
         // The Service routes to the leader, so any response comes from it.
         ensure!(ask_as(&old).is_err(), "the former certificate is accepted");
         Ok(())

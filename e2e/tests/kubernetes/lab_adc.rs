@@ -4,10 +4,10 @@
 use std::net::Ipv4Addr;
 
 use e2e::adc::Meeting;
-use e2e::adc::meeting::Places;
+use e2e::adc::meeting::HubAddresses;
 use e2e::clock::eventually;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{AdcHub, Cluster, Operator, OwnAddress, PATIENCE, Space};
+use e2e::kubernetes::{AdcHub, Cluster, DEADLINE, Namespace, Operator, OwnAddress};
 use serde_json::json;
 
 /// One of the sample manifests that ship with the product.
@@ -17,10 +17,10 @@ const SAMPLE: &str = include_str!("../../../crds/samples/adchub.yaml");
 const NICKS: [&str; 3] = ["ncdcuser", "eisuser", "airuser"];
 
 #[test]
-fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade() {
+fn external_clients_keep_their_sessions_through_a_failover_and_an_upgrade() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "hub").unwrap();
+    let space = Namespace::new(&cluster, "hub").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let hub = AdcHub::apply(&space, "lounge", SAMPLE).unwrap();
     // Expose the running hub as docs/reference/adchub.md describes. A hub must see its users' source addresses.
@@ -34,11 +34,11 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
     others.retain(|pod| pod["metadata"]["name"] != leader.as_str());
     let other = |number: usize| {
         let pod = others[number]["metadata"]["name"].as_str().unwrap();
-        eventually("the node port is there", PATIENCE, || hub.door(pod)).unwrap()
+        eventually("the node port is there", DEADLINE, || hub.door(pod)).unwrap()
     };
     let ncdc = OwnAddress::take(Ipv4Addr::new(10, 99, 0, 71)).unwrap();
     let eiskalt = OwnAddress::take(Ipv4Addr::new(10, 99, 0, 72)).unwrap();
-    let places = Places {
+    let places = HubAddresses {
         ncdc: other(0),
         eiskalt: other(1),
         // Our own client is on the member that will be killed.
@@ -65,11 +65,11 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
     hub.await_leader_after(&uid).unwrap();
     meeting.talk_without_air().unwrap();
     meeting.stayed_connected().unwrap();
-    eventually("its user comes back", PATIENCE, || meeting.air.logged_in(2)).unwrap();
+    eventually("its user comes back", DEADLINE, || meeting.air.logged_in(2)).unwrap();
     hub.await_connected(&NICKS).unwrap();
     meeting.all_here().unwrap();
     meeting.everything().unwrap();
-    assert_eq!(meeting.sids(), sids, "everybody has the place it had");
+    assert_eq!(meeting.sids(), sids, "every user has its former SID");
     meeting.stayed_connected().unwrap();
     println!("the leader's pod died: the others stayed, its user came back to its place");
 
@@ -83,7 +83,7 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
         let now = hub.uid(pod["metadata"]["name"].as_str().unwrap()).unwrap();
         assert_ne!(now, pod["metadata"]["uid"], "each pod was replaced");
     }
-    eventually("all come back", PATIENCE, || {
+    eventually("all come back", DEADLINE, || {
         meeting.connected_again()?;
         meeting.air.logged_in(logins + 1)
     })
@@ -91,6 +91,6 @@ fn real_clients_outside_keep_their_places_through_a_leaders_death_and_an_upgrade
     hub.await_connected(&NICKS).unwrap();
     meeting.all_here().unwrap();
     meeting.everything().unwrap();
-    assert_eq!(meeting.sids(), sids, "everybody has the place it had");
-    println!("all pods were replaced: everybody came back to its place");
+    assert_eq!(meeting.sids(), sids, "every user has its former SID");
+    println!("all pods were replaced: every user resumed its session");
 }

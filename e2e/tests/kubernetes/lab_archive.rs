@@ -7,14 +7,16 @@ use std::os::unix::fs::PermissionsExt;
 use anyhow::{Context, ensure};
 use e2e::clock::eventually_slowly;
 use e2e::data::random_bytes;
-use e2e::kubernetes::{AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster, image};
+use e2e::kubernetes::{
+    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster, image,
+};
 use serde_json::{Value, json};
 
 /// One of the sample manifests that ship with the product.
 const SAMPLE: &str = include_str!("../../../crds/samples/kvcluster-backup.yaml");
 
 /// versitygw, with a bucket on the pod's own disk.
-fn start_s3(space: &Space<'_>) -> anyhow::Result<()> {
+fn start_s3(space: &Namespace<'_>) -> anyhow::Result<()> {
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "s3", "labels": {"e2e": "s3"}},
@@ -38,20 +40,20 @@ fn start_s3(space: &Space<'_>) -> anyhow::Result<()> {
         "spec": {"selector": {"e2e": "s3"}, "ports": [{"port": 7070}]},
     });
     space.apply(&service.to_string())?;
-    space.await_condition("pod", "s3", "Ready", PATIENCE)
+    space.await_condition("pod", "s3", "Ready", DEADLINE)
 }
 
 /// A namespace with an operator, and with what the archives need. `disk` is a folder that outlives it.
 struct Site<'a> {
-    space: Space<'a>,
+    space: Namespace<'a>,
     disk: &'a str,
     endpoint: String,
 }
 
 impl<'a> Site<'a> {
-    fn new(cluster: &'a Cluster, test: &str, s3: &Space<'_>, disk: &'a str) -> Self {
+    fn new(cluster: &'a Cluster, test: &str, s3: &Namespace<'_>, disk: &'a str) -> Self {
         let site = Self {
-            space: Space::new(cluster, test).unwrap(),
+            space: Namespace::new(cluster, test).unwrap(),
             disk,
             endpoint: format!("http://s3.{}.svc:7070", s3.name()),
         };
@@ -144,7 +146,7 @@ impl<'a> Site<'a> {
     fn await_next_backups(&self, groups: &[&str]) {
         let name = |backup: &Value| backup["metadata"]["name"].clone();
         let known: Vec<_> = self.backups().iter().map(name).collect();
-        eventually_slowly("there are new backups", PATIENCE, || {
+        eventually_slowly("there are new backups", DEADLINE, || {
             let backups = self.backups();
             for group in groups {
                 let own = backups
@@ -167,7 +169,7 @@ impl<'a> Site<'a> {
 fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let s3 = Space::new(&cluster, "s3").unwrap();
+    let s3 = Namespace::new(&cluster, "s3").unwrap();
     start_s3(&s3).unwrap();
     // This directory belongs to the test cluster.
     let own = format!("archive-{:08x}", rand::random::<u32>());
@@ -193,7 +195,7 @@ fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     backup_by_hand_is_tried(&old);
     failure_is_told(&old);
     old.space
-        .await_condition("kvcluster", "saved", "BackedUp", PATIENCE)
+        .await_condition("kvcluster", "saved", "BackedUp", DEADLINE)
         .unwrap();
     let was = old.space.name().to_owned();
     drop(operator);
@@ -203,7 +205,7 @@ fn deleted_namespace_comes_back_from_backups_that_were_taken_by_themselves() {
     let _operator = Operator::start(&new.space).unwrap();
     let (_boot, _settings, chat) = new.groups(Some(&was));
     let client = ClientPod::start(&new.space, "client", None).unwrap();
-    client.fetch("tftp://boot/kernel", &kernel, PATIENCE).unwrap();
+    client.fetch("tftp://boot/kernel", &kernel, DEADLINE).unwrap();
     assert_eq!(client.key("settings", "colour", None).unwrap(), "red");
     let bans = chat.moderate(&["bans"], None).unwrap();
     assert!(bans.contains("bob"), "{bans}");
@@ -226,7 +228,7 @@ fn backup_by_hand_is_tried(site: &Site<'_>) {
     };
     let found = site
         .space
-        .await_object("quoratebackup", "before-upgrade", PATIENCE, wait);
+        .await_object("quoratebackup", "before-upgrade", DEADLINE, wait);
     assert!(found.unwrap().ends_with("Z_before-upgrade"));
 }
 
@@ -243,7 +245,7 @@ fn failure_is_told(site: &Site<'_>) {
     };
     let message = site
         .space
-        .await_object("kvcluster", "broken", PATIENCE, told)
+        .await_object("kvcluster", "broken", DEADLINE, told)
         .unwrap();
     assert!(message.contains("NoSuchBucket"), "{message}");
 }

@@ -5,7 +5,9 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use e2e::data::random_bytes;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster, UnderWay};
+use e2e::kubernetes::{
+    ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, RunningDownload, TftpCluster,
+};
 use e2e::{eventually, program::stock};
 use serde_json::Value;
 
@@ -34,7 +36,7 @@ fn in_url(address: &str) -> String {
 }
 
 /// The addresses of a resource's Service.
-fn addresses(space: &Space<'_>, name: &str) -> anyhow::Result<Vec<String>> {
+fn addresses(space: &Namespace<'_>, name: &str) -> anyhow::Result<Vec<String>> {
     let service = space.get("service", name)?;
     let addresses = service["spec"]["clusterIPs"].as_array().context("no addresses")?;
     let texts = addresses
@@ -50,7 +52,7 @@ fn addresses(space: &Space<'_>, name: &str) -> anyhow::Result<Vec<String>> {
 fn clients_of_both_families_keep_their_downloads_when_the_leader_is_killed() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "families").unwrap();
+    let space = Namespace::new(&cluster, "families").unwrap();
     let operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", GROUPS).unwrap();
     let content = random_bytes(6, LONG);
@@ -65,7 +67,7 @@ fn clients_of_both_families_keep_their_downloads_when_the_leader_is_killed() {
             let client = ClientPod::start(&space, &format!("{round}-{node}"), Some(&node)).unwrap();
             for address in &addresses {
                 let url = format!("tftp://{address}/small");
-                client.fetch(&url, &small, PATIENCE).unwrap();
+                client.fetch(&url, &small, DEADLINE).unwrap();
             }
         }
     };
@@ -80,7 +82,7 @@ fn clients_of_both_families_keep_their_downloads_when_the_leader_is_killed() {
                 .unwrap()
         };
         let both = addresses.iter().map(one);
-        both.map(|download| Box::new(download) as Box<dyn UnderWay>)
+        both.map(|download| Box::new(download) as Box<dyn RunningDownload>)
             .collect()
     };
     boot.downloads_across(downloads(), &content, kill).unwrap();
@@ -107,7 +109,7 @@ fn outside(arguments: &[&str]) -> anyhow::Result<Value> {
 fn keys_are_set_and_read_over_ipv6_alone() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "ipv6").unwrap();
+    let space = Namespace::new(&cluster, "ipv6").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", GROUPS).unwrap();
     let addresses = addresses(&space, "settings").unwrap();
@@ -132,7 +134,7 @@ fn keys_are_set_and_read_over_ipv6_alone() {
             value,
             &by_name,
         ];
-        eventually("a pod sets a key", PATIENCE, || {
+        eventually("a pod sets a key", DEADLINE, || {
             let answer: Value = serde_json::from_str(&client.run(&set)?)?;
             ensure!(answer["valid"] == true && answer["timeout"] == false, "{answer}");
             Ok(())
@@ -141,7 +143,7 @@ fn keys_are_set_and_read_over_ipv6_alone() {
         for node in cluster.nodes().unwrap() {
             let entry = cluster.node_address_v6(&node).unwrap();
             let url = format!("http://[{entry}]:{port}/v1/kv/colour?blocking=true");
-            eventually("a node's port shows it", PATIENCE, || {
+            eventually("a node's port shows it", DEADLINE, || {
                 let answer = outside(&[&url])?;
                 ensure!(answer["value"] == value, "{answer} instead of {value}");
                 Ok(())

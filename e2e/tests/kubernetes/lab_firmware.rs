@@ -3,7 +3,7 @@
 
 use e2e::firmware::{Firmware, Switch};
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{Cluster, Operator, Space, TftpCluster};
+use e2e::kubernetes::{Cluster, Namespace, Operator, TftpCluster};
 
 const SAMPLE: &str = include_str!("../../../crds/samples/tftpcluster-address.yaml");
 
@@ -15,7 +15,7 @@ fn machines_boot_while_their_server_is_killed() {
     // Needs the cluster exclusively, because the members bind the same host ports as those of other tests.
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "firmware").unwrap();
+    let space = Namespace::new(&cluster, "firmware").unwrap();
     space.admit_privileged().unwrap();
     let _operator = Operator::start(&space).unwrap();
     let manifest = SAMPLE.replace("192.0.2.10", SERVER);

@@ -3,8 +3,10 @@
 
 use e2e::Client;
 use e2e::data::random_bytes;
-use e2e::kubernetes::faults::{CutNode, PausedPod, StoppedProgram, kill_pod};
-use e2e::kubernetes::{ClientPod, Cluster, LoadBalancer, Operator, PATIENCE, Space, TftpCluster, UnderWay};
+use e2e::kubernetes::faults::{CutNode, PausedPod, StoppedComponent, kill_pod};
+use e2e::kubernetes::{
+    ClientPod, Cluster, DEADLINE, LoadBalancer, Namespace, Operator, RunningDownload, TftpCluster,
+};
 
 /// Long enough in 512-byte blocks that a leader can be lost in the
 /// middle, also on a machine that does nothing else.
@@ -22,7 +24,7 @@ spec:
 "#;
 
 /// A group, clients inside and outside, and what they download.
-struct Scene<'a> {
+struct DownloadFixture<'a> {
     boot: TftpCluster<'a>,
     balancer: LoadBalancer,
     /// A client on each node, because the leader's node may be cut off together with its client.
@@ -31,8 +33,8 @@ struct Scene<'a> {
     directory: tempfile::TempDir,
 }
 
-impl<'a> Scene<'a> {
-    fn set(space: &'a Space<'a>) -> anyhow::Result<Self> {
+impl<'a> DownloadFixture<'a> {
+    fn set(space: &'a Namespace<'a>) -> anyhow::Result<Self> {
         let boot = TftpCluster::apply(space, "boot", EXPOSED)?;
         let balancer = LoadBalancer::give(&boot, "10.99.200.1")?;
         let content = random_bytes(3, LONG);
@@ -55,7 +57,7 @@ impl<'a> Scene<'a> {
     fn downloads_outlive<T>(&self, fault: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
         self.boot.await_settled()?;
         let leader_node = self.boot.leader_node()?;
-        let mut downloads: Vec<Box<dyn UnderWay + '_>> = Vec::new();
+        let mut downloads: Vec<Box<dyn RunningDownload + '_>> = Vec::new();
         for (node, pod) in &self.pods {
             if *node != leader_node {
                 downloads.push(Box::new(pod.download("tftp://boot/image")?));
@@ -74,15 +76,15 @@ impl<'a> Scene<'a> {
 fn downloads_inside_and_outside_outlive_their_leader() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "leader-loss").unwrap();
+    let space = Namespace::new(&cluster, "leader-loss").unwrap();
     let operator = Operator::start(&space).unwrap();
-    let scene = Scene::set(&space).unwrap();
+    let scene = DownloadFixture::set(&space).unwrap();
     let kill = |leader: &str| kill_pod(&space, leader);
     let cut = |leader: &str| CutNode::cut(&cluster, &scene.boot.node_of(leader)?);
 
     scene.downloads_outlive(kill).unwrap();
     let node = scene.downloads_outlive(cut).unwrap();
-    node.heal(PATIENCE).unwrap();
+    node.heal(DEADLINE).unwrap();
     let paused = scene
         .downloads_outlive(|leader| PausedPod::pause(&space, leader))
         .unwrap();
@@ -90,13 +92,13 @@ fn downloads_inside_and_outside_outlive_their_leader() {
 
     // Without the controller manager, Kubernetes creates neither EndpointSlices nor pods.
     scene.boot.await_settled().unwrap();
-    let manager = StoppedProgram::stop(&cluster, "kube-controller-manager").unwrap();
+    let manager = StoppedComponent::stop(&cluster, "kube-controller-manager").unwrap();
     scene.downloads_outlive(kill).unwrap();
     drop(manager);
 
     scene.boot.await_settled().unwrap();
     drop(operator);
     let node = scene.downloads_outlive(cut).unwrap();
-    node.heal(PATIENCE).unwrap();
+    node.heal(DEADLINE).unwrap();
     scene.boot.await_settled().unwrap();
 }

@@ -5,7 +5,7 @@
 use anyhow::ensure;
 use e2e::clock::eventually;
 use e2e::kubernetes::{
-    ClientPod, Cluster, KvCluster, Operator, PATIENCE, Resource, Space, TftpCluster, Traffic,
+    ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Resource, TftpCluster, Traffic,
 };
 use serde_json::{Value, json};
 
@@ -23,13 +23,13 @@ fn drains(group: &Resource<'_>, expected: bool) {
     };
     group
         .space()
-        .await_object("endpointslice", group.slice(), PATIENCE, look)
+        .await_object("endpointslice", group.slice(), DEADLINE, look)
         .unwrap();
 }
 
 /// Waits until members require each other's certificates, which are optional at first.
 fn await_certificates(group: &Resource<'_>) {
-    eventually("certificates that are no longer optional", PATIENCE, || {
+    eventually("certificates that are no longer optional", DEADLINE, || {
         let configurations = group.space().kubectl(&["get", "configmap", "-o", "yaml"])?;
         ensure!(!configurations.contains("optional"), "{configurations}");
         Ok(())
@@ -41,7 +41,7 @@ fn await_certificates(group: &Resource<'_>) {
 fn planned_moves_and_upgrades_fail_no_request() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "moves").unwrap();
+    let space = Namespace::new(&cluster, "moves").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", Traffic::GROUPS).unwrap();
     let settings = KvCluster::apply(&space, "settings", Traffic::GROUPS).unwrap();
@@ -52,7 +52,7 @@ fn planned_moves_and_upgrades_fail_no_request() {
     );
     let traffic = Traffic::start(&boot, &settings, [&one, &other], "10.99.200.2").unwrap();
 
-    traffic.goes_on().unwrap();
+    traffic.await_progress().unwrap();
     for _ in 0..TRANSFERS {
         for group in groups {
             group.await_settled().unwrap();
@@ -61,7 +61,7 @@ fn planned_moves_and_upgrades_fail_no_request() {
                 drains(group, true);
             }
         }
-        traffic.goes_on().unwrap();
+        traffic.await_progress().unwrap();
     }
     drains(&boot, false);
     for group in groups {
@@ -73,7 +73,7 @@ fn planned_moves_and_upgrades_fail_no_request() {
         group.await_settled().unwrap();
         await_certificates(group);
     }
-    traffic.goes_on().unwrap();
+    traffic.await_progress().unwrap();
 
     println!("{}", traffic.finish().unwrap());
 }

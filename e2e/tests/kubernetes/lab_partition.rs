@@ -5,7 +5,7 @@
 use e2e::clock::now;
 use e2e::eventually;
 use e2e::kubernetes::faults::{CutNode, PausedPod};
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
 use serde_json::{Value, json};
 
 const SETTINGS: &str = r#"
@@ -34,7 +34,7 @@ fn get_through_the_service(pod: &ClientPod<'_>) -> Value {
 }
 
 fn ask_the_service(pod: &ClientPod<'_>, arguments: &[&str]) -> Value {
-    eventually("the Service answers", PATIENCE, || {
+    eventually("the Service responds", DEADLINE, || {
         let command = [&CURL[..], &["2"], arguments, &[URL]].concat();
         let answer = read(&pod.run(&command)?);
         anyhow::ensure!(answer["valid"] == true && answer["timeout"] == false, "{answer}");
@@ -58,7 +58,7 @@ fn claims_nothing(answer: &Value) -> bool {
 fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "deposed").unwrap();
+    let space = Namespace::new(&cluster, "deposed").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     settings.await_settled().unwrap();
@@ -84,7 +84,10 @@ fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
 
     let cut = CutNode::cut(&cluster, &node).unwrap();
     settings.await_leader_after(&uid).unwrap();
-    println!("a leader cut off: {}", is_named_as_silent(&settings, &leader));
+    println!(
+        "a leader cut off: {}",
+        is_reported_unreachable(&settings, &leader)
+    );
     set_through_the_service(&client, "blue");
 
     for port in PORTS {
@@ -109,21 +112,21 @@ fn cut_off_leader_claims_nothing_and_its_late_write_is_refused() {
 
     late_write_is_refused(&space, &settings, &token, &before);
 
-    cut.heal(PATIENCE).unwrap();
+    cut.heal(DEADLINE).unwrap();
     settings.await_settled().unwrap();
     // A write that returned `timeout` never takes effect.
     assert_eq!(get_through_the_service(&client), "blue");
 }
 
 /// Pauses a follower until the resource reports it. Returns the message and the time that this took.
-fn paused_member_is_named(space: &Space<'_>, settings: &KvCluster<'_>, leader: &str) -> String {
+fn paused_member_is_named(space: &Namespace<'_>, settings: &KvCluster<'_>, leader: &str) -> String {
     let pods = settings.pods().unwrap();
     let mut names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
     let other = names.find(|name| *name != leader).unwrap();
     let paused = PausedPod::pause(space, other).unwrap();
-    let told = is_named_as_silent(settings, other);
+    let told = is_reported_unreachable(settings, other);
     drop(paused);
-    eventually("the member that goes on is heard again", PATIENCE, || {
+    eventually("the resumed member is reachable again", DEADLINE, || {
         let group = settings.get()?;
         let mut conditions = group["status"]["conditions"].as_array().into_iter().flatten();
         let degraded = conditions.find(|condition| condition["type"] == "Degraded");
@@ -137,10 +140,10 @@ fn paused_member_is_named(space: &Space<'_>, settings: &KvCluster<'_>, leader: &
     told
 }
 
-fn is_named_as_silent(settings: &KvCluster<'_>, member: &str) -> String {
+fn is_reported_unreachable(settings: &KvCluster<'_>, member: &str) -> String {
     let began = now();
     let told = settings
-        .await_reason("Degraded", "MemberSilent", PATIENCE)
+        .await_reason("Degraded", "MemberSilent", DEADLINE)
         .unwrap();
     assert!(told.contains(member), "{told}");
     format!("{told}, after {:?}", began.elapsed())
@@ -148,7 +151,7 @@ fn is_named_as_silent(settings: &KvCluster<'_>, member: &str) -> String {
 
 /// Checks that the API server rejects the old leader's writes to the EndpointSlice: one based on a stale read, and one
 /// made after reading the slice again.
-fn late_write_is_refused(space: &Space<'_>, settings: &KvCluster<'_>, token: &str, before: &Value) {
+fn late_write_is_refused(space: &Namespace<'_>, settings: &KvCluster<'_>, token: &str, before: &Value) {
     let now = space.get("endpointslice", settings.slice()).unwrap();
     let error = space.replace_as(token, before).unwrap_err();
     assert!(format!("{error:#}").contains("has been modified"), "{error:#}");
@@ -161,7 +164,7 @@ fn late_write_is_refused(space: &Space<'_>, settings: &KvCluster<'_>, token: &st
 }
 
 /// A token as the kubelet mounts it into the pod.
-fn token_of(space: &Space<'_>, pod: &str, uid: &str) -> String {
+fn token_of(space: &Namespace<'_>, pod: &str, uid: &str) -> String {
     let account = space.get("pod", pod).unwrap()["spec"]["serviceAccountName"].clone();
     let bound = [
         "--bound-object-kind=Pod",
@@ -178,7 +181,7 @@ fn token_of(space: &Space<'_>, pod: &str, uid: &str) -> String {
 fn one_member_alone_answers_what_needs_no_quorum() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "alone").unwrap();
+    let space = Namespace::new(&cluster, "alone").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     settings.await_settled().unwrap();
@@ -199,7 +202,7 @@ fn one_member_alone_answers_what_needs_no_quorum() {
         .collect();
     // Until Kubernetes notices the partition, two of three connections fail, so clients retry.
     let ask = |arguments: &[&str]| {
-        eventually("the member that is left answers", PATIENCE, || {
+        eventually("the last member responds", DEADLINE, || {
             let command = [&CURL[..], &["0.3"], arguments].concat();
             let answer = read(&client.run(&command)?);
             anyhow::ensure!(answer.is_object(), "no answer");
@@ -226,10 +229,10 @@ fn one_member_alone_answers_what_needs_no_quorum() {
     assert!(answer["valid"] == false && answer["timeout"] == true, "{answer}");
 
     for cut in cuts {
-        cut.heal(PATIENCE).unwrap();
+        cut.heal(DEADLINE).unwrap();
     }
     settings.await_settled().unwrap();
-    eventually("what was remembered is stored", PATIENCE, || {
+    eventually("the queued write is committed", DEADLINE, || {
         let value = get_through_the_service(&client);
         anyhow::ensure!(value == "green", "{value}");
         Ok(())

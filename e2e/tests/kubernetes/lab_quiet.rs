@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::kubernetes::{AdcHub, Cluster, KvCluster, Operator, PATIENCE, Space, TftpCluster};
+use e2e::kubernetes::{AdcHub, Cluster, DEADLINE, KvCluster, Namespace, Operator, TftpCluster};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -25,13 +25,13 @@ spec: {replicas: 3, timing: Edge, hub: {name: Quiet}}
 
 /// Number of reconciles of each resource that must write nothing. There is one every ten seconds, so
 /// `QUORATE_QUIET_ROUNDS=60` takes ten minutes.
-const ROUNDS: u64 = 2;
+const RECONCILES: u64 = 2;
 
 /// Timeout of one reconcile interval, with slack for a busy machine.
-const ROUND_WITHIN: Duration = Duration::from_secs(30);
+const RECONCILE_WITHIN: Duration = Duration::from_secs(30);
 
 /// Every write in the namespace so far, except those to the operators' leader election lease.
-fn writes(cluster: &Cluster, space: &Space<'_>) -> anyhow::Result<Vec<String>> {
+fn writes(cluster: &Cluster, space: &Namespace<'_>) -> anyhow::Result<Vec<String>> {
     let path = cluster.lab_file("log/audit.log")?;
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
     // The last line may be half written.
@@ -55,7 +55,7 @@ fn writes(cluster: &Cluster, space: &Space<'_>) -> anyhow::Result<Vec<String>> {
 fn quiet_groups_are_not_written_about() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "quiet").unwrap();
+    let space = Namespace::new(&cluster, "quiet").unwrap();
     let credentials = cluster.lab_file("operator.kubeconfig").unwrap();
     let operator = Operator::start_as(&space, Some(&credentials)).unwrap();
     TftpCluster::apply(&space, "boot", GROUPS)
@@ -77,14 +77,14 @@ fn quiet_groups_are_not_written_about() {
     );
 
     // The kinds are reconciled concurrently.
-    let await_rounds = |more: u64| {
+    let await_reconciles = |more: u64| {
         let kinds = ["TftpCluster", "KvCluster", "AdcHub"];
-        let begun = kinds.map(|kind| operator.rounds(kind).unwrap());
+        let begun = kinds.map(|kind| operator.reconciles(kind).unwrap());
         for (kind, begun) in kinds.iter().zip(begun) {
             for round in 1..=more {
-                eventually("the operator looks", ROUND_WITHIN, || {
-                    let rounds = operator.rounds(kind)?;
-                    ensure!(rounds >= begun + round, "{rounds} rounds through {kind}");
+                eventually("the operator looks", RECONCILE_WITHIN, || {
+                    let reconciles = operator.reconciles(kind)?;
+                    ensure!(reconciles >= begun + round, "{reconciles} reconciles of {kind}");
                     Ok(())
                 })
                 .unwrap();
@@ -93,15 +93,15 @@ fn quiet_groups_are_not_written_about() {
     };
     // The last events of the startup may still be in flight.
     let mut before = writes(&cluster, &space).unwrap();
-    eventually("the groups have come to rest", PATIENCE, || {
-        await_rounds(1);
+    eventually("the groups have come to rest", DEADLINE, || {
+        await_reconciles(1);
         let now = writes(&cluster, &space)?;
         let new = now.len() - std::mem::replace(&mut before, now).len();
         ensure!(new == 0, "{new} writes: {:?}", &before[before.len() - new..]);
         Ok(())
     })
     .unwrap();
-    await_rounds(e2e::setting("QUORATE_QUIET_ROUNDS", ROUNDS).unwrap());
+    await_reconciles(e2e::setting("QUORATE_QUIET_ROUNDS", RECONCILES).unwrap());
     let after = writes(&cluster, &space).unwrap();
     assert_eq!(after.len(), before.len(), "{:?}", &after[before.len()..]);
 }

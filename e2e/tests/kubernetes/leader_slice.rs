@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, PATIENCE, Space, until_certain};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, Namespace, until_certain};
 use serde_json::{Value, json};
 
 const POLICY: &str = "charts/quorate/files/leader-slice-policy.yaml";
@@ -10,15 +10,15 @@ const SLICE: &str = "boot-leader-ipv4";
 const EPOCH: &str = "quorate.dev/leader-epoch";
 
 /// Two pods of one service account, which may write the slice and nothing else, and the slice at epoch 10.3.
-struct Scene<'a> {
-    space: Space<'a>,
+struct SliceFixture<'a> {
+    space: Namespace<'a>,
     /// A token of each pod, as the kubelet mounts them.
     tokens: [String; 2],
 }
 
-impl<'a> Scene<'a> {
+impl<'a> SliceFixture<'a> {
     fn set(cluster: &'a Cluster) -> anyhow::Result<Self> {
-        let space = Space::new(cluster, "leader-slice")?;
+        let space = Namespace::new(cluster, "leader-slice")?;
         space.apply(PERMISSION)?;
         let slice = json!({
             "apiVersion": "discovery.k8s.io/v1",
@@ -117,10 +117,10 @@ fn publish(slice: &mut Value, epoch: &str, pod: &str) {
 fn late_and_foreign_writes_are_refused_by_the_api_server() {
     let cluster = Cluster::share().unwrap();
     cluster.apply_file(POLICY).unwrap();
-    let scene = Scene::set(&cluster).unwrap();
+    let scene = SliceFixture::set(&cluster).unwrap();
 
     // The API server enforces a new policy a moment after storing it. Undo any write that passes before then.
-    eventually("the policy is in force", PATIENCE, || {
+    eventually("the policy is in force", DEADLINE, || {
         let refused = scene.refused(0, "may not fall", |slice| publish(slice, "9.9", "boot-0"));
         if refused.is_err() {
             let mut slice = scene.space.get("endpointslice", SLICE)?;
@@ -162,7 +162,7 @@ fn late_and_foreign_writes_are_refused_by_the_api_server() {
 }
 
 /// Checks all the writes that a member must not make while the slice names boot-0 with epoch 10.3.
-fn bad_writes_are_refused(scene: &Scene<'_>) -> anyhow::Result<()> {
+fn bad_writes_are_refused(scene: &SliceFixture<'_>) -> anyhow::Result<()> {
     let refused = |pod, reason, change: &dyn Fn(&mut Value)| {
         scene
             .refused(pod, reason, change)

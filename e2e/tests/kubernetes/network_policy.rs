@@ -1,14 +1,14 @@
 //! The generated NetworkPolicy can be narrowed and turned off. The tests' cluster enforces no policy, so this reads the object.
 
 use anyhow::ensure;
-use e2e::kubernetes::{Cluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator};
 use serde_json::{Value, json};
 
 #[test]
 fn policy_is_narrowed_and_then_deleted() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "policy").unwrap();
+    let space = Namespace::new(&cluster, "policy").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let apply = |policy: Value| {
         // A hibernating group has its policy but no pods to wait for.
@@ -28,7 +28,7 @@ fn policy_is_narrowed_and_then_deleted() {
             Ok(policy["spec"]["ingress"].clone())
         };
         space
-            .await_object("networkpolicy", "settings", PATIENCE, has_as_many)
+            .await_object("networkpolicy", "settings", DEADLINE, has_as_many)
             .unwrap()
     };
     apply(json!({}));
@@ -42,7 +42,7 @@ fn policy_is_narrowed_and_then_deleted() {
     assert_eq!(operator["kubernetes.io/metadata.name"], space.name(), "{rules}");
 
     apply(json!({"enabled": false}));
-    e2e::eventually("the policy is deleted", PATIENCE, || {
+    e2e::eventually("the policy is deleted", DEADLINE, || {
         let policies = space.list("networkpolicies", "")?;
         ensure!(policies.is_empty(), "{policies:?}");
         Ok(())

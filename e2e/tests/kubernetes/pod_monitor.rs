@@ -5,12 +5,12 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE as SOON, eventually};
-use e2e::kubernetes::{Cluster, Operator, Space, TftpCluster};
+use e2e::clock::{DEADLINE as SOON, eventually};
+use e2e::kubernetes::{Cluster, Namespace, Operator, TftpCluster};
 
 /// An excerpt of the Prometheus operator's PodMonitor CRD (monitoring.coreos.com/v1). The API server rejects fields
 /// that it does not list.
-const DEFINITION: &str = "
+const CRD: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: podmonitors.monitoring.coreos.com}
@@ -62,19 +62,19 @@ spec: {replicas: 1, timing: Edge, tls: {mode: SelfIssued}, caches: [{name: near}
 "#;
 
 /// Keeps the CRD installed until dropped, because no other test expects it.
-struct Definition<'a>(&'a Cluster);
+struct PodMonitorCrd<'a>(&'a Cluster);
 
-impl<'a> Definition<'a> {
+impl<'a> PodMonitorCrd<'a> {
     fn install(cluster: &'a Cluster) -> Self {
-        let definition = Self(cluster);
-        cluster.apply(DEFINITION).unwrap();
+        let crd = Self(cluster);
+        cluster.apply(CRD).unwrap();
         let wait = ["wait", "--for=condition=Established", "--timeout=60s", NAME];
         cluster.kubectl(&wait).unwrap();
-        definition
+        crd
     }
 }
 
-impl Drop for Definition<'_> {
+impl Drop for PodMonitorCrd<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.0.kubectl(&["delete", "--ignore-not-found", NAME]) {
             eprintln!("{error:#}");
@@ -88,8 +88,8 @@ const NAME: &str = "crd/podmonitors.monitoring.coreos.com";
 fn members_and_caches_are_found_by_the_prometheus_operator() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let definition = Definition::install(&cluster);
-    let space = Space::new(&cluster, "monitor").unwrap();
+    let crd = PodMonitorCrd::install(&cluster);
+    let space = Namespace::new(&cluster, "monitor").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", GROUP).unwrap();
     let monitor = space.get("podmonitor", "boot").unwrap();
@@ -148,5 +148,5 @@ fn members_and_caches_are_found_by_the_prometheus_operator() {
         .kubectl(&["delete", "tftpcluster", "boot", "--wait=false"])
         .unwrap();
     space.await_gone("podmonitor", "boot", SOON).unwrap();
-    drop(definition);
+    drop(crd);
 }

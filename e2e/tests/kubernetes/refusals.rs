@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::adc_user::AdcIdentity;
-use e2e::kubernetes::{AdcHub, ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
 use e2e::program::release_program;
 use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
@@ -21,8 +21,8 @@ fn manifest(kind: &str, name: &str, spec: &Value) -> String {
 }
 
 /// Waits until the `Degraded` condition is true for that reason, and returns its message.
-fn degraded(space: &Space<'_>, kind: &str, name: &str, reason: &str) -> String {
-    let found = space.await_object(kind, name, PATIENCE, |object| {
+fn degraded(space: &Namespace<'_>, kind: &str, name: &str, reason: &str) -> String {
+    let found = space.await_object(kind, name, DEADLINE, |object| {
         let conditions = object["status"]["conditions"].as_array();
         let mut conditions = conditions.into_iter().flatten();
         let found = conditions.find(|found| found["type"] == "Degraded");
@@ -37,7 +37,7 @@ fn degraded(space: &Space<'_>, kind: &str, name: &str, reason: &str) -> String {
 fn second_resource_of_a_name_touches_nothing_of_the_first() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "one-name").unwrap();
+    let space = Namespace::new(&cluster, "one-name").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let one = json!({"replicas": 1});
     let hub = AdcHub::apply(&space, "chat", &manifest("AdcHub", "chat", &one)).unwrap();
@@ -63,7 +63,7 @@ fn second_resource_of_a_name_touches_nothing_of_the_first() {
 fn pods_that_the_api_server_refuses_are_explained_in_its_words() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "refused").unwrap();
+    let space = Namespace::new(&cluster, "refused").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let spec = json!({"replicas": 1, "scheduling": {"priorityClassName": "nobody"}});
     space.apply(&manifest("KvCluster", "vip", &spec)).unwrap();
@@ -89,16 +89,16 @@ fn pods_that_the_api_server_refuses_are_explained_in_its_words() {
 }
 
 /// Deletes a resource, and waits until its pods are gone.
-fn delete(space: &Space<'_>, kind: &str, name: &str) {
+fn delete(space: &Namespace<'_>, kind: &str, name: &str) {
     space.kubectl(&["delete", kind, name]).unwrap();
-    space.await_gone("pod", &format!("{name}-0"), PATIENCE).unwrap();
+    space.await_gone("pod", &format!("{name}-0"), DEADLINE).unwrap();
 }
 
 #[test]
 fn hub_that_was_deleted_comes_back_with_its_passwords() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "hub-again").unwrap();
+    let space = Namespace::new(&cluster, "hub-again").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let lounge = manifest("AdcHub", "lounge", &json!({"replicas": 1}));
     let hub = AdcHub::apply(&space, "lounge", &lounge).unwrap();
@@ -108,9 +108,9 @@ fn hub_that_was_deleted_comes_back_with_its_passwords() {
     drop(hub);
 
     delete(&space, "adchub", "lounge");
-    space.await_gone("secret", "lounge-token", PATIENCE).unwrap();
+    space.await_gone("secret", "lounge-token", DEADLINE).unwrap();
     let hub = AdcHub::apply(&space, "lounge", &lounge).unwrap();
-    eventually("who is registered logs in", PATIENCE, || {
+    eventually("who is registered logs in", DEADLINE, || {
         log_in(&hub, &ann).map(drop)
     })
     .unwrap();
@@ -130,7 +130,7 @@ fn log_in(hub: &AdcHub<'_>, who: &AdcIdentity) -> anyhow::Result<AdcUser> {
 fn backup_is_refused_where_volumes_hold_the_former_store() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "store-again").unwrap();
+    let space = Namespace::new(&cluster, "store-again").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
     let url = "http://settings:2390/v1/kv/colour?blocking=true";
@@ -142,7 +142,7 @@ fn backup_is_refused_where_volumes_hold_the_former_store() {
     };
     let plain = manifest("KvCluster", "settings", &json!({"replicas": 1}));
     let store = KvCluster::apply(&space, "settings", &plain).unwrap();
-    eventually("a key is set", PATIENCE, || ask(&["-X", "PUT", "-d", "red"])).unwrap();
+    eventually("a key is set", DEADLINE, || ask(&["-X", "PUT", "-d", "red"])).unwrap();
     drop(store);
     delete(&space, "kvcluster", "settings");
 
@@ -168,6 +168,6 @@ fn backup_is_refused_where_volumes_hold_the_former_store() {
         ])
         .unwrap();
     let _store = KvCluster::apply(&space, "settings", &plain).unwrap();
-    let colour = eventually("the store answers", PATIENCE, || ask(&[])).unwrap();
+    let colour = eventually("the store responds", DEADLINE, || ask(&[])).unwrap();
     assert_eq!(colour, "red");
 }

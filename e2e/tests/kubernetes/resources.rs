@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
-use e2e::kubernetes::{Cluster, Space};
+use e2e::kubernetes::{Cluster, Namespace};
 use e2e::program::source_root;
 use operator_api::resources::KINDS;
 use serde::Deserialize;
@@ -40,7 +40,7 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
 }
 
 /// Asks the API server whether it would accept the object. Returns the rejection message, if any.
-fn refusal(space: &Space<'_>, object: &Value) -> anyhow::Result<Option<String>> {
+fn refusal(space: &Namespace<'_>, object: &Value) -> anyhow::Result<Option<String>> {
     let mut command: Command = space.cluster().command(&[
         "--namespace",
         space.name(),
@@ -66,7 +66,7 @@ fn refusal(space: &Space<'_>, object: &Value) -> anyhow::Result<Option<String>> 
 }
 
 /// Waits until the API server serves the CRDs of the source tree. Returns their kinds.
-fn await_definitions(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
+fn await_crds(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let mut kinds = Vec::new();
     for entry in std::fs::read_dir(source_root().join("crds")).context("reading crds")? {
         let path = entry?.path();
@@ -80,11 +80,11 @@ fn await_definitions(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
         cluster.kubectl(&["wait", "--for=condition=Established", "--timeout=60s", &name])?;
         kinds.push(cluster.kubectl(&["get", &name, "-o", "jsonpath={.spec.names.kind}"])?);
     }
-    ensure!(!kinds.is_empty(), "crds holds no definition");
+    ensure!(!kinds.is_empty(), "crds holds no CRD");
     Ok(kinds)
 }
 
-fn try_rule(space: &Space<'_>, kind: &str, number: usize, case: &Case) -> anyhow::Result<()> {
+fn try_rule(space: &Namespace<'_>, kind: &str, number: usize, case: &Case) -> anyhow::Result<()> {
     let name = format!("rule-{number}");
     let named = |given: &Option<String>| given.clone().unwrap_or_else(|| name.clone());
     if let Some(old) = &case.old {
@@ -112,8 +112,8 @@ fn try_rule(space: &Space<'_>, kind: &str, number: usize, case: &Case) -> anyhow
 fn each_rule_accepts_and_rejects_on_the_api_server() {
     let cluster = Cluster::share().unwrap();
     cluster.apply_file("crds").unwrap();
-    let kinds = await_definitions(&cluster).unwrap();
-    let space = Space::new(&cluster, "rules").unwrap();
+    let kinds = await_crds(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "rules").unwrap();
     let cases = cases().unwrap();
     let mut asked = 0;
     for kind in &kinds {
@@ -132,8 +132,8 @@ fn each_rule_accepts_and_rejects_on_the_api_server() {
 fn samples_are_accepted_as_they_are() {
     let cluster = Cluster::share().unwrap();
     cluster.apply_file("crds").unwrap();
-    await_definitions(&cluster).unwrap();
-    let space = Space::new(&cluster, "samples").unwrap();
+    await_crds(&cluster).unwrap();
+    let space = Namespace::new(&cluster, "samples").unwrap();
     let samples = source_root().join("crds/samples");
     let samples = samples.to_string_lossy();
     let said = space

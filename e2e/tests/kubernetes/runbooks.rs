@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use e2e::kubernetes::faults::kill_processes;
-use e2e::kubernetes::{Cluster, Operator, Space, TftpCluster};
+use e2e::kubernetes::{Cluster, Namespace, Operator, TftpCluster};
 use e2e::program::release_program;
 
 const RUNBOOKS: &str = include_str!("../../../docs/runbooks.md");
@@ -32,7 +32,7 @@ fn commands() -> Vec<Vec<&'static str>> {
 }
 
 /// Runs a command. Returns what it printed, or why it failed.
-fn run(space: &Space<'_>, words: &[&str]) -> Result<String, String> {
+fn run(space: &Namespace<'_>, words: &[&str]) -> Result<String, String> {
     let words: Vec<_> = words
         .iter()
         .map(|word| if *word == NAMESPACE { space.name() } else { word })
@@ -55,7 +55,7 @@ fn run(space: &Space<'_>, words: &[&str]) -> Result<String, String> {
 fn commands_of_the_runbooks_work() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "runbooks").unwrap();
+    let space = Namespace::new(&cluster, "runbooks").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", SAMPLE).unwrap();
     boot.await_settled().unwrap();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use e2e::clock::PATIENCE as SOON;
+use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
-use e2e::kubernetes::{ClientPod, Cluster, Operator, Space, TftpCluster};
+use e2e::kubernetes::{ClientPod, Cluster, Namespace, Operator, TftpCluster};
 use e2e::program::source_root;
 
 const FILES: &str = include_str!("../../../crds/samples/tftpcluster-files.yaml");
@@ -49,7 +49,7 @@ fn every_sample_is_applied_somewhere() {
 fn samples_become_ready_and_serve() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "samples").unwrap();
+    let space = Namespace::new(&cluster, "samples").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
 

@@ -3,7 +3,7 @@
 
 use e2e::eventually;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{Cluster, KvCluster, Operator, PATIENCE, Space, end_and_check};
+use e2e::kubernetes::{Cluster, DEADLINE, KvCluster, Namespace, Operator, end_and_check};
 use e2e::kv::faults::await_answers;
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ const EPOCH: &str = "quorate.dev/leader-epoch";
 fn scaled_and_robbed_of_disks_under_load() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "scale").unwrap();
+    let space = Namespace::new(&cluster, "scale").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     settings.await_settled().unwrap();
@@ -43,7 +43,7 @@ fn scaled_and_robbed_of_disks_under_load() {
         await_answers(&load.load, SOME).unwrap();
     }
     // A member that was scaled away left no disk behind that could vote again.
-    eventually("the disks of former members are gone", PATIENCE, || {
+    eventually("the disks of former members are gone", DEADLINE, || {
         let claims = space.list("persistentvolumeclaims", "app.kubernetes.io/instance=settings")?;
         anyhow::ensure!(claims.len() == 3, "{} claims", claims.len());
         Ok(())
@@ -81,7 +81,7 @@ fn lose_disk(settings: &KvCluster<'_>, pod: &str) {
         .kubectl(&["delete", "persistentvolumeclaim", &claim, "--wait=false"])
         .unwrap();
     kill_pod(space, pod).unwrap();
-    eventually(&format!("{pod} is a new member"), PATIENCE, || {
+    eventually(&format!("{pod} is a new member"), DEADLINE, || {
         let status = settings.status_of(pod)?;
         let now = status
             .node_id
@@ -103,7 +103,7 @@ fn lose_disk(settings: &KvCluster<'_>, pod: &str) {
 fn spoilt_slice_is_repaired_and_a_broken_version_stops() {
     let cluster = Cluster::connect().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "repair").unwrap();
+    let space = Namespace::new(&cluster, "repair").unwrap();
     let operator = Operator::start(&space).unwrap();
     let three = SETTINGS.replace("replicas: 1", "replicas: 3");
     let settings = KvCluster::apply(&space, "settings", &three).unwrap();
@@ -149,7 +149,7 @@ fn await_route(settings: &KvCluster<'_>, leader: &str) {
     let address = settings.address_of(leader).unwrap();
     settings
         .space()
-        .await_object("endpointslice", settings.slice(), PATIENCE, |slice| {
+        .await_object("endpointslice", settings.slice(), DEADLINE, |slice| {
             let endpoint = &slice["endpoints"][0];
             anyhow::ensure!(
                 endpoint["targetRef"]["name"] == leader && endpoint["addresses"] == json!([address]),
@@ -173,7 +173,7 @@ fn broken_version_stops(settings: &KvCluster<'_>) {
         .change(&json!({"image": "docker.io/quorate/agent:no-such-version"}))
         .unwrap();
     let message = settings
-        .await_reason("Degraded", "UpgradeFailed", PATIENCE)
+        .await_reason("Degraded", "UpgradeFailed", DEADLINE)
         .unwrap();
     let tried: Vec<_> = settings
         .pods()

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space, image};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, image};
 use e2e::program::release_program;
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ fn manifest(change: impl FnOnce(&mut Value)) -> String {
         .to_string()
 }
 
-fn ask_for_backup(space: &Space<'_>, name: &str) {
+fn ask_for_backup(space: &Namespace<'_>, name: &str) {
     let backup = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup", "metadata": {"name": name},
         "spec": {"of": {"kind": "KvCluster", "name": "saved"}},
@@ -35,18 +35,18 @@ fn ask_for_backup(space: &Space<'_>, name: &str) {
 }
 
 /// Waits until a backup is in this state, and returns its status.
-fn await_state(space: &Space<'_>, name: &str, state: &str) -> Value {
+fn await_state(space: &Namespace<'_>, name: &str, state: &str) -> Value {
     let has_state = |backup: &Value| {
         ensure!(backup["status"]["state"] == state, "{}", backup["status"]);
         Ok(backup["status"].clone())
     };
     space
-        .await_object("quoratebackup", name, PATIENCE, has_state)
+        .await_object("quoratebackup", name, DEADLINE, has_state)
         .unwrap()
 }
 
 /// Waits until `BackedUp` has this reason, and returns its message.
-fn await_backed_up(space: &Space<'_>, reason: &str) -> String {
+fn await_backed_up(space: &Namespace<'_>, reason: &str) -> String {
     let has_reason = |resource: &Value| {
         let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
         let found = conditions.find(|condition| condition["type"] == "BackedUp");
@@ -55,13 +55,13 @@ fn await_backed_up(space: &Space<'_>, reason: &str) -> String {
         Ok(found["message"].as_str().unwrap_or_default().to_owned())
     };
     space
-        .await_object("kvcluster", "saved", PATIENCE, has_reason)
+        .await_object("kvcluster", "saved", DEADLINE, has_reason)
         .unwrap()
 }
 
 /// Waits until no object of these kinds has this label.
-fn await_none(space: &Space<'_>, kinds: &str, label: &str) {
-    eventually(&format!("no {kinds} are left"), PATIENCE, || {
+fn await_none(space: &Namespace<'_>, kinds: &str, label: &str) {
+    eventually(&format!("no {kinds} are left"), DEADLINE, || {
         let left = space.kubectl(&["get", kinds, "--selector", label, "-o", "name"])?;
         ensure!(left.trim().is_empty(), "{left}");
         Ok(())
@@ -70,7 +70,7 @@ fn await_none(space: &Space<'_>, kinds: &str, label: &str) {
 }
 
 /// Deletes the store with its volume. The archive stays.
-fn lose_store(space: &Space<'_>) {
+fn lose_store(space: &Namespace<'_>) {
     space.kubectl(&["delete", "kvcluster", "saved"]).unwrap();
     await_none(space, "pods,pvc,secrets", "app.kubernetes.io/name=quorate");
 }
@@ -79,7 +79,7 @@ fn lose_store(space: &Space<'_>) {
 fn one_manifest_bootstraps_and_restores_and_an_empty_group_leaves_the_archive_alone() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "reapplied").unwrap();
+    let space = Namespace::new(&cluster, "reapplied").unwrap();
     let _operator = Operator::start(&space).unwrap();
     space.apply(ARCHIVE).unwrap();
     let always = manifest(|spec| spec["restoreFrom"] = json!({"type": "Archive", "optional": true}));
@@ -107,7 +107,7 @@ fn one_manifest_bootstraps_and_restores_and_an_empty_group_leaves_the_archive_al
 fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "stuck").unwrap();
+    let space = Namespace::new(&cluster, "stuck").unwrap();
     let _operator = Operator::start(&space).unwrap();
     space.apply(ARCHIVE).unwrap();
     let typo =
@@ -150,8 +150,8 @@ fn backup_that_is_stuck_or_has_a_foreign_job_is_reported_and_blocks_no_other() {
 }
 
 /// Waits until the schedule has retried its backup: no further one will come.
-fn await_idle(space: &Space<'_>) {
-    eventually("a scheduled backup is done", PATIENCE, || {
+fn await_idle(space: &Namespace<'_>) {
+    eventually("a scheduled backup is done", DEADLINE, || {
         let backups = space.list("quoratebackups", "quorate.dev/scheduled")?;
         ensure!(
             backups.iter().any(|backup| backup["status"]["state"] == "Done"),
@@ -163,7 +163,7 @@ fn await_idle(space: &Space<'_>) {
 }
 
 /// Runs a Job that does nothing, and waits until it is complete.
-fn run_foreign_job(space: &Space<'_>, name: &str) {
+fn run_foreign_job(space: &Namespace<'_>, name: &str) {
     let pod = json!({
         "restartPolicy": "Never",
         "automountServiceAccountToken": false,
@@ -176,5 +176,5 @@ fn run_foreign_job(space: &Space<'_>, name: &str) {
     });
     let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": {"template": {"spec": pod}}});
     space.apply(&job.to_string()).unwrap();
-    space.await_condition("job", name, "Complete", PATIENCE).unwrap();
+    space.await_condition("job", name, "Complete", DEADLINE).unwrap();
 }

@@ -1,9 +1,9 @@
 //! A TftpCluster serves files, and a download survives a failover even while the operator is down.
 
-use e2e::clock::PATIENCE as SOON;
+use e2e::clock::DEADLINE as SOON;
 use e2e::data::random_bytes;
 use e2e::kubernetes::faults::kill_pod;
-use e2e::kubernetes::{ClientPod, Cluster, Operator, Space, TftpCluster, UnderWay};
+use e2e::kubernetes::{ClientPod, Cluster, Namespace, Operator, RunningDownload, TftpCluster};
 
 /// A slow download of this takes 25 s at least, so that a leader can be killed in the middle.
 const LONG: usize = 4 << 20;
@@ -26,7 +26,7 @@ spec: {replicas: 3, timing: Edge}
 fn sample_becomes_ready_and_serves_pods() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "tftp-sample").unwrap();
+    let space = Namespace::new(&cluster, "tftp-sample").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", SAMPLE).unwrap();
     let content = random_bytes(1, 100_000);
@@ -41,7 +41,7 @@ fn sample_becomes_ready_and_serves_pods() {
 fn phones_get_their_own_files_over_http_by_either_service() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "tftp-http").unwrap();
+    let space = Namespace::new(&cluster, "tftp-http").unwrap();
     let _operator = Operator::start(&space).unwrap();
     let _phones = TftpCluster::apply(&space, "phones", PHONES).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -55,10 +55,10 @@ fn phones_get_their_own_files_over_http_by_either_service() {
 }
 
 #[test]
-fn download_goes_on_when_the_leader_pod_is_killed() {
+fn download_continues_when_the_leader_pod_is_killed() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "tftp-kill").unwrap();
+    let space = Namespace::new(&cluster, "tftp-kill").unwrap();
     let operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", PATIENT).unwrap();
     let content = random_bytes(2, LONG);
@@ -66,8 +66,9 @@ fn download_goes_on_when_the_leader_pod_is_killed() {
     let client = ClientPod::start(&space, "client", None).unwrap();
 
     let kill = |leader: &str| kill_pod(&space, leader);
-    let download =
-        || -> Vec<Box<dyn UnderWay>> { vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())] };
+    let download = || -> Vec<Box<dyn RunningDownload>> {
+        vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())]
+    };
     boot.downloads_across(download(), &content, kill).unwrap();
     boot.await_settled().unwrap();
 
@@ -91,7 +92,7 @@ spec:
 fn members_in_their_nodes_networks_serve_and_survive_their_leader() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "tftp-host").unwrap();
+    let space = Namespace::new(&cluster, "tftp-host").unwrap();
     space.admit_privileged().unwrap();
     let _operator = Operator::start(&space).unwrap();
     let boot = TftpCluster::apply(&space, "boot", ON_HOSTS).unwrap();
@@ -116,7 +117,7 @@ fn members_in_their_nodes_networks_serve_and_survive_their_leader() {
         .unwrap();
 
     let kill = |leader: &str| kill_pod(&space, leader);
-    let download: Vec<Box<dyn UnderWay>> =
+    let download: Vec<Box<dyn RunningDownload>> =
         vec![Box::new(client.download_slowly("tftp://boot/image").unwrap())];
     boot.downloads_across(download, &content, kill).unwrap();
     boot.await_settled().unwrap();

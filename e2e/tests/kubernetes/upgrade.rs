@@ -4,8 +4,8 @@
 use anyhow::ensure;
 use e2e::eventually;
 use e2e::kubernetes::{
-    AdcHub, ClientPod, Cluster, KvCluster, PATIENCE, Release, Resource, Space, TftpCluster, Traffic, Version,
-    image,
+    AdcHub, ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Release, Resource, TftpCluster, Traffic,
+    Version, image,
 };
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ spec: {timing: Edge}
 fn await_version(group: &Resource<'_>, name: &str) -> anyhow::Result<()> {
     let image = image(name)?;
     let reason = format!("every member of {} runs {image}", group.name());
-    eventually(&reason, PATIENCE, || {
+    eventually(&reason, DEADLINE, || {
         let pods = group.pods()?;
         let runs = |pod: &Value| pod["spec"]["containers"][0]["image"] == image.as_str();
         let current = pods.iter().filter(|pod| runs(pod)).count();
@@ -34,7 +34,7 @@ fn await_version(group: &Resource<'_>, name: &str) -> anyhow::Result<()> {
 #[test]
 fn groups_serve_through_an_upgrade_of_the_product_and_back() {
     let cluster = Cluster::connect().unwrap();
-    let space = Space::new(&cluster, "upgrade").unwrap();
+    let space = Namespace::new(&cluster, "upgrade").unwrap();
     // Install the CRDs as other tests leave them: the release must adopt CRDs that differ from its own.
     cluster.apply_file("crds").unwrap();
     let mut release = Release::install(&space, Version::oldest().unwrap(), &[]).unwrap();
@@ -44,7 +44,7 @@ fn groups_serve_through_an_upgrade_of_the_product_and_back() {
     let groups: [&Resource<'_>; 3] = [&boot, &settings, &lounge];
     let pods = ["client-tftp", "client-kv"].map(|name| ClientPod::start(&space, name, None).unwrap());
     let traffic = Traffic::start(&boot, &settings, [&pods[0], &pods[1]], "10.99.200.3").unwrap();
-    traffic.goes_on().unwrap();
+    traffic.await_progress().unwrap();
 
     for (version, agent) in [
         (Version::present().unwrap(), "agent"),
@@ -55,7 +55,7 @@ fn groups_serve_through_an_upgrade_of_the_product_and_back() {
         for group in groups {
             await_version(group, agent).unwrap();
         }
-        traffic.goes_on().unwrap();
+        traffic.await_progress().unwrap();
     }
     println!("{}", traffic.finish().unwrap());
 }

@@ -3,7 +3,7 @@
 
 use anyhow::ensure;
 use e2e::eventually;
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Space};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator};
 use serde_json::{Value, json};
 
 const SETTINGS: &str = r#"
@@ -23,7 +23,7 @@ const CLAIM: &str = "data-settings-0";
 fn data_outlives_the_stateful_set_and_goes_with_the_resource() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "volumes").unwrap();
+    let space = Namespace::new(&cluster, "volumes").unwrap();
     let operator = Operator::start(&space).unwrap();
     let settings = KvCluster::apply(&space, "settings", SETTINGS).unwrap();
     let client = ClientPod::start(&space, "client", None).unwrap();
@@ -41,7 +41,7 @@ fn data_outlives_the_stateful_set_and_goes_with_the_resource() {
     space
         .kubectl(&["scale", "statefulset", "settings", "--replicas=0"])
         .unwrap();
-    space.await_gone("pod", "settings-0", PATIENCE).unwrap();
+    space.await_gone("pod", "settings-0", DEADLINE).unwrap();
     // Returns after the garbage collector has handled all that the StatefulSet owns.
     space
         .kubectl(&["delete", "statefulset", "settings", "--cascade=foreground"])
@@ -53,7 +53,7 @@ fn data_outlives_the_stateful_set_and_goes_with_the_resource() {
 
     drop(operator);
     space.kubectl(&["delete", "kvcluster", "settings"]).unwrap();
-    eventually("the claim is deleted", PATIENCE, || {
+    eventually("the claim is deleted", DEADLINE, || {
         let claims = space.list("persistentvolumeclaims", "")?;
         ensure!(claims.is_empty(), "{claims:?}");
         Ok(())
@@ -61,32 +61,32 @@ fn data_outlives_the_stateful_set_and_goes_with_the_resource() {
     .unwrap();
 }
 
-fn pause(space: &Space<'_>, is_paused: bool) {
+fn pause(space: &Namespace<'_>, is_paused: bool) {
     let annotation = format!("quorate.dev/pause={is_paused}");
     space
         .kubectl(&["annotate", "--overwrite", "kvcluster", "settings", &annotation])
         .unwrap();
     if is_paused {
         space
-            .await_condition("kvcluster", "settings", "Paused", PATIENCE)
+            .await_condition("kvcluster", "settings", "Paused", DEADLINE)
             .unwrap();
     }
 }
 
 /// Waits until the claim has exactly one owner, of this kind. Returns the claim's UID.
-fn await_owner(space: &Space<'_>, kind: &str) -> Value {
+fn await_owner(space: &Namespace<'_>, kind: &str) -> Value {
     let has_owner = |claim: &Value| {
         let owners = &claim["metadata"]["ownerReferences"];
         ensure!(owners[0]["kind"] == kind && owners[1].is_null(), "{owners}");
         Ok(claim["metadata"]["uid"].clone())
     };
     space
-        .await_object("persistentvolumeclaim", CLAIM, PATIENCE, has_owner)
+        .await_object("persistentvolumeclaim", CLAIM, DEADLINE, has_owner)
         .unwrap()
 }
 
 /// Leaves the StatefulSet and the claim as an operator of an earlier version did.
-fn own_as_earlier_versions_did(space: &Space<'_>) {
+fn own_as_earlier_versions_did(space: &Namespace<'_>) {
     let patch = |kind: &str, name: &str, patch: Value| {
         let patch = patch.to_string();
         space

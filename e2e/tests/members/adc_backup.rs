@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::program::agent;
 use e2e::{AdcUser, Group, GroupOptions};
 use operator_api::config::ServiceKind;
@@ -35,11 +35,11 @@ fn register(group: &Group, nick: &str, password: &str) {
 }
 
 fn log_in(port: u16, who: &AdcIdentity) -> AdcUser {
-    eventually("the hub lets them in", PATIENCE, || AdcUser::log_in(port, who)).unwrap()
+    eventually("the hub lets them in", DEADLINE, || AdcUser::log_in(port, who)).unwrap()
 }
 
 #[test]
-fn a_new_hub_begins_with_the_users_bans_and_words_of_another_one() {
+fn hub_is_restored_with_the_users_bans_and_chat_history_of_another_one() {
     let old = group(None);
     register(&old, "op", "secret");
     let op = AdcIdentity::new("op").with_password("secret");

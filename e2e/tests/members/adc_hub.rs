@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::program::agent;
 use e2e::{AdcUser, Group, GroupOptions};
 use operator_api::config::ServiceKind;
@@ -93,7 +93,7 @@ fn probes_cost_no_sid_and_one_of_two_gets_a_nick() {
 }
 
 #[test]
-fn bad_input_is_answered_and_reaches_nobody() {
+fn bad_input_is_rejected_and_reaches_no_other_user() {
     let group = group(json!({ "setupSecondsMax": 2 }));
     let ports = group.adc_member_ports();
     let who = AdcIdentity::new("ann");
@@ -114,7 +114,7 @@ fn bad_input_is_answered_and_reaches_nobody() {
         let mut client = connect();
         client.send(line).unwrap();
         let end = loop {
-            match client.next_line(PATIENCE) {
+            match client.next_line(DEADLINE) {
                 Ok(Some(_)) => {}
                 Ok(None) => panic!("{line:?} is not answered"),
                 Err(end) => break format!("{end:#}"),
@@ -182,7 +182,7 @@ fn operators_keep_order_from_inside_and_outside() {
     assert!(put.wait().unwrap().success());
     let op = AdcIdentity::new("op").with_password("secret");
     let wrong = AdcIdentity::new("op").with_password("guess");
-    let mut op = eventually("the account is known everywhere", PATIENCE, || {
+    let mut op = eventually("the account is known everywhere", DEADLINE, || {
         AdcUser::log_in(ports[0], &op)
     })
     .unwrap();
@@ -211,7 +211,7 @@ fn operators_keep_order_from_inside_and_outside() {
     let bans = group.succeed(&["adc", "bans"]).unwrap();
     assert!(bans.contains("nick bob") && bans.contains("spam"), "{bans}");
     group.succeed(&["adc", "unban", "1"]).unwrap();
-    eventually("the ban is lifted everywhere", PATIENCE, || {
+    eventually("the ban is lifted everywhere", DEADLINE, || {
         AdcUser::log_in(ports[2], &bob)
     })
     .unwrap();
@@ -259,7 +259,7 @@ fn a_user_is_redirected_as_its_client_knows_it() {
             .any(|line| line.starts_with("IINF ") && line.ends_with(" RP7"))
     );
     for nick in ["plain", "extended"] {
-        eventually("the leader knows them", PATIENCE, || {
+        eventually("the leader knows them", DEADLINE, || {
             ensure!(group.succeed(&["adc", "users"])?.contains(nick));
             Ok(())
         })
@@ -399,7 +399,7 @@ fn bans_cover_second_addresses() {
             .unwrap();
         let quit = format!("IQUI {} MSspam TL3", user.sid);
         user.expect("its QUI", |line| line.starts_with(&quit)).unwrap();
-        assert!(user.next_line(PATIENCE).is_err(), "the connection is closed");
+        assert!(user.next_line(DEADLINE).is_err(), "the connection is closed");
         let quit = format!("IQUI {} MSspam DI1", user.sid);
         eve.expect("the QUI", |line| line == quit).unwrap();
     };
@@ -419,19 +419,19 @@ fn bans_cover_second_addresses() {
             .filter(|line| line.contains("2001:db8::7"))
             .count(),
         1,
-        "nobody is told of an address that is banned"
+        "no user may learn of a banned address"
     );
 }
 
 #[test]
-fn who_is_muted_is_told_and_nobody_hears_it() {
+fn muted_user_is_notified_and_reaches_no_other_user() {
     let group = group(json!({}));
     let ports = group.adc_member_ports();
     let mut bob = AdcUser::log_in(ports[0], &AdcIdentity::new("bob")).unwrap();
     let mut eve = AdcUser::log_in(ports[1], &AdcIdentity::new("eve")).unwrap();
     group.succeed(&["adc", "mute", "bob", "--for", "1h"]).unwrap();
     // Bob's member may learn of the mute a moment after the leader.
-    eventually("bob is muted", PATIENCE, || {
+    eventually("bob is muted", DEADLINE, || {
         bob.say("spam")?;
         bob.expect_within(QUIET, "why", |line| {
             line.starts_with("IMSG You\\sare\\smuted\\sfor\\s3")
@@ -443,7 +443,7 @@ fn who_is_muted_is_told_and_nobody_hears_it() {
     bob.expect("why", |line| line.starts_with("IMSG You\\sare\\smuted"))
         .unwrap();
     group.succeed(&["adc", "unmute", "bob"]).unwrap();
-    eventually("bob may speak", PATIENCE, || {
+    eventually("bob may speak", DEADLINE, || {
         bob.say("hello")?;
         let own = format!("BMSG {} hello", bob.sid);
         bob.expect_within(QUIET, "his own line", |line| line.starts_with(&own))
@@ -459,7 +459,7 @@ fn who_is_muted_is_told_and_nobody_hears_it() {
 }
 
 #[test]
-fn who_is_taken_out_of_the_users_file_is_no_longer_registered() {
+fn user_removed_from_the_users_file_is_no_longer_registered() {
     let place = tempfile::tempdir().unwrap();
     let file = place.path().join("users.json");
     let write = |users: serde_json::Value| {
@@ -472,7 +472,7 @@ fn who_is_taken_out_of_the_users_file_is_no_longer_registered() {
     write(json!([anna, bert]));
     let group = group(json!({ "usersFile": file }));
     let accounts = |wanted: &[&str], gone: &[&str]| {
-        eventually("the group follows the file", PATIENCE, || {
+        eventually("the group follows the file", DEADLINE, || {
             let known = group.succeed(&["adc", "account", "ls"])?;
             ensure!(
                 wanted.iter().all(|nick| known.contains(nick))
@@ -488,7 +488,7 @@ fn who_is_taken_out_of_the_users_file_is_no_longer_registered() {
     AdcUser::log_in(ports[0], &AdcIdentity::new("bert").with_password("two")).unwrap();
     write(json!([anna]));
     accounts(&["anna"], &["bert"]);
-    let mut guest = eventually("bert needs no password", PATIENCE, || {
+    let mut guest = eventually("bert needs no password", DEADLINE, || {
         AdcUser::log_in(ports[1], &AdcIdentity::new("bert"))
     })
     .unwrap();

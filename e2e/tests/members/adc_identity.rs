@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::group::pid;
 use e2e::process::signal;
 use e2e::program::agent;
@@ -34,7 +34,7 @@ fn registered(group: &Group, port: u16, nick: &str, class: &str) -> AdcUser {
     put.stdin.take().unwrap().write_all(b"secret\n").unwrap();
     assert!(put.wait().unwrap().success());
     let who = AdcIdentity::new(nick).with_password("secret");
-    eventually("the account is known everywhere", PATIENCE, || {
+    eventually("the account is known everywhere", DEADLINE, || {
         AdcUser::log_in(port, &who)
     })
     .unwrap()
@@ -75,7 +75,7 @@ fn rights_end_at_every_member_at_once() {
 }
 
 #[test]
-fn who_proves_its_id_has_its_place_back_at_once() {
+fn user_who_proves_its_id_resumes_its_session_at_once() {
     let group = group();
     let ports = group.adc_member_ports();
     let who = AdcIdentity::new("traveller");
@@ -134,7 +134,7 @@ fn what_is_written_to_a_user_of_a_dead_member_arrives_later() {
     ben.say("public").unwrap();
     ben.expect("the public line", |line| line.contains(" public "))
         .unwrap();
-    let mut anna = eventually("anna is back", PATIENCE, || AdcUser::log_in(ports[stays], &who)).unwrap();
+    let mut anna = eventually("anna is back", DEADLINE, || AdcUser::log_in(ports[stays], &who)).unwrap();
     for text in ["<ben>\\spublic", " early ", " late "] {
         if !anna.seen.iter().any(|line| line.contains(text)) {
             anna.expect(text, |line| line.contains(text)).unwrap();
@@ -193,7 +193,7 @@ fn guesses_are_in_the_audit_and_their_victim_comes_in() {
         let error = AdcUser::log_in(ports[1], &who.with_password("wrong")).unwrap_err();
         assert!(format!("{error:#}").contains("ISTA 223"), "{error:#}");
     }
-    eventually("the audit tells of them", PATIENCE, || {
+    eventually("the audit tells of them", DEADLINE, || {
         let audit = group.succeed(&["adc", "audit"])?;
         ensure!(
             audit.contains("wrong passwords, the last one for owner"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::group::{detail, pid};
 use e2e::process::signal;
 use e2e::{AdcUser, Group, GroupOptions};
@@ -39,7 +39,7 @@ fn kept_places(group: &Group) -> Vec<u64> {
 /// Waits until the group has detected the lost member and reserved its users' sessions. A client that reconnects sooner
 /// gets a new SID; real clients wait at least a second.
 fn places_are_kept(group: &Group, count: u64) {
-    eventually("places are kept", PATIENCE, || {
+    eventually("places are kept", DEADLINE, || {
         let most = kept_places(group).into_iter().max().unwrap_or_default();
         ensure!(most >= count, "{most} places are kept");
         Ok(())
@@ -49,7 +49,7 @@ fn places_are_kept(group: &Group, count: u64) {
 
 /// Logs a user in, retrying until the hub accepts it.
 fn come_back(port: u16, who: &AdcIdentity) -> AdcUser {
-    eventually("the user is back", PATIENCE, || AdcUser::log_in(port, who)).unwrap()
+    eventually("the user is back", DEADLINE, || AdcUser::log_in(port, who)).unwrap()
 }
 
 fn said(user: &mut AdcUser, by: &str, text: &str) {
@@ -104,7 +104,7 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
 }
 
 #[test]
-fn users_behind_one_address_come_back_to_their_places() {
+fn users_behind_one_address_resume_their_sessions() {
     let group = group();
     let leader = number(&group.leader().unwrap());
     let ports = group.adc_member_ports();
@@ -178,7 +178,7 @@ fn a_member_that_was_given_up_by_mistake_misses_no_line_afterwards() {
     signal(process, Signal::STOP).unwrap();
     places_are_kept(&group, 1);
     signal(process, Signal::CONT).unwrap();
-    eventually("its users are back", PATIENCE, || {
+    eventually("its users are back", DEADLINE, || {
         let kept = kept_places(&group);
         ensure!(kept.len() == 3 && kept.iter().all(|kept| *kept == 0), "{kept:?}");
         Ok(())

@@ -7,11 +7,11 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 
-use e2e::adc::meeting::Places;
+use e2e::adc::meeting::HubAddresses;
 use e2e::adc::tls::key_print;
 use e2e::adc::{Eiskalt, Meeting, Swarm, Uhub};
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::group::pid;
 use e2e::process::signal;
 use e2e::{Group, GroupOptions};
@@ -31,10 +31,10 @@ fn hub(options: serde_json::Value) -> Group {
 }
 
 /// ncdc on the member number `ncdc`, eiskaltdcpp-daemon on the next one, our own client on the one after.
-fn spread(group: &Group, ncdc: usize) -> Places {
+fn spread(group: &Group, ncdc: usize) -> HubAddresses {
     let ports = group.adc_member_ports();
     let url = |index: usize| format!("adc://127.0.0.1:{}", ports[index % ports.len()]);
-    Places {
+    HubAddresses {
         ncdc: url(ncdc),
         eiskalt: url(ncdc + 1),
         air: url(ncdc + 2),
@@ -58,7 +58,7 @@ fn follower(group: &Group, leader: &MemberStatus) -> MemberStatus {
 #[test]
 fn clients_meet_on_uhub() {
     let uhub = Uhub::start().unwrap();
-    let mut meeting = Meeting::start(Places::all_at(&uhub.url())).unwrap();
+    let mut meeting = Meeting::start(HubAddresses::all_at(&uhub.url())).unwrap();
     meeting.everything().unwrap();
 }
 
@@ -82,7 +82,7 @@ fn clients_meet_over_tls_and_check_the_key_print() {
     let print = key_print(made.cert.der());
     let secure = |url: &str| format!("{}/?kp={print}", url.replace("adc://", "adcs://"));
     let meet = || {
-        let mut meeting = Meeting::start(Places {
+        let mut meeting = Meeting::start(HubAddresses {
             ncdc: secure(&places.ncdc),
             eiskalt: secure(&places.eiskalt),
             air: secure(&places.air),
@@ -101,7 +101,7 @@ fn clients_meet_over_tls_and_check_the_key_print() {
 
 /// The two clients on other members notice nothing. The third one comes back by itself.
 #[test]
-fn clients_go_on_when_the_leader_is_killed() {
+fn clients_continue_when_the_leader_is_killed() {
     let group = hub(json!({}));
     let leader = group.leader().unwrap();
     // Our own client is the one on the leader.
@@ -114,12 +114,12 @@ fn clients_go_on_when_the_leader_is_killed() {
     meeting.air.logged_in(2).unwrap();
     meeting.all_here().unwrap();
     meeting.everything().unwrap();
-    assert_eq!(meeting.sids(), sids, "everybody has the place it had");
+    assert_eq!(meeting.sids(), sids, "every user has its former SID");
     meeting.stayed_connected().unwrap();
 }
 
 #[test]
-fn clients_go_on_when_a_follower_is_killed() {
+fn clients_continue_when_a_follower_is_killed() {
     let group = hub(json!({}));
     let follower = follower(&group, &group.leader().unwrap());
     let mut meeting = Meeting::start(spread(&group, index(&group, &follower) + 1)).unwrap();
@@ -130,7 +130,7 @@ fn clients_go_on_when_a_follower_is_killed() {
     meeting.air.logged_in(2).unwrap();
     meeting.all_here().unwrap();
     meeting.everything().unwrap();
-    assert_eq!(meeting.sids(), sids, "everybody has the place it had");
+    assert_eq!(meeting.sids(), sids, "every user has its former SID");
     meeting.stayed_connected().unwrap();
 }
 
@@ -143,7 +143,7 @@ fn clients_do_not_notice_a_transfer_of_leadership() {
     let sids = meeting.sids();
     group.transfer().unwrap();
     meeting.everything().unwrap();
-    assert_eq!(meeting.sids(), sids, "everybody has the place it had");
+    assert_eq!(meeting.sids(), sids, "every user has its former SID");
     assert_eq!(meeting.air.view().losses, 0);
     meeting.stayed_connected().unwrap();
 }
@@ -168,22 +168,22 @@ fn client_of_a_drained_member_is_told_when_to_come_back() {
     meeting.air.logged_in(2).unwrap();
     meeting.all_here().unwrap();
     meeting.everything().unwrap();
-    assert_eq!(meeting.sids(), sids, "everybody has the place it had");
+    assert_eq!(meeting.sids(), sids, "every user has its former SID");
     meeting.stayed_connected().unwrap();
 }
 
 /// With ZLIF the initial user list arrives as a zlib stream, and everything after it is uncompressed.
 #[test]
-fn clients_that_take_compressed_lines_get_them_and_see_everybody() {
+fn clients_that_request_compression_get_it_and_see_all_users() {
     const USERS: usize = 600;
     let group = hub(json!({"connectionsPerAddressMax": 0}));
     let port = group.adc_member_ports()[0];
     let mut swarm = Swarm::new(vec![port], USERS).unwrap();
-    swarm.log_in_all(100, PATIENCE).unwrap();
+    swarm.log_in_all(100, DEADLINE).unwrap();
     let swarm_nicks: BTreeSet<String> = (0..USERS).map(|user| format!("user{user:05}")).collect();
     let who = AdcIdentity::new("unpacker");
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
     stream.write_all(b"HSUP ADBASE ADTIGR ADZLIF\n").unwrap();
     let mut lines = BufReader::new(stream.try_clone().unwrap());
     let mut next = move || {
@@ -229,7 +229,7 @@ fn clients_that_take_compressed_lines_get_them_and_see_everybody() {
     let eiskalt = Eiskalt::start("packed").unwrap();
     let url = format!("adc://127.0.0.1:{port}");
     eiskalt.open(&url).unwrap();
-    eventually("eiskaltdcpp sees everybody", PATIENCE, || {
+    eventually("eiskaltdcpp sees all users", DEADLINE, || {
         let seen: BTreeSet<String> = eiskalt.users(&url)?.into_iter().collect();
         anyhow::ensure!(seen.is_superset(&swarm_nicks), "it sees {}", seen.len());
         Ok(())

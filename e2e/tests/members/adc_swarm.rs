@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use e2e::adc::load::{broadcast, relay, survive};
 use e2e::adc::{Air, Swarm, Uhub};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 
 const USERS: usize = 60;
 
 fn swarm(uhub: &Uhub) -> Swarm {
     let mut swarm = Swarm::new(vec![uhub.port()], USERS).unwrap();
-    swarm.log_in_all(10, PATIENCE).unwrap();
+    swarm.log_in_all(10, DEADLINE).unwrap();
     swarm
 }
 
@@ -31,7 +31,7 @@ fn every_line_is_counted_once() {
 }
 
 #[test]
-fn who_does_not_read_is_not_waited_for() {
+fn user_that_does_not_read_is_not_waited_for() {
     let uhub = Uhub::start().unwrap();
     let mut swarm = swarm(&uhub);
     let (slow, fast): (Vec<usize>, Vec<usize>) = (0..USERS).partition(|user| user % 10 == 0);
@@ -46,7 +46,7 @@ fn who_does_not_read_is_not_waited_for() {
 fn all_come_back_after_a_loss() {
     let mut uhub = Uhub::start().unwrap();
     let mut swarm = swarm(&uhub);
-    let loss = survive(&mut swarm, PATIENCE, || uhub.launch()).unwrap();
+    let loss = survive(&mut swarm, DEADLINE, || uhub.launch()).unwrap();
     assert_eq!((loss.cut, loss.silence_of_others_ms), (USERS, None));
     assert!(loss.all_chat_ms >= loss.all_back_ms, "{loss:?}");
 }

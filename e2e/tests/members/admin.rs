@@ -1,13 +1,13 @@
 //! The admin port: health, metrics, the status page, and that changes require the token.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::{Group, eventually};
 use operator_api::MemberStatus;
 use reqwest::Method;
 
 #[test]
-fn health_and_readiness_are_told() {
+fn health_and_readiness_are_reported() {
     let group = Group::start().unwrap();
     for index in 0..3 {
         for path in ["/healthz", "/readyz"] {
@@ -46,7 +46,7 @@ fn metrics_are_in_the_text_format_of_prometheus() {
 }
 
 #[test]
-fn status_page_is_for_people_and_for_programs() {
+fn status_page_is_served_to_browsers_and_to_scripts() {
     let group = Group::start().unwrap();
     group.put("image.bin", b"content").unwrap();
     for index in 0..3 {
@@ -93,11 +93,11 @@ fn page_shows(group: &Group, index: u16, more: impl Fn(&MemberStatus) -> String)
         }
         Ok(())
     };
-    eventually("the status page shows the group", PATIENCE, look).unwrap();
+    eventually("the status page shows the group", DEADLINE, look).unwrap();
 }
 
 #[test]
-fn status_page_shows_the_whole_group_whoever_is_asked() {
+fn status_page_of_every_member_shows_the_whole_group() {
     let group = Group::start().unwrap();
     group.put("image.bin", b"content").unwrap();
     for index in 0..3 {

@@ -281,8 +281,9 @@ fn one_file_backup_fails_unless_it_can_be_restored() {
 }
 
 #[test]
-fn same_line_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster() {
-    let name = "archive::same_line_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster";
+fn same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster() {
+    let name =
+        "archive::same_command_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disaster";
     isolated(name, || {
         let place = tempfile::tempdir()?;
         let mut machines = Machines::connect(3, place.path())?;
@@ -310,7 +311,7 @@ fn same_line_bootstraps_machines_on_the_first_day_and_restores_them_after_a_disa
         machines.put(leader, "kernel", b"precious")?;
         machines.run(leader, &backup)?;
 
-        machines.begin_anew()?;
+        machines.reset()?;
         let leader = start(&mut machines)?;
         machines.serves(leader, "kernel", b"precious")?;
         assert_eq!(fs::read_dir(machines.disk(1).join("tftp/restored"))?.count(), 0);

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 use e2e::adc_user::AdcIdentity;
-use e2e::clock::{PATIENCE, eventually_slowly as eventually};
+use e2e::clock::{DEADLINE, eventually_slowly as eventually};
 use e2e::data::{MIB, random_bytes};
 use e2e::machines::{Machines, address};
 use e2e::namespace::isolated;
@@ -25,7 +25,7 @@ struct Site {
 
 fn on_site(test: &str, service: ServiceKind, run: impl FnOnce(&mut Site) -> anyhow::Result<()>) {
     isolated(&format!("disaster_recovery::{test}"), || {
-        let place = tempfile::tempdir().context("making a directory")?;
+        let place = tempfile::tempdir().context("creating a directory")?;
         let machines = Machines::connect(4, place.path())?;
         let mut site = Site { machines, service };
         site.start(&[1, 2, 3])?;
@@ -70,7 +70,7 @@ impl Site {
 
     /// Waits until these machines are ready members of one group with so many voters, and returns its UUID.
     fn group(&self, numbers: &[usize], voters: usize) -> anyhow::Result<String> {
-        eventually("one group", PATIENCE, || {
+        eventually("one group", DEADLINE, || {
             let mut groups = Vec::new();
             for number in numbers {
                 let detail = self.status(*number)?.detail.context("no detail")?;
@@ -88,7 +88,7 @@ impl Site {
     fn lose_two_disks(&mut self) -> anyhow::Result<()> {
         let applied = |number| anyhow::Ok(self.status(number)?.applied_index);
         let newest = applied(2)?.max(applied(3)?);
-        eventually("the survivor is current", PATIENCE, || {
+        eventually("the survivor is current", DEADLINE, || {
             ensure!(applied(1)? >= newest, "it is behind");
             Ok(())
         })?;
@@ -103,12 +103,12 @@ impl Site {
     /// Runs `recover` on machine 1, as soon as that has noticed the outage.
     fn recover(&self, more: &[&str]) -> anyhow::Result<String> {
         let line = [&["recover", self.service.name()], more].concat();
-        eventually("the recovery", PATIENCE, || self.machines.run(1, &line))
+        eventually("the recovery", DEADLINE, || self.machines.run(1, &line))
     }
 
     /// Waits until a command on a machine fails with these words.
     fn refuses(&self, number: usize, line: &[&str], words: &str) -> anyhow::Result<()> {
-        let refused = eventually("the refusal", PATIENCE, || {
+        let refused = eventually("the refusal", DEADLINE, || {
             match self.machines.run(number, line) {
                 Err(error) if !error.to_string().contains(words) => Err(error),
                 outcome => Ok(outcome.is_err()),
@@ -120,7 +120,7 @@ impl Site {
 
     /// The store's response to a request for `path` at `host`, once it is a success.
     fn kv(host: &str, words: &[&str], path: &str) -> anyhow::Result<Value> {
-        eventually(path, PATIENCE, || {
+        eventually(path, DEADLINE, || {
             let mut curl = Command::new("curl");
             curl.args(["-sS", "--noproxy", "*", "--max-time", "5"])
                 .args(words);
@@ -169,7 +169,7 @@ fn store_keeps_its_keys_and_queued_writes_and_reuses_no_revision() {
         ensure!(new != old && new[24..] == old[24..], "{new} succeeds {old}");
 
         // The new group is complete: it survives the loss of the survivor.
-        eventually("the queued write is committed", PATIENCE, || {
+        eventually("the queued write is committed", DEADLINE, || {
             let queued = Site::kv("10.0.0.2:2391", &[], "queued")?;
             ensure!(queued["value"] == "offline", "{queued}");
             Ok(())
@@ -186,7 +186,7 @@ fn tftp_server_keeps_its_files_and_names_those_without_content() {
     on_site(test, ServiceKind::Tftp, |site| {
         let content = random_bytes(1, MIB);
         for (name, bytes) in [("image", &content[..]), ("late", &b"on the lost disks only"[..])] {
-            eventually("the upload", PATIENCE, || site.machines.put(1, name, bytes))?;
+            eventually("the upload", DEADLINE, || site.machines.put(1, name, bytes))?;
         }
         let stored = site.machines.disk(1).join("tftp/content");
         let blob = |size: usize| {
@@ -196,8 +196,8 @@ fn tftp_server_keeps_its_files_and_names_those_without_content() {
             let found = String::from_utf8(find.output()?.stdout)?;
             Ok(found.lines().next().context("not fetched yet")?.to_owned())
         };
-        eventually("the survivor has the content", PATIENCE, || blob(MIB))?;
-        let late = eventually("the survivor has the content", PATIENCE, || blob(22))?;
+        eventually("the survivor has the content", DEADLINE, || blob(MIB))?;
+        let late = eventually("the survivor has the content", DEADLINE, || blob(22))?;
         site.lose_two_disks()?;
         std::fs::remove_file(late)?;
 
@@ -205,9 +205,9 @@ fn tftp_server_keeps_its_files_and_names_those_without_content() {
         let said = site.recover(&["--force"])?;
         ensure!(said.ends_with("remove them:\n  late\n"), "{said}");
         let local = site.machines.disk(4).join("fetched");
-        eventually("the download", PATIENCE, || {
+        eventually("the download", DEADLINE, || {
             let mut download = Client::Curl { block_size: 1428 }.start_at(VIRTUAL_IP, 69, "image", &local)?;
-            download.ends_identical(&content, PATIENCE)
+            download.ends_identical(&content, DEADLINE)
         })?;
         site.machines.run(1, &["files", "rm", "late"])?;
         site.start(&[2, 3])?;
@@ -232,7 +232,7 @@ fn hub_keeps_its_accounts_and_passwords() {
         site.recover(&[])?;
         let hub = format!("{VIRTUAL_IP}:1511").parse()?;
         let op = AdcIdentity::new("op").with_password("secret");
-        let owner = eventually("the login", PATIENCE, || AdcUser::log_in_at(hub, &op))?;
+        let owner = eventually("the login", DEADLINE, || AdcUser::log_in_at(hub, &op))?;
         ensure!(owner.users[&owner.sid].contains(" CT16"));
         site.group(&[1, 2, 3], 3).map(drop)
     });
@@ -280,10 +280,10 @@ fn old_majority_that_restarts_never_serves_and_keeps_its_data_aside() {
             4,
             &["run", "kv", "--seeds", "127.0.0.1", "--secret-file", &secret],
         )?;
-        eventually("its recovery", PATIENCE, || {
+        eventually("its recovery", DEADLINE, || {
             site.machines.run(4, &["recover", "kv", "--force"])
         })?;
-        let late = eventually("the key", PATIENCE, || {
+        let late = eventually("the key", DEADLINE, || {
             site.machines.run(4, &["kv", "get", "late"])
         })?;
         ensure!(late == "old group", "{late}");
@@ -313,12 +313,12 @@ fn machine_that_is_gone_is_replaced_and_the_quorum_is_kept() {
     on_site(test, ServiceKind::Tftp, |site| {
         site.refuses(1, &["members", "replace", "10.0.0.3"], "still answers")?;
         site.machines.kill(3);
-        eventually("the advice", PATIENCE, || {
+        eventually("the advice", DEADLINE, || {
             let status = site.machines.run(1, &["status"])?;
             ensure!(status.contains("members replace 10.0.0.3"), "{status}");
             Ok(())
         })?;
-        let follower = eventually("a leader", PATIENCE, || {
+        let follower = eventually("a leader", DEADLINE, || {
             match [site.status(1)?, site.status(2)?] {
                 [leader, follower] | [follower, leader] if leader.leads() => Ok(follower),
                 _ => bail!("no member leads"),
@@ -328,7 +328,7 @@ fn machine_that_is_gone_is_replaced_and_the_quorum_is_kept() {
         site.refuses(1, &["members", "remove", &id], "which is no quorum")?;
         site.start(&[4])?;
         site.group(&[1, 2, 4], 4)?;
-        eventually("the replacement", PATIENCE, || {
+        eventually("the replacement", DEADLINE, || {
             site.machines.run(4, &["members", "replace", "10.0.0.3"])
         })?;
         site.group(&[1, 2, 4], 3).map(drop)

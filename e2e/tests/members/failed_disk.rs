@@ -7,7 +7,7 @@
 
 use std::fs;
 
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::disk::Disk;
 use e2e::scenario::{disturbed_download_without_proxy, serve};
@@ -17,7 +17,7 @@ use e2e::{Client, Group, GroupOptions, eventually};
 const MEMBER: &str = "tftp-0";
 
 #[test]
-fn leader_whose_disk_fails_ends_and_the_others_go_on() {
+fn leader_whose_disk_fails_exits_and_the_others_continue() {
     let mut group = Group::prepare(GroupOptions::default()).unwrap();
     let image = group.scratch().join("image.ext4");
     let disk = Disk::that_can_fail(&image, &group.member_dir(MEMBER).join("data")).unwrap();
@@ -28,7 +28,7 @@ fn leader_whose_disk_fails_ends_and_the_others_go_on() {
     disturbed_download_without_proxy(&group, Client::TftpHpa, "image.bin", &content, fail).unwrap();
     // The two remaining members acknowledge this write, whatever happened to the third.
     let stored = random_bytes(2, MIB);
-    eventually("files can be stored again", PATIENCE, || {
+    eventually("files can be stored again", DEADLINE, || {
         group.put("stored.bin", &stored)
     })
     .unwrap();

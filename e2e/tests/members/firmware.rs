@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::data::MIB;
 use e2e::firmware::{FIRST_MACHINE, Firmware, SERVER, Switch};
 use e2e::namespace::{ip, isolated, run};
@@ -52,7 +52,7 @@ fn machines_that_vanish(group: &Group) -> anyhow::Result<()> {
             file,
         ));
     }
-    eventually("both have begun", PATIENCE, || {
+    eventually("both have begun", DEADLINE, || {
         for (_, file) in &downloads {
             let bytes = std::fs::metadata(file).context("the first block")?.len();
             ensure!(bytes > 0, "{bytes} bytes have come");
@@ -73,8 +73,8 @@ fn machines_that_vanish(group: &Group) -> anyhow::Result<()> {
 fn serve(firmware: Firmware, place: &Path) -> anyhow::Result<Group> {
     let (root, site) = (place.join("root"), place.join("root/site"));
     firmware.fill(&site, "rack={{ racks[address].name }}")?;
-    let large = File::create(site.join("large")).context("making a large file")?;
-    large.set_len(30 * MIB as u64).context("making a large file")?;
+    let large = File::create(site.join("large")).context("creating a large file")?;
+    large.set_len(30 * MIB as u64).context("creating a large file")?;
     let racks = json!({ FIRST_MACHINE: {"name": RACK} });
     std::fs::write(root.join("racks.json"), racks.to_string()).context("writing the table")?;
     let rules = json!([
@@ -87,7 +87,7 @@ fn serve(firmware: Firmware, place: &Path) -> anyhow::Result<Group> {
         listen: Some(format!("{SERVER}:69").parse()?),
         ..GroupOptions::default()
     })?;
-    eventually("the directory is imported", PATIENCE, || {
+    eventually("the directory is imported", DEADLINE, || {
         let said = group.supervisor()?.output();
         ensure!(said.contains("files imported"), "{said}");
         Ok(())
@@ -97,7 +97,7 @@ fn serve(firmware: Firmware, place: &Path) -> anyhow::Result<Group> {
 
 /// Boots a machine whose server dies in the middle of each large file. Returns the longest stall.
 fn boot(switch: &Switch, firmware: Firmware) -> anyhow::Result<Duration> {
-    let place = tempfile::tempdir().context("making a directory")?;
+    let place = tempfile::tempdir().context("creating a directory")?;
     let group = serve(firmware, place.path())?;
     machines_that_vanish(&group)?;
     let mut machine = switch.boot(firmware, &place.path().join("root/site"), place.path())?;
@@ -113,7 +113,7 @@ fn boot(switch: &Switch, firmware: Firmware) -> anyhow::Result<Duration> {
 
 fn boots_through_a_fail_over(test: &str, firmware: Firmware) -> anyhow::Result<()> {
     isolated(test, || {
-        let place = tempfile::tempdir().context("making a directory")?;
+        let place = tempfile::tempdir().context("creating a directory")?;
         let switch = Switch::start(place.path())?;
         let mut pauses = Vec::new();
         for _ in 0..BOOTS {
@@ -123,7 +123,7 @@ fn boots_through_a_fail_over(test: &str, firmware: Firmware) -> anyhow::Result<(
             }
             pauses.push(pause);
         }
-        bail!("each boot stood still for longer than {PAUSE_MAX:?}: {pauses:?}")
+        bail!("each boot stalled for longer than {PAUSE_MAX:?}: {pauses:?}")
     })
 }
 
@@ -147,7 +147,7 @@ fn uefi_and_ipxe_boot_over_http_through_a_fail_over() {
     isolated(
         "firmware::uefi_and_ipxe_boot_over_http_through_a_fail_over",
         || {
-            let place = tempfile::tempdir().context("making a directory")?;
+            let place = tempfile::tempdir().context("creating a directory")?;
             let switch = Switch::start(place.path())?;
             let group = serve(Firmware::UefiHttp, place.path())?;
             let root = place.path().join("root/site");

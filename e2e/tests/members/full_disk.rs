@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::disk::Disk;
 use e2e::group::{detail, pid};
@@ -47,21 +47,21 @@ fn pids(group: &Group) -> Vec<u32> {
     let all = || {
         let statuses = group.statuses().into_iter();
         statuses
-            .map(|status| pid(&status.context("a member does not answer")?))
+            .map(|status| pid(&status.context("a member does not respond")?))
             .collect()
     };
-    eventually("all members answer", PATIENCE, all).unwrap()
+    eventually("all members respond", DEADLINE, all).unwrap()
 }
 
 fn alarm_of(group: &Group, member: &MemberStatus) -> anyhow::Result<Option<String>> {
     let statuses = group.statuses().into_iter().flatten();
     let found = statuses.into_iter().find(|status| status.name == member.name);
-    let found = found.with_context(|| format!("{} does not answer", member.name))?;
+    let found = found.with_context(|| format!("{} does not respond", member.name))?;
     Ok(detail(&found)?.alarm.clone())
 }
 
 fn says_what_to_do(group: &Group, member: &MemberStatus) {
-    eventually("the member asks for space", PATIENCE, || {
+    eventually("the member asks for space", DEADLINE, || {
         let alarm = alarm_of(group, member)?.context("no alarm")?;
         ensure!(alarm.contains("is full: free some space"), "{alarm}");
         Ok(())
@@ -164,7 +164,7 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
     assert!(refusal.contains("free some space"), "{refusal}");
     running_download.ends_identical(&content, WITHIN).unwrap();
     // Compaction frees space in the log, so the log may have to be filled again.
-    eventually("an empty file is refused, too", PATIENCE, || {
+    eventually("an empty file is refused, too", DEADLINE, || {
         exhaust_log(group.tftp_port(), &long)?;
         put_is_refused(&group, 0)
     })
@@ -180,13 +180,13 @@ fn group_whose_disks_are_all_full_serves_what_it_has_and_recovers_by_itself() {
         disk.free().unwrap();
     }
     group.all_ready().unwrap();
-    eventually("the log has room again", PATIENCE, || {
+    eventually("the log has room again", DEADLINE, || {
         group.put("new.bin", b"new").map(drop)
     })
     .unwrap();
     fetch_all(&group, &Client::USUAL, "image.bin", &content);
     assert_eq!(group.get(&long).unwrap(), b"short");
-    eventually("no member asks for space any more", PATIENCE, || {
+    eventually("no member asks for space any more", DEADLINE, || {
         for status in group.statuses().iter().flatten() {
             ensure!(detail(status)?.alarm.is_none(), "{:?}", detail(status)?.alarm);
         }
@@ -237,7 +237,7 @@ fn machine_starts_with_a_full_disk() {
         let line = ["run", "tftp", "--seeds", "10.0.0.1", "--secret-file", &secret];
         disk.fill()?;
         machines.start(1, &line)?;
-        eventually("the new member waits for space", PATIENCE, || {
+        eventually("the new member waits for space", DEADLINE, || {
             let log = fs::read_to_string(place.path().join("m1.log"))?;
             ensure!(log.contains("starts once there is space"), "{log}");
             Ok(())
@@ -247,7 +247,7 @@ fn machine_starts_with_a_full_disk() {
         machines.kill(1);
         disk.fill()?;
         machines.start(1, &line)?;
-        eventually("the file", PATIENCE, || machines.serves(1, "image", b"content"))?;
+        eventually("the file", DEADLINE, || machines.serves(1, "image", b"content"))?;
         let alarm = detail(&machines.status(1)?)?.alarm.clone();
         ensure!(alarm.is_some_and(|alarm| alarm.contains("is full")));
         Ok(())

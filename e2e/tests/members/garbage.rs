@@ -13,7 +13,7 @@ use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::group::pid;
 use e2e::scenario::serve;
@@ -27,10 +27,10 @@ fn pids(group: &Group) -> Vec<u32> {
     let all = || {
         let statuses = group.statuses().into_iter();
         statuses
-            .map(|status| pid(&status.context("a member does not answer")?))
+            .map(|status| pid(&status.context("a member does not respond")?))
             .collect()
     };
-    eventually("all members answer", PATIENCE, all).unwrap()
+    eventually("all members respond", DEADLINE, all).unwrap()
 }
 
 fn resident_kib(pid: u32) -> anyhow::Result<u64> {
@@ -42,7 +42,7 @@ fn resident_kib(pid: u32) -> anyhow::Result<u64> {
 
 /// Sends garbage, then checks that no member was restarted or
 /// uses much more memory, and that a download works.
-fn nobody_minds(name: &str, attack: impl FnOnce(&Group)) {
+fn survives(name: &str, attack: impl FnOnce(&Group)) {
     let group = Group::start().unwrap();
     let content = serve(&group, "image.bin", 1, 2 * MIB).unwrap();
     let before: Vec<_> = pids(&group)
@@ -55,7 +55,7 @@ fn nobody_minds(name: &str, attack: impl FnOnce(&Group)) {
         let local = group.scratch().join("download");
         fs::remove_file(&local).ok();
         client
-            .fetch(group.tftp_port(), "image.bin", &local, &content, PATIENCE)
+            .fetch(group.tftp_port(), "image.bin", &local, &content, DEADLINE)
             .unwrap();
     }
     for ((pid, before), now) in before.iter().zip(pids(&group)) {
@@ -98,7 +98,7 @@ fn socket_to(port: u16) -> UdpSocket {
 
 #[test]
 fn random_datagrams_and_acks_of_strangers_are_ignored() {
-    nobody_minds("datagrams", |group| {
+    survives("datagrams", |group| {
         let noise = random_bytes(7, MIB);
         for round in 0..300_usize {
             let socket = socket_to(group.tftp_port());
@@ -112,7 +112,7 @@ fn random_datagrams_and_acks_of_strangers_are_ignored() {
                 socket.send(&datagram).ok();
             }
         }
-        eventually("garbage is counted", PATIENCE, || {
+        eventually("garbage is counted", DEADLINE, || {
             ensure!(counted(group, "quorate_tftp_requests_total{result=\"malformed\"}")? > 0);
             Ok(())
         })
@@ -122,7 +122,7 @@ fn random_datagrams_and_acks_of_strangers_are_ignored() {
 
 #[test]
 fn odd_requests_are_answered_or_ignored() {
-    nobody_minds("requests", |group| {
+    survives("requests", |group| {
         let long = "x".repeat(1024);
         let many: Vec<_> = (0..200).map(|_| ("blksize", "1428")).collect();
         let huge = "9".repeat(400);
@@ -164,7 +164,7 @@ fn odd_requests_are_answered_or_ignored() {
             .unwrap();
         loops.send_to(b"\0\x01", server).unwrap();
         assert!(loops.recv(&mut [0; 600]).is_err(), "port 7 was answered");
-        eventually("the request from port 7 is counted", PATIENCE, || {
+        eventually("the request from port 7 is counted", DEADLINE, || {
             ensure!(counted(group, "quorate_tftp_requests_total{result=\"ignored\"}")? > 0);
             Ok(())
         })
@@ -174,7 +174,7 @@ fn odd_requests_are_answered_or_ignored() {
 
 #[test]
 fn flood_of_requests_leaves_room_for_other_clients() {
-    nobody_minds("flood", |group| {
+    survives("flood", |group| {
         // Send abandoned requests from many ports, from addresses other than the real clients', so that each address
         // exhausts only its own quota. The ports lie outside the ephemeral range, because a real client listens on all
         // addresses and would mistake a response to an abandoned request for its own.
@@ -188,7 +188,7 @@ fn flood_of_requests_leaves_room_for_other_clients() {
                 .send_to(&packet, (Ipv4Addr::LOCALHOST, group.tftp_port()))
                 .ok();
         }
-        eventually("the flood became sessions", PATIENCE, || {
+        eventually("the flood became sessions", DEADLINE, || {
             ensure!(counted(group, "quorate_tftp_requests_total{result=\"opened\"}")? > 500);
             Ok(())
         })
@@ -197,8 +197,8 @@ fn flood_of_requests_leaves_room_for_other_clients() {
 }
 
 #[test]
-fn strangers_on_the_peer_and_admin_ports_are_borne() {
-    nobody_minds("connections", |group| {
+fn garbage_on_the_peer_and_admin_ports_is_tolerated() {
+    survives("connections", |group| {
         let noise = random_bytes(8, 256 << 10);
         let mut held = Vec::new();
         for member in 0..3 {
@@ -232,14 +232,14 @@ fn strangers_on_the_peer_and_admin_ports_are_borne() {
 }
 
 #[test]
-fn silent_connections_to_a_peer_port_do_not_use_up_descriptors() {
-    nobody_minds("silence", |group| {
+fn idle_connections_to_a_peer_port_do_not_use_up_descriptors() {
+    survives("silence", |group| {
         let pid = pid(group.statuses()[0].as_ref().unwrap()).unwrap();
         let held: Vec<_> = (0..600)
             .map(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, group.peer_port(0))).unwrap())
             .collect();
         let descriptors = || fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        eventually("the first are hung up on", PATIENCE, || {
+        eventually("the first are hung up on", DEADLINE, || {
             let open = descriptors();
             assert!(open < 400, "{open} descriptors are open");
             held[0].set_nonblocking(true)?;

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, UdpSocket};
 
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, ensure_same_bytes, random_bytes, sha256};
 use e2e::group::{detail, pid};
 use e2e::process::all_running_on;
@@ -74,7 +74,7 @@ fn restart_keeps_files() {
     group.launch().unwrap();
     let local = group.scratch().join("file");
     Client::Curl { block_size: 512 }
-        .fetch(group.tftp_port(), "kept.bin", &local, &content, PATIENCE)
+        .fetch(group.tftp_port(), "kept.bin", &local, &content, DEADLINE)
         .unwrap();
     assert_eq!(
         node_ids(&detail(&group.leader().unwrap()).unwrap().members),
@@ -96,7 +96,7 @@ fn all_members_killed_at_once_keep_acknowledged_files() {
             .filter_map(|status| status.pid)
             .collect();
         group.kill_all_members().unwrap();
-        eventually("every member was started again", PATIENCE, || {
+        eventually("every member was started again", DEADLINE, || {
             let new = group
                 .statuses()
                 .into_iter()
@@ -120,7 +120,7 @@ fn member_with_an_emptied_disk_rejoins_under_a_new_node_id() {
     let content = random_bytes(3, MIB);
     group.put("kept.bin", &content).unwrap();
     let emptied = group.kill_leader_and_empty_its_disk().unwrap();
-    eventually("the member is back under another node id", PATIENCE, || {
+    eventually("the member is back under another node id", DEADLINE, || {
         let back = group
             .statuses()
             .into_iter()
@@ -149,7 +149,7 @@ fn member_with_an_emptied_disk_rejoins_under_a_new_node_id() {
     group
         .succeed(&["members", "transfer", &target.to_string()])
         .unwrap();
-    eventually("the member leads", PATIENCE, || {
+    eventually("the member leads", DEADLINE, || {
         let leader = group.leader()?;
         anyhow::ensure!(leader.name == emptied.name, "{} leads", leader.name);
         Ok(())
@@ -157,7 +157,7 @@ fn member_with_an_emptied_disk_rejoins_under_a_new_node_id() {
     .unwrap();
     let local = group.scratch().join("file");
     Client::Curl { block_size: 512 }
-        .fetch(group.tftp_port(), "kept.bin", &local, &content, PATIENCE)
+        .fetch(group.tftp_port(), "kept.bin", &local, &content, DEADLINE)
         .unwrap();
 }
 
@@ -233,7 +233,7 @@ fn status_is_what_scripts_expect() {
 fn killed_member_is_started_again() {
     let group = Group::start().unwrap();
     let killed = group.kill_leader().unwrap();
-    eventually("the member runs again", PATIENCE, || {
+    eventually("the member runs again", DEADLINE, || {
         let back = group
             .statuses()
             .into_iter()
@@ -283,7 +283,7 @@ fn taken_port_is_named_with_what_to_do() {
     group.launch_only().unwrap();
     let port = group.tftp_port().to_string();
     let mut supervisor = group.take_supervisor().unwrap();
-    let status = supervisor.wait(PATIENCE).unwrap();
+    let status = supervisor.wait(DEADLINE).unwrap();
     let output = supervisor.output();
     assert!(!status.success(), "{output}");
     assert!(

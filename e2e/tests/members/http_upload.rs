@@ -5,7 +5,7 @@ use std::net::{TcpStream, UdpSocket};
 use std::process::Command;
 
 use anyhow::ensure;
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::{Group, GroupOptions, eventually};
 
@@ -83,7 +83,7 @@ fn client_of_http_uploads_through_a_fail_over() {
                 scope.spawn(move || curl.output().unwrap())
             })
             .collect();
-        eventually("the uploads are under way", PATIENCE, || {
+        eventually("the uploads are under way", DEADLINE, || {
             let counts = (0..3).map(|member| uploaded_at(&group, group.admin_port(member)));
             let bytes: u64 = counts.sum::<anyhow::Result<_>>()?;
             ensure!(bytes > 4 * MIB as u64, "{bytes} bytes have come");
@@ -120,7 +120,7 @@ fn stalled_uploads_lose_their_places_to_new_ones() {
     // The socket of a TFTP upload that has begun: its first response is an ACK, and no ERROR.
     let write_request = |name: &str| {
         let socket = UdpSocket::bind("127.0.0.1:0")?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(DEADLINE))?;
         socket.send_to(format!("\0\x02{name}\0octet\0").as_bytes(), server)?;
         let mut response = [0; 512];
         socket.recv(&mut response)?;
@@ -138,7 +138,7 @@ fn stalled_uploads_lose_their_places_to_new_ones() {
     };
     let _stalled: Vec<_> = (0..16).map(stall).collect();
     assert_eq!(put(&group, "new", b"bytes", &[]).unwrap(), "201");
-    eventually("a place for a TFTP upload", PATIENCE, || {
+    eventually("a place for a TFTP upload", DEADLINE, || {
         write_request("tftp-new")
     })
     .unwrap();

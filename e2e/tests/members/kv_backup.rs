@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use anyhow::ensure;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::kv::{Kv, Request};
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
@@ -29,7 +29,7 @@ fn runtime() -> Runtime {
 }
 
 fn client(group: &Group) -> Kv {
-    Kv::new(group.kv_member_ports(), PATIENCE * 2).unwrap()
+    Kv::new(group.kv_member_ports(), DEADLINE * 2).unwrap()
 }
 
 /// Sets `k-1`, `k-2` ... in sequence, rotating through the members.
@@ -70,7 +70,7 @@ impl Writer {
     /// Waits until `more` further writes are acknowledged.
     fn write(&self, more: u64) -> u64 {
         let wanted = self.acknowledged() + more;
-        eventually("writes are acknowledged", PATIENCE, || {
+        eventually("writes are acknowledged", DEADLINE, || {
             let now = self.acknowledged();
             ensure!(now >= wanted, "{now} of {wanted}");
             Ok(now)
@@ -116,7 +116,7 @@ fn refuses_a_damaged_backup(file: &Path) {
 }
 
 #[test]
-fn a_new_group_begins_with_a_backup_that_was_taken_under_load() {
+fn group_is_restored_from_a_backup_taken_under_load() {
     let old = group(GroupOptions::default());
     let (place, file) = (tempfile::tempdir().unwrap(), "kv.backup");
     let file = place.path().join(file);

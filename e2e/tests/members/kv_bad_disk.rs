@@ -3,19 +3,19 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 #![expect(
     clippy::print_stdout,
-    reason = "what was checked, for whoever reads a failure"
+    reason = "what was checked, for the output of a failed test"
 )]
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::disk::Disk;
 use e2e::group::{detail, pid};
 use e2e::kv::campaign::check;
 use e2e::kv::faults::await_answers;
-use e2e::kv::load::{Load, LoadOptions, Running};
+use e2e::kv::load::{Load, LoadOptions, RunningLoad};
 use e2e::process::signal;
 use e2e::{Group, GroupOptions};
 use operator_api::MemberStatus;
@@ -33,14 +33,14 @@ fn prepare() -> Group {
     .unwrap()
 }
 
-fn load(group: &Group) -> Running {
+fn load(group: &Group) -> RunningLoad {
     let options = LoadOptions {
         seed: 7,
         clients: 8,
         local: true,
         etcd: true,
     };
-    let running = Running::start(group.kv_member_ports(), options).unwrap();
+    let running = RunningLoad::start(group.kv_member_ports(), options).unwrap();
     await_answers(&running.load, ANSWERS).unwrap();
     running
 }
@@ -53,14 +53,14 @@ fn place(name: &str) -> usize {
     name.rsplit('-').next().unwrap().parse().unwrap()
 }
 
-fn finish(mut group: Group, running: Running) {
+fn finish(mut group: Group, running: RunningLoad) {
     let summary = check(&mut group, running).unwrap_or_else(|error| panic!("{error:#}"));
     println!("{summary:?}");
     assert!(summary.operations as u64 > 2 * ANSWERS, "{summary:?}");
 }
 
 #[test]
-fn full_disk_costs_nothing_and_stops_nobody() {
+fn full_disk_loses_nothing_and_stops_no_member() {
     let mut group = prepare();
     let disks: Vec<_> = (0..3)
         .map(|number| Disk::small(&group.member_dir(&format!("kv-{number}"))).unwrap())
@@ -79,11 +79,11 @@ fn full_disk_costs_nothing_and_stops_nobody() {
     for full in [&follower, &leader] {
         let disk = disks.iter().find(|disk| disk.is_of(&full.name)).unwrap();
         disk.fill().unwrap();
-        eventually("the member asks for space", PATIENCE, || {
+        eventually("the member asks for space", DEADLINE, || {
             let now = members(&group)
                 .into_iter()
                 .find(|member| member.name == full.name);
-            let alarm = detail(&now.context("it does not answer")?)?.alarm.clone();
+            let alarm = detail(&now.context("it does not respond")?)?.alarm.clone();
             ensure!(alarm.is_some_and(|alarm| alarm.contains("free some space")));
             Ok(())
         })
@@ -128,7 +128,7 @@ fn lose(load: &Load, member: &str) {
 }
 
 #[test]
-fn member_with_a_damaged_log_record_joins_anew_and_nothing_acknowledged_is_lost() {
+fn member_with_a_damaged_log_record_rejoins_and_nothing_acknowledged_is_lost() {
     let mut group = prepare();
     group.launch().unwrap();
     let running = load(&group);
@@ -141,9 +141,9 @@ fn member_with_a_damaged_log_record_joins_anew_and_nothing_acknowledged_is_lost(
     supervisor.signal(Signal::STOP).unwrap();
     running.load.local_reads.new_life(place(&damaged.name));
     signal(pid(&damaged).unwrap(), Signal::KILL).unwrap();
-    eventually("it is gone", PATIENCE, || {
+    eventually("it is gone", DEADLINE, || {
         let alive = members(&group).iter().any(|member| member.name == damaged.name);
-        ensure!(!alive, "it still answers");
+        ensure!(!alive, "it still responds");
         Ok(())
     })
     .unwrap();
@@ -155,7 +155,7 @@ fn member_with_a_damaged_log_record_joins_anew_and_nothing_acknowledged_is_lost(
         .into_iter()
         .find(|member| member.name == damaged.name)
         .unwrap();
-    assert_ne!(now.node_id, damaged.node_id, "it went on with a damaged log");
+    assert_ne!(now.node_id, damaged.node_id, "it kept running with a damaged log");
     finish(group, running);
 }
 

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
 use serde_json::{Value, json};
@@ -68,7 +68,7 @@ fn messages_reach_all_members_that_are_there() {
         .unwrap();
     let http = reqwest::Client::builder()
         .no_proxy()
-        .timeout(PATIENCE)
+        .timeout(DEADLINE)
         .build()
         .unwrap();
     let ports = group.kv_member_ports();
@@ -115,7 +115,7 @@ fn messages_reach_all_members_that_are_there() {
         .unwrap();
     group.all_ready().unwrap();
     let mut back = runtime.block_on(Subscriber::at(&http, ports[place])).unwrap();
-    eventually("all members are reached again", PATIENCE, || {
+    eventually("all members are reached again", DEADLINE, || {
         let answer = runtime.block_on(publish(&http, ports[(place + 1) % 3], "three"))?;
         ensure!(answer["valid"] == true && answer["delivered"] == 3, "{answer}");
         Ok(())

@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::clock::PATIENCE;
-use e2e::line::{BadLine, Quality};
+use e2e::clock::DEADLINE;
 use e2e::machines::{Machines, address};
 use e2e::namespace::isolated;
 use e2e::process::Process;
+use e2e::wan::{LinkQuality, WanLink};
 use e2e::{Admin, eventually};
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ fn watch(from: &Value, log: &Path) -> anyhow::Result<Process> {
 /// Three members, and an edge cache behind a lossy WAN link.
 struct Edge {
     machines: Machines,
-    line: BadLine,
+    line: WanLink,
     /// The arguments that start the edge cache.
     cache: Vec<String>,
     /// The value of `app/large`.
@@ -85,12 +85,12 @@ impl Edge {
     /// Starts the members, stores some keys there, and lets the cache copy them.
     fn start(place: &Path) -> anyhow::Result<Self> {
         let mut machines = Machines::connect(CACHE, place)?;
-        let quality = Quality {
+        let quality = LinkQuality {
             loss: 0.02,
             delay: Duration::from_millis(10),
             seed: 1,
         };
-        let line = machines.worsen(CACHE, quality)?;
+        let line = machines.add_wan_link(CACHE, quality)?;
         let secret = machines.secret_file()?.display().to_string();
         let seeds = "10.0.0.1,10.0.0.2,10.0.0.3";
         let member = ["run", "kv", "--seeds", seeds, "--secret-file", &secret];
@@ -99,7 +99,7 @@ impl Edge {
         let file = place.join("large");
         std::fs::write(&file, &large).context("writing a value")?;
         let file = file.display().to_string();
-        eventually("the group takes a value", PATIENCE, || {
+        eventually("the group takes a value", DEADLINE, || {
             change(&["-T", &file], "kv/app/large")
         })?;
         for key in ["kv/app/gone", "kv/other"] {
@@ -107,7 +107,7 @@ impl Edge {
         }
         let cache = [&member[..], &["--role", "cache", "--prefixes", "app/"]].concat();
         machines.start(CACHE, &cache)?;
-        eventually("the copy", PATIENCE, || has_copied(&json!(3)))?;
+        eventually("the copy", DEADLINE, || has_copied(&json!(3)))?;
         Ok(Self {
             machines,
             line,
@@ -139,23 +139,23 @@ impl Edge {
                 "{path}: {status} {json}"
             );
         }
-        remembers(1)
+        has_queued(1)
     }
 }
 
 /// Checks the number of queued offline writes at the edge cache.
-fn remembers(writes: u64) -> anyhow::Result<()> {
+fn has_queued(writes: u64) -> anyhow::Result<()> {
     let (_, outbox) = ask(CACHE, &[], "outbox")?;
     ensure!(outbox["pending"] == writes, "{outbox}");
     Ok(())
 }
 
 #[test]
-fn cache_answers_and_remembers_while_its_line_is_cut() {
+fn cache_reads_and_queues_writes_while_its_wan_link_is_down() {
     isolated(
-        "kv_caches::cache_answers_and_remembers_while_its_line_is_cut",
+        "kv_caches::cache_reads_and_queues_writes_while_its_wan_link_is_down",
         || {
-            let place = tempfile::tempdir().context("making a directory")?;
+            let place = tempfile::tempdir().context("creating a directory")?;
             let mut edge = Edge::start(place.path())?;
             // The edge cache forwards requests for other keys, and those that need a quorum, to the group.
             holds(CACHE, "kv/other?consistent=false", 200, "old")?;
@@ -163,7 +163,7 @@ fn cache_answers_and_remembers_while_its_line_is_cut() {
             let (status, answer) = ask(CACHE, &["-X", "PUT", "-d", "by the cache"], through)?;
             ensure!(status == 200 && answer["valid"] == true, "{status} {answer}");
             let revision = &answer["revision"];
-            eventually("the change at the cache", PATIENCE, || has_copied(revision))?;
+            eventually("the change at the cache", DEADLINE, || has_copied(revision))?;
 
             edge.line.cut(true);
             let mine = ["-X", "PUT", "-d", "mine"];
@@ -173,27 +173,27 @@ fn cache_answers_and_remembers_while_its_line_is_cut() {
             change(&["-X", "DELETE"], "kv/app/gone")?;
             change(&["-X", "PUT", "-d", "new"], "kv/app/new")?;
             edge.restart_cache()?;
-            eventually("the same after a restart", PATIENCE, || edge.answers_alone())?;
+            eventually("the same after a restart", DEADLINE, || edge.answers_alone())?;
             let watch = watch(revision, &place.path().join("events"))?;
             let told = |what: &str| {
                 let events = watch.output();
                 ensure!(events.contains(what), "{events}");
                 Ok(())
             };
-            eventually("an old event", PATIENCE, || told("app/through"))?;
+            eventually("an old event", DEADLINE, || told("app/through"))?;
 
             let before = edge.line.passed();
             edge.line.cut(false);
-            eventually("the write at the group", PATIENCE, || {
+            eventually("the write at the group", DEADLINE, || {
                 holds(1, "kv/app/mine", 200, "mine")
             })?;
-            eventually("the events of the outage", PATIENCE, || {
+            eventually("the events of the outage", DEADLINE, || {
                 ["event: delete", "app/new", "app/mine"]
                     .into_iter()
                     .try_for_each(told)
             })?;
             holds(CACHE, "kv/app/gone?consistent=false", 200, "")?;
-            eventually("an empty outbox", PATIENCE, || remembers(0))?;
+            eventually("an empty outbox", DEADLINE, || has_queued(0))?;
             let came = edge.line.passed().arrived - before.arrived;
             eprintln!("{came} bytes came for three small changes, with all handshakes");
             ensure!(came < 50_000, "{came} bytes came");
@@ -213,12 +213,12 @@ fn cache_answers_and_remembers_while_its_line_is_cut() {
 #[test]
 fn cache_keeps_its_keys_for_an_empty_group() {
     isolated("kv_caches::cache_keeps_its_keys_for_an_empty_group", || {
-        let place = tempfile::tempdir().context("making a directory")?;
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(CACHE, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let member = ["run", "kv", "--seeds", "10.0.0.1", "--secret-file", &secret];
         let put = |value| {
-            eventually("a write", PATIENCE, || {
+            eventually("a write", DEADLINE, || {
                 change(&["-X", "PUT", "-d", value], "kv/key")
             })
         };
@@ -227,12 +227,12 @@ fn cache_keeps_its_keys_for_an_empty_group() {
         put("old")?;
         machines.start(CACHE, &[&member[..], &["--role", "cache"]].concat())?;
         let revision = ask(1, &[], "kv/key")?.1["revision"].clone();
-        eventually("the first copy", PATIENCE, || has_copied(&revision))?;
+        eventually("the first copy", DEADLINE, || has_copied(&revision))?;
 
         machines.kill(1);
         std::fs::remove_dir_all(machines.disk(1).join("kv"))?;
         machines.start(1, &member)?;
-        eventually("the alarm", PATIENCE, || {
+        eventually("the alarm", DEADLINE, || {
             let status = Admin::new()?.status_at(&format!("{}:9411", address(CACHE)))?;
             let alarm = status
                 .detail
@@ -243,7 +243,7 @@ fn cache_keeps_its_keys_for_an_empty_group() {
         })?;
         cache_has("old")?;
         put("new")?;
-        eventually("the key of the new group", PATIENCE, || cache_has("new"))
+        eventually("the key of the new group", DEADLINE, || cache_has("new"))
     })
     .unwrap();
 }

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use anyhow::ensure;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::group::pid;
 use e2e::process::signal;
 use e2e::{Group, GroupOptions};
@@ -109,7 +109,7 @@ fn journals_watching_and_messages() {
     assert_eq!(said(&["publish", "news", "nobody listens"]), "0\n");
     std::thread::scope(|scope| {
         let listening = scope.spawn(|| said(&["subscribe", "news", "--count", "1"]));
-        eventually("the subscriber is found", PATIENCE, || {
+        eventually("the subscriber is found", DEADLINE, || {
             ensure!(said(&["publish", "news", "heard"]) == "1\n", "nobody listens");
             Ok(())
         })

@@ -8,7 +8,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::etcd::{Store, programs};
 use e2e::process::{Process, signal};
 use e2e::{Group, GroupOptions};
@@ -163,7 +163,7 @@ fn transcript(store: Store, script: &str) -> String {
     for command in script.lines().filter(|line| !line.is_empty()) {
         // `timeout` also kills the shell's children.
         let output = Command::new("timeout")
-            .arg(PATIENCE.as_secs().to_string())
+            .arg(DEADLINE.as_secs().to_string())
             .args(["bash", "-c", &format!("{SHELL}\n{command}")])
             .current_dir(place.path())
             .env("PATH", &path)
@@ -324,9 +324,9 @@ fn etcdctl_watches_on_while_one_member_after_the_other_is_stopped() {
     let watch = etcdctl(&["watch", "key", "--rev=1"]);
     let mut expected = String::new();
     let mut is_told = |value: &str| {
-        etcdctl(&["put", "key", value]).succeed(PATIENCE).unwrap();
+        etcdctl(&["put", "key", value]).succeed(DEADLINE).unwrap();
         writeln!(expected, "PUT\nkey\n{value}").unwrap();
-        eventually("the watch tells each change once", PATIENCE, || {
+        eventually("the watch tells each change once", DEADLINE, || {
             let output = watch.output();
             // The client's log is JSON.
             let told = output.lines().filter(|line| !line.starts_with('{'));
@@ -338,9 +338,9 @@ fn etcdctl_watches_on_while_one_member_after_the_other_is_stopped() {
     is_told("first");
     for index in 0..3 {
         let pid = || e2e::group::pid(group.statuses()[index].as_ref()?).ok();
-        let stopped = eventually("the member answers", PATIENCE, || pid().context("no status")).unwrap();
+        let stopped = eventually("the member answers", DEADLINE, || pid().context("no status")).unwrap();
         signal(stopped, Signal::TERM).unwrap();
-        eventually("the member is started again", PATIENCE, || {
+        eventually("the member is started again", DEADLINE, || {
             pid().filter(|pid| *pid != stopped).context("no new process")
         })
         .unwrap();

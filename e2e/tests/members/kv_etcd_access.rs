@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::etcd::programs;
 use e2e::process::Process;
 use e2e::program::unpacked;
@@ -39,13 +39,13 @@ fn certify(place: &Path, names: &[&str]) {
         params.distinguished_name.push(DnType::CommonName, name);
         params
     };
-    let mut authority = named("authority");
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
-    fs::write(place.join("ca.crt"), authority.pem()).unwrap();
+    let mut ca = named("test CA");
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
+    fs::write(place.join("ca.crt"), ca.pem()).unwrap();
     for name in names {
         let key = KeyPair::generate().unwrap();
-        let certificate = named(name).signed_by(&key, &authority).unwrap();
+        let certificate = named(name).signed_by(&key, &ca).unwrap();
         fs::write(place.join(format!("{name}.crt")), certificate.pem()).unwrap();
         fs::write(place.join(format!("{name}.key")), key.serialize_pem()).unwrap();
     }
@@ -84,7 +84,7 @@ fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
     let printed = |mut command: Command| {
         command.current_dir(place);
         let mut client = Process::start("a client", command, place.join("client.output")).unwrap();
-        client.wait(PATIENCE).unwrap();
+        client.wait(DEADLINE).unwrap();
         client.output()
     };
     let etcdctl = |name: &str, words: &str| {
@@ -94,7 +94,7 @@ fn etcdctl_and_patroni_get_in_with_certificates_and_passwords() {
         command.args(words.split(' '));
         printed(command)
     };
-    eventually("the name in a certificate is a user", PATIENCE, || {
+    eventually("the name in a certificate is a user", DEADLINE, || {
         let told = etcdctl("app", "put app/k 1");
         ensure!(told == "OK\n", "{told}");
         Ok(())

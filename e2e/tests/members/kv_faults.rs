@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 #![expect(
     clippy::print_stdout,
-    reason = "the faults so far, for whoever reads a failure"
+    reason = "the faults so far, for the output of a failed test"
 )]
 
 use e2e::kv::campaign::Campaign;
@@ -39,7 +39,7 @@ fn campaign(replicas: u16, only: Vec<Fault>) {
 }
 
 #[test]
-fn three_members_keep_their_word_under_faults() {
+fn three_members_keep_their_guarantees_under_faults() {
     campaign(
         3,
         vec![
@@ -54,7 +54,7 @@ fn three_members_keep_their_word_under_faults() {
 }
 
 #[test]
-fn five_members_keep_their_word_under_faults() {
+fn five_members_keep_their_guarantees_under_faults() {
     campaign(
         5,
         vec![

@@ -71,7 +71,7 @@ fn all_keys(port: u16) -> (Value, u64) {
 }
 
 #[test]
-fn a_new_group_begins_with_an_etcds_snapshot() {
+fn group_is_restored_from_an_etcd_snapshot() {
     let place = TempDir::new().unwrap();
     let snapshot = place.path().join("snapshot.db");
     let old = Store::Etcd.start(1).unwrap();

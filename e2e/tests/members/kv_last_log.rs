@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::kv::request::Ticket;
 use e2e::kv::{Kv, Reply};
 use e2e::{Group, GroupOptions};
@@ -23,7 +23,7 @@ const SERVER: &str = "web-1";
 
 /// The log, and what each caller was given of it.
 #[derive(Default)]
-struct Scene {
+struct GrowingLog {
     log: Mutex<String>,
     records: AtomicUsize,
     is_complete: AtomicBool,
@@ -31,7 +31,7 @@ struct Scene {
     accepted_lines: AtomicUsize,
 }
 
-impl Scene {
+impl GrowingLog {
     /// Appends a record; every third one is the same as the one before.
     fn grow(&self) {
         let number = self.records.fetch_add(1, Ordering::SeqCst);
@@ -56,7 +56,7 @@ impl Scene {
 }
 
 /// Extracts with the server-side operation, retrying the same request at other members until one responds.
-async fn call(kv: Kv, scene: Arc<Scene>, number: usize) {
+async fn call(kv: Kv, scene: Arc<GrowingLog>, number: usize) {
     let mut member = number;
     let session = loop {
         match kv.open_session(member % 3).await {
@@ -86,7 +86,7 @@ async fn call(kv: Kv, scene: Arc<Scene>, number: usize) {
     }
 }
 
-async fn call_by_swap(members: Vec<String>, scene: Arc<Scene>, number: usize) {
+async fn call_by_swap(members: Vec<String>, scene: Arc<GrowingLog>, number: usize) {
     let mut caller = last_log::Caller::new(members, number).await.unwrap();
     loop {
         let was_complete = scene.is_complete.load(Ordering::SeqCst);
@@ -107,12 +107,12 @@ fn each_record_is_accepted_once(by_swap: bool) {
     })
     .unwrap();
     let ports = group.kv_member_ports();
-    let kv = Kv::new(ports.clone(), PATIENCE).unwrap();
+    let kv = Kv::new(ports.clone(), DEADLINE).unwrap();
     let members: Vec<String> = ports
         .iter()
         .map(|port| format!("http://127.0.0.1:{port}"))
         .collect();
-    let scene = Arc::new(Scene::default());
+    let scene = Arc::new(GrowingLog::default());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -132,7 +132,7 @@ fn each_record_is_accepted_once(by_swap: bool) {
     let grow = |records: usize| {
         for _ in 0..records {
             scene.grow();
-            eventually("a record is accepted", PATIENCE, || {
+            eventually("a record is accepted", DEADLINE, || {
                 let (accepted, all) = (
                     scene.accepted_lines.load(Ordering::SeqCst),
                     scene.records.load(Ordering::SeqCst),

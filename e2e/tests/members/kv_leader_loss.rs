@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::program::stock;
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
@@ -67,7 +67,7 @@ fn curl_sets_gets_and_swaps_and_a_dead_leader_is_not_noticed_for_long() {
             "{} was killed",
             killed.name
         );
-        eventually("the member has learned it, too", PATIENCE, || {
+        eventually("the member has learned it, too", DEADLINE, || {
             let answer = curl(&[&format!("{url}?consistent=false")]);
             anyhow::ensure!(words(&answer) == (true, false, "still here"), "{answer}");
             Ok(())

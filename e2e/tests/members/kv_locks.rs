@@ -5,7 +5,7 @@
 use std::process::Command;
 
 use anyhow::ensure;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::etcd::programs;
 use e2e::group::pid;
 use e2e::process::{Process, signal};
@@ -43,7 +43,7 @@ fn start_etcdctl(group: &Group, name: &str, arguments: &[&str]) -> Process {
 
 /// Waits until a process has printed this, and returns all that it has printed.
 fn prints(process: &Process, words: &str) -> String {
-    eventually(&format!("it prints {words}"), PATIENCE, || {
+    eventually(&format!("it prints {words}"), DEADLINE, || {
         let output = process.output();
         ensure!(output.contains(words), "it has printed `{output}`");
         Ok(output)
@@ -54,7 +54,7 @@ fn prints(process: &Process, words: &str) -> String {
 /// Waits until `expected` clients hold the lock or wait for it.
 fn are_there(group: &Group, lock: &str, expected: usize) {
     let prefix = format!("{lock}/");
-    eventually(&format!("{expected} keys of {lock}"), PATIENCE, || {
+    eventually(&format!("{expected} keys of {lock}"), DEADLINE, || {
         let output = group.command(&["kv", "range", "--keys-only", "--blocking", &prefix])?;
         let keys = String::from_utf8(output.stdout)?;
         ensure!(keys.lines().count() == expected, "there are `{keys}`");
@@ -64,7 +64,7 @@ fn are_there(group: &Group, lock: &str, expected: usize) {
 }
 
 #[test]
-fn lockers_take_turns_and_who_dies_makes_room() {
+fn lockers_take_turns_and_a_dead_holder_releases_the_lock() {
     let group = group();
     // The command fails if another holder runs it at the same time. Starting its subprocesses takes long enough to
     // expose an overlap.
@@ -76,7 +76,7 @@ fn lockers_take_turns_and_who_dies_makes_room() {
         })
         .collect();
     for worker in &mut workers {
-        worker.succeed(PATIENCE).unwrap();
+        worker.succeed(DEADLINE).unwrap();
     }
     let count = std::fs::read_to_string(group.scratch().join("count")).unwrap();
     assert_eq!(count.lines().count(), 5, "{count}");
@@ -96,11 +96,11 @@ fn lockers_take_turns_and_who_dies_makes_room() {
         "hasty",
         &["--timeout-ms", "1", "lock", "work", "--", "true"],
     );
-    assert_eq!(hasty.wait(PATIENCE).unwrap().code(), Some(3));
+    assert_eq!(hasty.wait(DEADLINE).unwrap().code(), Some(3));
     assert_eq!(next.output(), "");
     // Dropping the holder kills it.
     drop(holder);
-    assert_eq!(next.wait(PATIENCE).unwrap().code(), Some(7));
+    assert_eq!(next.wait(DEADLINE).unwrap().code(), Some(7));
     assert_eq!(next.output(), "mine\n");
     are_there(&group, "work", 0);
 }
@@ -113,7 +113,7 @@ fn command_ends_with_the_lock_and_is_told_to_stop() {
     let mut told = start(&group, "told", &locked);
     prints(&told, "begun");
     told.signal(Signal::TERM).unwrap();
-    assert_eq!(told.wait(PATIENCE).unwrap().code(), Some(9));
+    assert_eq!(told.wait(DEADLINE).unwrap().code(), Some(9));
     assert_eq!(told.output(), "begun\ntold\n");
 
     // Another client takes the lock away.
@@ -122,7 +122,7 @@ fn command_ends_with_the_lock_and_is_told_to_stop() {
     group
         .succeed(&["kv", "delete", "--recurse", "work/", "--blocking"])
         .unwrap();
-    assert_eq!(robbed.wait(PATIENCE).unwrap().code(), Some(124));
+    assert_eq!(robbed.wait(DEADLINE).unwrap().code(), Some(124));
     prints(&robbed, "another client deleted its key");
     prints(&robbed, "told");
 
@@ -133,7 +133,7 @@ fn command_ends_with_the_lock_and_is_told_to_stop() {
     for status in group.statuses().into_iter().flatten().skip(1) {
         signal(pid(&status).unwrap(), Signal::KILL).unwrap();
     }
-    assert_eq!(alone.wait(PATIENCE).unwrap().code(), Some(124));
+    assert_eq!(alone.wait(DEADLINE).unwrap().code(), Some(124));
     prints(&alone, "no quorum renewed it");
     prints(&alone, "told");
 }
@@ -157,20 +157,20 @@ fn children_of_the_command_end_with_the_lock_also_when_the_log_is_full() {
     group
         .succeed(&["kv", "delete", "--recurse", "work/", "--blocking"])
         .unwrap();
-    assert_eq!(robbed.wait(PATIENCE).unwrap().code(), Some(124));
+    assert_eq!(robbed.wait(DEADLINE).unwrap().code(), Some(124));
     assert_eq!(robbed.output(), "begun\ntold\n");
 }
 
 #[test]
-fn who_is_removed_together_with_the_holder_never_leads() {
+fn waiter_removed_together_with_the_holder_never_leads() {
     let group = group();
     let holder = start(&group, "holder", &["elect", "chair", "first"]);
     prints(&holder, "\tfirst");
     let mut next = start(&group, "next", &["elect", "chair", "second"]);
     are_there(&group, "chair", 2);
     let mut removal = start_etcdctl(&group, "removal", &["del", "--prefix", "chair/"]);
-    removal.succeed(PATIENCE).unwrap();
-    next.wait(PATIENCE).unwrap();
+    removal.succeed(DEADLINE).unwrap();
+    next.wait(DEADLINE).unwrap();
     assert!(!next.output().contains("\tsecond"), "{}", next.output());
 }
 
@@ -183,13 +183,13 @@ fn etcdctl_and_ours_have_the_same_locks_and_elections() {
     are_there(&group, "work", 2);
     assert_eq!(ours.output(), "");
     theirs.signal(Signal::INT).unwrap();
-    theirs.succeed(PATIENCE).unwrap();
+    theirs.succeed(DEADLINE).unwrap();
     prints(&ours, "work/");
     let mut theirs = start_etcdctl(&group, "theirs-again", &["lock", "work", "--", "echo", "mine"]);
     are_there(&group, "work", 2);
     assert_eq!(theirs.output(), "");
     stop(ours);
-    theirs.succeed(PATIENCE).unwrap();
+    theirs.succeed(DEADLINE).unwrap();
     assert_eq!(theirs.output(), "mine\n");
 
     let told = start(&group, "told", &["elect", "--listen", "chair"]);
@@ -211,5 +211,5 @@ fn etcdctl_and_ours_have_the_same_locks_and_elections() {
 /// Tells a process to stop, and waits until it has.
 fn stop(mut process: Process) {
     process.signal(Signal::TERM).unwrap();
-    process.wait(PATIENCE).unwrap();
+    process.wait(DEADLINE).unwrap();
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use data_encoding::BASE64;
-use e2e::clock::{PATIENCE, eventually_slowly};
+use e2e::clock::{DEADLINE, eventually_slowly};
 use e2e::group::pid;
 use e2e::process::peak_resident_bytes;
 use e2e::{Group, GroupOptions, setting};
@@ -38,7 +38,7 @@ const SMALL_KEYS: usize = 15_000;
 const SMALL_BYTES: usize = 1000;
 /// Client send and read rates in bytes per second, from almost nothing to above the minimum that a busy member demands.
 const RATES: [u32; 4] = [1 << 10, 200 << 10, 2 << 20, 16 << 20];
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 #[derive(Clone)]
 struct Call {
@@ -155,15 +155,15 @@ impl Call {
     async fn send(&self, port: u16, rate: u32, seen: impl FnOnce(u16)) -> anyhow::Result<(u16, usize)> {
         let pace = move |bytes: usize| sleep(Duration::from_secs(bytes as u64) / rate);
         let whole = self.body.clone();
-        let starts = stream::iter((0..whole.len()).step_by(PIECE_BYTES));
-        let pieces = starts.then(move |start| {
-            let piece = whole.slice(start..whole.len().min(start + PIECE_BYTES));
+        let starts = stream::iter((0..whole.len()).step_by(CHUNK_BYTES));
+        let chunks = starts.then(move |start| {
+            let chunk = whole.slice(start..whole.len().min(start + CHUNK_BYTES));
             async move {
-                pace(start.min(PIECE_BYTES)).await;
-                Ok::<_, Infallible>(Frame::data(piece))
+                pace(start.min(CHUNK_BYTES)).await;
+                Ok::<_, Infallible>(Frame::data(chunk))
             }
         });
-        let body = StreamBody::new(pieces.boxed());
+        let body = StreamBody::new(chunks.boxed());
         let socket = TokioIo::new(TcpStream::connect(("127.0.0.1", port)).await?);
         let mut connection = JoinSet::new();
         let response = if self.method == "GRPC" {
@@ -190,7 +190,7 @@ impl Call {
         let (mut body, mut bytes, mut paced) = (response.into_body(), 0, 0);
         while let Some(frame) = body.frame().await {
             bytes += frame?.data_ref().map_or(0, Bytes::len);
-            if bytes - paced >= 8 * PIECE_BYTES {
+            if bytes - paced >= 8 * CHUNK_BYTES {
                 pace(bytes - paced).await;
                 paced = bytes;
             }
@@ -218,8 +218,8 @@ async fn client(mut rng: StdRng, ports: Vec<u16>, calls: Arc<[Call]>, statuses: 
                 .or_default() += 1
         };
         // A member may refuse a call, or cut its connection.
-        let patience = Duration::from_secs(rng.random_range(2..12));
-        timeout(patience, call.send(port, rate, count)).await.ok();
+        let limit = Duration::from_secs(rng.random_range(2..12));
+        timeout(limit, call.send(port, rate, count)).await.ok();
     }
 }
 
@@ -241,8 +241,8 @@ fn members_with_300_mib_survive_the_largest_requests_of_100_slow_clients() {
         .build()
         .unwrap();
     let served = |call: &Call, port: u16| {
-        eventually_slowly(&call.path, PATIENCE, || {
-            let sent = runtime.block_on(async { timeout(PATIENCE, call.send(port, u32::MAX, drop)).await });
+        eventually_slowly(&call.path, DEADLINE, || {
+            let sent = runtime.block_on(async { timeout(DEADLINE, call.send(port, u32::MAX, drop)).await });
             let (status, bytes) = sent??;
             ensure!(status == 200, "status {status}");
             Ok(bytes)

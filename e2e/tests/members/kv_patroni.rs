@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::namespace::{isolated, run};
 use e2e::process::{Process, all_running_on, signal};
 use e2e::program::unpacked;
@@ -26,7 +26,7 @@ const NODES: u16 = 3;
 /// Where the test mounts the unpacked packages, because the servers' user cannot read root's home.
 const PACKAGES: &str = "/mnt";
 /// Debian's unprivileged user and group ID. PostgreSQL refuses to run as root.
-const NOBODY: u32 = 65534;
+const UNPRIVILEGED_ID: u32 = 65534;
 /// Number of lines of each process's output that are shown when the test fails.
 const LINES_SHOWN: usize = 40;
 
@@ -44,8 +44,9 @@ impl Node {
         let name = format!("node-{number}");
         let (postgres, api) = (5432 + number, 8008 + number);
         let place = place.join(&name);
-        fs::create_dir(&place).context("making a node's directory")?;
-        chown(&place, Some(NOBODY), Some(NOBODY)).context("handing a node's directory over")?;
+        fs::create_dir(&place).context("creating a node's directory")?;
+        chown(&place, Some(UNPRIVILEGED_ID), Some(UNPRIVILEGED_ID))
+            .context("handing a node's directory over")?;
         let file = place.join("patroni.yml");
         // JSON is YAML.
         let settings = settings(&name, [postgres, api], &place, &group.kv_member_ports())?;
@@ -81,7 +82,7 @@ impl Node {
 
     fn query(&self, statement: &str) -> anyhow::Result<String> {
         let mut session = self.session("query", statement)?;
-        session.succeed(PATIENCE)?;
+        session.succeed(DEADLINE)?;
         Ok(session.output())
     }
 
@@ -147,7 +148,10 @@ fn programs() -> anyhow::Result<PathBuf> {
 
 /// Starts a process as an unprivileged user. Its output goes to a file in `place`.
 fn start(name: &str, mut command: Command, place: &Path) -> anyhow::Result<Process> {
-    command.current_dir(place).uid(NOBODY).gid(NOBODY);
+    command
+        .current_dir(place)
+        .uid(UNPRIVILEGED_ID)
+        .gid(UNPRIVILEGED_ID);
     Process::start(name, command, place.join(format!("{name}.output")))
 }
 
@@ -164,7 +168,7 @@ fn acknowledged(writer: &Process) -> BTreeSet<String> {
 
 /// Waits until a node has all these rows.
 fn has_rows(node: &Node, rows: &BTreeSet<String>) -> anyhow::Result<()> {
-    eventually(&format!("all rows on {}", node.name), PATIENCE, || {
+    eventually(&format!("all rows on {}", node.name), DEADLINE, || {
         let there = node.query("SELECT id FROM rows")?;
         let there: BTreeSet<_> = there.lines().map(str::to_owned).collect();
         let missing: Vec<_> = rows.difference(&there).collect();
@@ -206,7 +210,7 @@ impl Databases {
         group.succeed(&["kv", "set", "greeting", "hello"])?;
         let mut place = tempfile::Builder::new();
         let place = place.permissions(Permissions::from_mode(0o755)).tempdir();
-        let place = place.context("making a directory")?;
+        let place = place.context("creating a directory")?;
         let nodes = (0..NODES).map(|number| Node::start(number, place.path(), &group));
         Ok(Self {
             nodes: nodes.collect::<anyhow::Result<_>>()?,
@@ -218,7 +222,7 @@ impl Databases {
     /// Waits until these nodes have one primary and follow it on this timeline. Returns the primary and the standbys.
     /// Each promotion starts a new timeline.
     fn settled<'a>(&self, nodes: &[&'a Node], timeline: u64) -> anyhow::Result<(&'a Node, Vec<&'a Node>)> {
-        eventually("one primary, and the others follow it", PATIENCE, || {
+        eventually("one primary, and the others follow it", DEADLINE, || {
             let reply = self.group.admin().get(nodes[0].api, "/cluster", "*/*")?;
             let cluster: Value = serde_json::from_str(&reply.body).context("reading what Patroni knows")?;
             let members = cluster["members"]
@@ -254,7 +258,7 @@ impl Databases {
         self.group.kill_leader()?;
         self.group.all_ready()?;
         let before = self.last_report()?;
-        eventually("Patroni reports to the store", PATIENCE, || {
+        eventually("Patroni reports to the store", DEADLINE, || {
             ensure!(self.last_report()? != before, "the last report is {before}");
             Ok(())
         })
@@ -299,14 +303,14 @@ impl Databases {
     /// Kills the primary with its Patroni, which one other server replaces.
     fn replace_primary(&self, observed: &mut Observed<'_>) -> anyhow::Result<()> {
         observed.primary.lose()?;
-        observed.writer.wait(PATIENCE)?;
+        observed.writer.wait(DEADLINE)?;
         let others: Vec<_> = observed.others.iter().map(|(node, _)| *node).collect();
         let (primary, _) = self.settled(&others, 2)?;
         primary.query("INSERT INTO rows DEFAULT VALUES")?;
         let rows = acknowledged(&observed.writer);
         for (node, watch) in &observed.others {
             has_rows(node, &rows)?;
-            eventually("only the new primary was promoted", PATIENCE, || {
+            eventually("only the new primary was promoted", DEADLINE, || {
                 let is_right = was_promoted(watch) == (node.name == primary.name);
                 let said = end_of(&watch.output());
                 ensure!(is_right, "{} leads; {}: {said}", primary.name, node.name);

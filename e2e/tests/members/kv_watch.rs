@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::kv::{Kv, Request};
 use e2e::{Group, GroupOptions};
 use operator_api::config::ServiceKind;
@@ -17,13 +17,13 @@ const CHANGES: usize = 100;
 
 /// The events of one watcher, by revision, in the order in which they came.
 #[derive(Default)]
-struct Seen {
+struct WatchedEvents {
     events: Mutex<Vec<(u64, String)>>,
     last: AtomicU64,
 }
 
 /// Watches at one member, and reconnects whenever the connection ends.
-async fn watch(port: u16, seen: Arc<Seen>, is_over: Arc<AtomicBool>) {
+async fn watch(port: u16, seen: Arc<WatchedEvents>, is_over: Arc<AtomicBool>) {
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     while !is_over.load(Ordering::SeqCst) {
         let last = seen.last.load(Ordering::SeqCst);
@@ -48,7 +48,7 @@ async fn watch(port: u16, seen: Arc<Seen>, is_over: Arc<AtomicBool>) {
 }
 
 /// Records an event, ignoring other messages.
-fn take(event: &str, seen: &Seen) {
+fn take(event: &str, seen: &WatchedEvents) {
     let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name));
     let Some(data) = field("data: ") else {
         return;
@@ -69,14 +69,14 @@ fn watchers_see_each_change_once_and_in_order() {
     })
     .unwrap();
     let ports = group.kv_member_ports();
-    let kv = Kv::new(ports.clone(), PATIENCE).unwrap();
+    let kv = Kv::new(ports.clone(), DEADLINE).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .unwrap();
     let is_over = Arc::new(AtomicBool::new(false));
-    let watchers: Vec<Arc<Seen>> = ports.iter().map(|_| Arc::default()).collect();
+    let watchers: Vec<Arc<WatchedEvents>> = ports.iter().map(|_| Arc::default()).collect();
     for (port, seen) in ports.iter().zip(&watchers) {
         runtime.spawn(watch(*port, seen.clone(), is_over.clone()));
     }
@@ -105,7 +105,7 @@ fn watchers_see_each_change_once_and_in_order() {
     }
     let newest = *stored.keys().last().unwrap();
     for seen in &watchers {
-        eventually("the watcher has seen the last change", PATIENCE, || {
+        eventually("the watcher has seen the last change", DEADLINE, || {
             let last = seen.last.load(Ordering::SeqCst);
             anyhow::ensure!(last >= newest, "{last} of {newest}");
             Ok(())

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::group::pid;
 use e2e::kv::{Answer, Kv, Reply, Request};
 use e2e::process::signal;
@@ -28,7 +28,7 @@ impl Setup {
             ..GroupOptions::default()
         })
         .unwrap();
-        let kv = Kv::new(group.kv_member_ports(), PATIENCE * 2).unwrap();
+        let kv = Kv::new(group.kv_member_ports(), DEADLINE * 2).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -73,7 +73,7 @@ fn last_member_standing(replicas: u16) {
     let stored = setup.answer(0, &Request::set("stored", "before").blocking());
     assert!(stored.valid && !stored.timeout, "{stored:?}");
     for member in 0..usize::from(replicas) {
-        eventually("every member has learned it", PATIENCE, || {
+        eventually("every member has learned it", DEADLINE, || {
             let shown = setup.shown(member, "stored")?;
             ensure!(shown == "before", "it shows {shown:?}");
             Ok(())
@@ -87,7 +87,7 @@ fn last_member_standing(replicas: u16) {
     let remembered = setup.answer(alone, &Request::set("remembered", "meanwhile").local());
     assert!(
         remembered.valid && remembered.remembered,
-        "not remembered: {remembered:?}"
+        "not queued: {remembered:?}"
     );
     assert_eq!(setup.shown(alone, "remembered").unwrap(), "meanwhile");
     let swap = Request::swap("stored", "before", "never").within(SHORT);
@@ -105,7 +105,7 @@ fn last_member_standing(replicas: u16) {
     );
 
     restart_alone(&setup, alone);
-    eventually("the member shows what it promised", PATIENCE, || {
+    eventually("the member shows what it promised", DEADLINE, || {
         let shown = setup.shown(alone, "remembered")?;
         ensure!(shown == "meanwhile", "it shows {shown:?}");
         let shown = setup.shown(alone, "stored")?;
@@ -120,7 +120,7 @@ fn last_member_standing(replicas: u16) {
     setup.group.all_ready().unwrap();
     for member in 0..usize::from(replicas) {
         let remembered = Request::get("remembered").blocking();
-        eventually("what was remembered is stored", PATIENCE, || {
+        eventually("the queued write is committed", DEADLINE, || {
             let answer = setup.answer(member, &remembered);
             ensure!(answer.value == "meanwhile", "{answer:?}");
             Ok(())
@@ -141,7 +141,7 @@ fn restart_alone(setup: &Setup, alone: usize) {
         .collect();
     setup.group.kill(&status).unwrap();
     setup.group.supervisor().unwrap().signal(Signal::CONT).unwrap();
-    eventually("only the last member is started again", PATIENCE, || {
+    eventually("only the last member is started again", DEADLINE, || {
         for name in &others {
             let running = running(setup, name);
             ensure!(!running.is_empty(), "{name} does not run yet");
@@ -153,7 +153,7 @@ fn restart_alone(setup: &Setup, alone: usize) {
             .group
             .statuses()
             .remove(alone)
-            .context("it does not answer")?;
+            .context("it does not respond")?;
         ensure!(pid(&now)? != pid(&status)?, "it is still the old process");
         Ok(())
     })
@@ -171,11 +171,11 @@ fn paused(setup: &Setup) -> Vec<u32> {
 }
 
 #[test]
-fn last_of_three_reads_and_remembers() {
+fn last_of_three_reads_and_queues_writes() {
     last_member_standing(3);
 }
 
 #[test]
-fn last_of_five_reads_and_remembers() {
+fn last_of_five_reads_and_queues_writes() {
     last_member_standing(5);
 }

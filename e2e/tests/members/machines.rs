@@ -1,10 +1,10 @@
 //! Running the same command on each of three machines forms a group.
 
 use anyhow::{Context, ensure};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::firmware::Firmware;
-use e2e::machines::{Loss, Machines, address};
+use e2e::machines::{MachineFault, Machines, address};
 use e2e::namespace::isolated;
 use e2e::{Client, eventually};
 
@@ -20,7 +20,7 @@ fn on_three(
     run: impl FnOnce(&mut Machines, &[&str]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     isolated(test, || {
-        let place = tempfile::tempdir().context("making a directory")?;
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(3, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let seeds = seeds(1..=3);
@@ -35,9 +35,9 @@ fn on_three(
 }
 
 #[test]
-fn the_same_line_on_each_machine_makes_a_group() {
-    isolated("machines::the_same_line_on_each_machine_makes_a_group", || {
-        let place = tempfile::tempdir().context("making a directory")?;
+fn same_command_on_each_machine_forms_a_group() {
+    isolated("machines::same_command_on_each_machine_forms_a_group", || {
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(4, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let seeds = seeds(1..=3);
@@ -53,7 +53,7 @@ fn the_same_line_on_each_machine_makes_a_group() {
             let local = place.path().join("fetched");
             let client = Client::Curl { block_size: 1428 };
             let mut download = client.start_at(&address(leader), 69, "image", &local)?;
-            download.ends_identical(&content, PATIENCE)
+            download.ends_identical(&content, DEADLINE)
         };
         fetch(leader)?;
 
@@ -66,7 +66,7 @@ fn the_same_line_on_each_machine_makes_a_group() {
         fetch(next)?;
 
         let lost = address(leader);
-        eventually("the others know that it is gone", PATIENCE, || {
+        eventually("the others know that it is gone", DEADLINE, || {
             let neighbours = machines.status(next)?.detail.and_then(|detail| detail.neighbours);
             let members = neighbours.context("no neighbours")?.members;
             let seen = members.iter().find(|member| member.name == lost);
@@ -87,7 +87,7 @@ fn the_same_line_on_each_machine_makes_a_group() {
 fn lone_seed_that_lost_its_disk_joins_the_group_that_calls_it() {
     let name = "machines::lone_seed_that_lost_its_disk_joins_the_group_that_calls_it";
     isolated(name, || {
-        let place = tempfile::tempdir().context("making a directory")?;
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(3, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let line = ["run", "tftp", "--seeds", "10.0.0.1", "--secret-file", &secret];
@@ -102,13 +102,13 @@ fn lone_seed_that_lost_its_disk_joins_the_group_that_calls_it() {
 }
 
 #[test]
-fn address_follows_the_leader_however_it_is_lost() {
-    let name = "machines::address_follows_the_leader_however_it_is_lost";
+fn virtual_ip_fails_over_however_the_leader_is_lost() {
+    let name = "machines::virtual_ip_fails_over_however_the_leader_is_lost";
     on_three(name, &["--address", "10.0.0.100/24"], |machines, line| {
         let leader = machines.leader(&[1, 2, 3], 3)?;
         let content = random_bytes(2, 11 * MIB);
         machines.put(leader, "image", &content)?;
-        for how in Loss::ALL {
+        for how in MachineFault::ALL {
             let served = ("10.0.0.100", "image", &content[..]);
             let pause = machines.lose_leader(how, line, Client::TftpHpa, served)?;
             eprintln!("{how:?}: {pause:?} without progress");
@@ -119,9 +119,9 @@ fn address_follows_the_leader_however_it_is_lost() {
 }
 
 #[test]
-fn what_keeps_a_machine_out_is_told() {
-    isolated("machines::what_keeps_a_machine_out_is_told", || {
-        let place = tempfile::tempdir().context("making a directory")?;
+fn machine_that_cannot_join_reports_why() {
+    isolated("machines::machine_that_cannot_join_reports_why", || {
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(2, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let other = place.path().join("other-secret");
@@ -129,7 +129,7 @@ fn what_keeps_a_machine_out_is_told() {
         let seeds = seeds(1..=2);
         machines.start(1, &["run", "tftp", "--seeds", &seeds, "--secret-file", &secret])?;
         let says = |machines: &Machines, part: &str| {
-            eventually("the reason", PATIENCE, || {
+            eventually("the reason", DEADLINE, || {
                 let detail = machines.status(1)?.detail.context("no detail")?;
                 let why = detail.alarm.context("no alarm")?;
                 ensure!(why.contains(part), "{why}");
@@ -140,7 +140,7 @@ fn what_keeps_a_machine_out_is_told() {
         let other = other.display().to_string();
         machines.start(2, &["run", "tftp", "--seeds", &seeds, "--secret-file", &other])?;
         says(&machines, "its secret is another one than here")?;
-        eventually("the status of all", PATIENCE, || {
+        eventually("the status of all", DEADLINE, || {
             let told = machines.run(1, &["status"])?;
             ensure!(told.contains("10.0.0.2 has another secret"), "{told}");
             Ok(())
@@ -169,7 +169,7 @@ fn what_keeps_a_machine_out_is_told() {
 fn uefi_boots_from_the_address_while_the_leader_hands_over() {
     let name = "machines::uefi_boots_from_the_address_while_the_leader_hands_over";
     on_three(name, &["--address", "10.0.0.100/24"], |machines, line| {
-        let pause = machines.boot(Loss::Drained, line, Firmware::Uefi, "10.0.0.100")?;
+        let pause = machines.boot(MachineFault::Drained, line, Firmware::Uefi, "10.0.0.100")?;
         eprintln!("{pause:?} without progress");
         Ok(())
     })
@@ -181,7 +181,7 @@ fn grub_boots_from_the_address_while_another_machine_takes_over() {
     let name = "machines::grub_boots_from_the_address_while_another_machine_takes_over";
     let address = ["--address", "10.0.0.100/24", "--virtual-mac"];
     on_three(name, &address, |machines, line| {
-        let pause = machines.boot(Loss::CutOff, line, Firmware::Grub, "10.0.0.100")?;
+        let pause = machines.boot(MachineFault::CutOff, line, Firmware::Grub, "10.0.0.100")?;
         eprintln!("{pause:?} without progress");
         Ok(())
     })
@@ -198,7 +198,7 @@ fn machine_that_is_gone_leaves_the_group_by_itself_and_may_come_back() {
         let left: Vec<_> = (1..=3).filter(|number| *number != gone).collect();
         machines.leader(&left, 2)?;
         machines.start(gone, line)?;
-        eventually("it ends, since it was removed", PATIENCE, || {
+        eventually("it ends, since it was removed", DEADLINE, || {
             ensure!(!machines.agent(gone)?.is_alive(), "it still runs");
             Ok(())
         })?;
@@ -216,7 +216,7 @@ fn members_are_found_at_their_new_addresses() {
         let content = random_bytes(3, MIB);
         machines.put(machines.leader(&[1, 2, 3], 3)?, "image", &content)?;
         let recorded = |machines: &Machines| {
-            eventually("the new addresses are recorded", PATIENCE, || {
+            eventually("the new addresses are recorded", DEADLINE, || {
                 let leader = machines.leader(&[1, 2, 3], 3)?;
                 let members = machines.status(leader)?.detail.context("no detail")?.members;
                 for number in 1..=3 {
@@ -264,7 +264,7 @@ fn of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_i
     let name =
         "machines::of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_is_rebuilt";
     isolated(name, || {
-        let place = tempfile::tempdir().context("making a directory")?;
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(4, place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let seeds = seeds(1..=3);
@@ -282,7 +282,7 @@ fn of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_i
                 .success()
         );
         machines.start(4, &line)?;
-        eventually("the move is recorded", PATIENCE, || {
+        eventually("the move is recorded", DEADLINE, || {
             let members = machines.status(4)?.detail.context("no detail")?.members;
             ensure!(
                 members.iter().any(|member| member.name == address(4)),
@@ -292,7 +292,7 @@ fn of_two_machines_with_one_data_directory_the_one_that_the_group_does_not_use_i
         })?;
 
         machines.start(3, &line)?;
-        eventually("the outdated one ends", PATIENCE, || {
+        eventually("the outdated one ends", DEADLINE, || {
             ensure!(!machines.agent(3)?.is_alive(), "it still runs");
             Ok(())
         })?;

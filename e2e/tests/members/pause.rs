@@ -5,7 +5,7 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::group::pid;
 use e2e::process::signal;
@@ -22,7 +22,7 @@ const IMAGE_BYTES: usize = 24 * MIB;
 
 fn wait_out_the_pause() {
     let since = e2e::clock::now();
-    eventually("the pause is over", PATIENCE, || {
+    eventually("the pause is over", DEADLINE, || {
         anyhow::ensure!(since.elapsed() >= PAUSE);
         Ok(())
     })
@@ -35,7 +35,7 @@ fn pause_during_download(group: &Group, paused: &[MemberStatus], client: Client,
     let local = group.scratch().join("download");
     std::fs::remove_file(&local).ok();
     let mut download = client.start(group.tftp_port(), "image.bin", &local).unwrap();
-    eventually("the download runs", PATIENCE, || {
+    eventually("the download runs", DEADLINE, || {
         anyhow::ensure!(download.arrived() > MIB as u64);
         Ok(())
     })
@@ -61,7 +61,7 @@ fn pause_during_download(group: &Group, paused: &[MemberStatus], client: Client,
 }
 
 #[test]
-fn paused_follower_holds_nobody_up_and_catches_up() {
+fn paused_follower_blocks_no_client_and_catches_up() {
     let group = Group::start().unwrap();
     let content = serve(&group, "image.bin", 1, IMAGE_BYTES).unwrap();
     for client in [Client::TftpHpa, Client::Curl { block_size: 512 }] {
@@ -73,7 +73,7 @@ fn paused_follower_holds_nobody_up_and_catches_up() {
 }
 
 #[test]
-fn group_that_is_paused_as_a_whole_goes_on() {
+fn group_that_is_paused_as_a_whole_resumes() {
     let group = Group::start().unwrap();
     let content = serve(&group, "image.bin", 2, IMAGE_BYTES).unwrap();
     let small = random_bytes(3, 1000);
@@ -94,7 +94,7 @@ fn group_that_is_paused_as_a_whole_goes_on() {
 /// After a pause, the server reads the client's packets before its timers fire. Otherwise it would retransmit
 /// acknowledged blocks, which some clients treat as an error.
 #[test]
-fn answer_that_came_during_a_pause_is_read_before_anything_is_sent_again() {
+fn ack_received_during_a_pause_is_read_before_any_retransmission() {
     const OACK: u8 = 6;
     const DATA: u8 = 3;
     let group = Group::start_with(GroupOptions {
@@ -105,7 +105,7 @@ fn answer_that_came_during_a_pause_is_read_before_anything_is_sent_again() {
     group.put("small.bin", &random_bytes(4, 1000)).unwrap();
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     socket.connect((Ipv4Addr::LOCALHOST, group.tftp_port())).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
     let mut packet = [0; 600];
     let mut receive = || {
         let length = socket.recv(&mut packet).unwrap();

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::group::pid;
 use e2e::process::signal;
 use e2e::{Group, eventually};
@@ -31,7 +31,7 @@ fn local_rebuilds_a_follower_whose_disk_was_rolled_back() -> anyhow::Result<()> 
     }
     group.put("file", b"content")?;
     let follower = || group.statuses().remove(2).context("it does not respond");
-    let before = eventually("the follower has the file", PATIENCE, || {
+    let before = eventually("the follower has the file", DEADLINE, || {
         let follower = follower()?;
         ensure!(follower.applied_index == group.leader()?.applied_index);
         Ok(follower)
@@ -44,7 +44,7 @@ fn local_rebuilds_a_follower_whose_disk_was_rolled_back() -> anyhow::Result<()> 
         fs::rename(&data, group.scratch().join("lost")).and_then(|()| fs::rename(&image, &data));
     group.supervisor()?.signal(Signal::CONT)?;
     rolled_back?;
-    eventually("a new node id", PATIENCE, || {
+    eventually("a new node id", DEADLINE, || {
         ensure!(follower()?.node_id > before.node_id);
         Ok(())
     })?;

@@ -37,7 +37,7 @@ fn new_client_in_the_gap_is_answered_by_the_next_leader_or_not_at_all() {
         group.kill_leader().unwrap();
         let mut client = RawClient::connect(group.tftp_port()).unwrap();
         let answer = client.ask(&request(1, "image.bin", "octet", &[])).unwrap();
-        assert_eq!(&answer[..4], [0, 3, 0, 1], "the first answer is DATA 1");
+        assert_eq!(&answer[..4], [0, 3, 0, 1], "the first response is DATA 1");
     }
 }
 

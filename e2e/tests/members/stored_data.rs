@@ -59,7 +59,7 @@ fn a_sealed_hub_of_every_release_knows_its_users() -> anyhow::Result<()> {
 }
 
 #[test]
-fn backups_of_every_release_begin_a_group() -> anyhow::Result<()> {
+fn backups_of_every_release_are_restored() -> anyhow::Result<()> {
     for release in RELEASES {
         let backups = tempfile::tempdir()?;
         unpack(&archive(release, "backups"), backups.path())?;

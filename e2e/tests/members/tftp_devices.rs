@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::raw::RawClient;
 use e2e::wire::{Packet, ack, decode, request};
 use e2e::{Client, Group, GroupOptions};
@@ -224,7 +224,7 @@ fn devices_find_their_files_in_a_plain_directory() {
         ..GroupOptions::default()
     })
     .unwrap();
-    eventually("the directory is imported", PATIENCE, || {
+    eventually("the directory is imported", DEADLINE, || {
         let said = group.supervisor()?.output();
         ensure!(said.contains("files imported"), "{said}");
         Ok(())
@@ -237,7 +237,7 @@ fn devices_find_their_files_in_a_plain_directory() {
                 .unwrap();
             if device.options.is_empty() {
                 // A member may know a file some milliseconds later than the leader.
-                eventually(name, PATIENCE, || check_http(&group, name, *file)).unwrap();
+                eventually(name, DEADLINE, || check_http(&group, name, *file)).unwrap();
             }
         }
     }
@@ -246,8 +246,8 @@ fn devices_find_their_files_in_a_plain_directory() {
     for content in ["started\n", "started\nstarted again\n"] {
         std::fs::write(&log, content).unwrap();
         // An upload that coincides with a leader change has to be retried.
-        eventually("the log is there", PATIENCE, || {
-            Client::TftpHpa.upload(group.tftp_port(), &log, &name, PATIENCE)?;
+        eventually("the log is there", DEADLINE, || {
+            Client::TftpHpa.upload(group.tftp_port(), &log, &name, DEADLINE)?;
             ensure!(group.get(&name)? == content.as_bytes());
             Ok(())
         })

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests, which may panic")]
 
 use anyhow::{Context, ensure};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, ensure_same_bytes, random_bytes};
 use e2e::namespace::{ip, isolated};
 use e2e::raw::{RawClient, RawDownload};
@@ -46,7 +46,7 @@ fn every_client_downloads_files_of_every_awkward_size() {
                     name,
                     &group.scratch().join("file"),
                     content,
-                    PATIENCE,
+                    DEADLINE,
                 )
                 .unwrap();
         }
@@ -63,7 +63,7 @@ fn directory_given_at_the_start_is_served() {
         ..GroupOptions::default()
     };
     let group = Group::start_with(options).unwrap();
-    eventually("the directory is imported", PATIENCE, || {
+    eventually("the directory is imported", DEADLINE, || {
         ensure_same_bytes(&download(&group, "sub/hello.txt", &[])?.bytes, b"hello\n")
     })
     .unwrap();
@@ -138,7 +138,7 @@ fn netascii_translates_line_ends() {
     assert_eq!(answer.file().unwrap().bytes, expected);
     let local = group.scratch().join("text.txt");
     Client::TftpHpaNetascii
-        .fetch(group.tftp_port(), "text.txt", &local, text, PATIENCE)
+        .fetch(group.tftp_port(), "text.txt", &local, text, DEADLINE)
         .unwrap();
 }
 
@@ -259,7 +259,7 @@ fn missing_file_is_not_found() {
     for client in Client::USUAL {
         // tftp-hpa exits with 0 anyway, and leaves an empty file.
         let mut download = client.start(group.tftp_port(), "no/such/file", &local).unwrap();
-        download.process().wait(PATIENCE).unwrap();
+        download.process().wait(DEADLINE).unwrap();
         assert_eq!(download.arrived(), 0, "{}", client.name());
     }
 }
@@ -327,7 +327,7 @@ fn lossy_link_ends_with_an_identical_file() {
         let proxy = e2e::Proxy::start(group.tftp_port(), link).unwrap();
         let local = group.scratch().join("file");
         client
-            .fetch(proxy.port(), "image.bin", &local, &content, 4 * PATIENCE)
+            .fetch(proxy.port(), "image.bin", &local, &content, 4 * DEADLINE)
             .unwrap();
     }
 }

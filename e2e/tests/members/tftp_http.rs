@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context, ensure};
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::data::{MIB, ensure_identical};
 use e2e::process::Process;
 use e2e::raw::RawClient;
@@ -42,11 +42,11 @@ fn answer(group: &Group, arguments: &[&str], name: &str) -> anyhow::Result<Strin
 }
 
 #[test]
-fn download_goes_on_in_the_same_file_when_all_members_die() {
+fn download_resumes_the_same_file_when_all_members_die() {
     let group = Group::start().unwrap();
     let content = serve(&group, "disk.img", 1, 96 * MIB).unwrap();
     let file = group.scratch().join("disk.img");
-    let go_on = || {
+    let resume = || {
         let mut command = Command::new("curl");
         command
             .args(["-sS", "-C", "-", "--limit-rate", "48M", "-o"])
@@ -55,18 +55,18 @@ fn download_goes_on_in_the_same_file_when_all_members_die() {
         Process::start("curl", command, group.scratch().join("curl.output")).unwrap()
     };
     let arrived = || std::fs::metadata(&file).map_or(0, |file| file.len());
-    let mut broken = go_on();
-    eventually("a third has arrived", PATIENCE, || {
+    let mut broken = resume();
+    eventually("a third has arrived", DEADLINE, || {
         ensure!(arrived() > 32 * MIB as u64, "{} bytes", arrived());
         Ok(())
     })
     .unwrap();
     group.kill_all_members().unwrap();
-    let status = broken.wait(PATIENCE).unwrap();
+    let status = broken.wait(DEADLINE).unwrap();
     assert!(!status.success(), "the download was over before its server died");
     let before = arrived();
     assert!(before < content.len() as u64);
-    go_on().succeed(PATIENCE).unwrap();
+    resume().succeed(DEADLINE).unwrap();
     ensure_identical(&file, &content).unwrap();
 }
 
@@ -85,7 +85,7 @@ fn running_download_comes_to_its_end_when_its_member_is_stopped() {
     let content = serve(&group, "linux", 1, 36 * MIB).unwrap();
     group.stop().unwrap();
     let mut member = start_patient_member(&group).unwrap();
-    eventually("the member serves", PATIENCE, || {
+    eventually("the member serves", DEADLINE, || {
         let answer = answer(&group, &["-I"], "linux")?;
         ensure!(answer.starts_with("200"), "{answer}");
         Ok(())
@@ -96,16 +96,16 @@ fn running_download_comes_to_its_end_when_its_member_is_stopped() {
     command.args(["-sS", "--limit-rate", "12M", "-o"]).arg(&file);
     command.arg(format!("http://127.0.0.1:{}/linux", group.tftp_port()));
     let mut download = Process::start("curl", command, group.scratch().join("curl.output")).unwrap();
-    eventually("the download runs", PATIENCE, || {
+    eventually("the download runs", DEADLINE, || {
         let bytes = std::fs::metadata(&file).map_or(0, |file| file.len());
         ensure!(bytes > 0, "{bytes} bytes");
         Ok(())
     })
     .unwrap();
     member.signal(Signal::TERM).unwrap();
-    download.succeed(PATIENCE).unwrap();
+    download.succeed(DEADLINE).unwrap();
     ensure_identical(&file, &content).unwrap();
-    member.succeed(PATIENCE).unwrap();
+    member.succeed(DEADLINE).unwrap();
 }
 
 /// How often each client reads the file at least while it is replaced.
@@ -161,10 +161,10 @@ fn each_reader_of_a_file_that_is_replaced_gets_one_version_whole() {
             .collect();
         let all = readers.len();
         // On a busy machine, write more versions until every reader has read enough of them or failed.
-        let goes_on =
+        let continues =
             || enough.load(Ordering::Relaxed) < all && !readers.iter().any(|reader| reader.is_finished());
         let replaced = (1..u16::MAX)
-            .take_while(|number| *number <= versions || goes_on())
+            .take_while(|number| *number <= versions || continues())
             .try_for_each(|number| group.put("menu", &version(number)));
         ends.store(true, Ordering::Relaxed);
         replaced.unwrap();
@@ -195,7 +195,7 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
     for name in ["hosts/default", "hosts/52-54", "keys/private", "Boot/BCD"] {
         group.put(name, name.as_bytes()).unwrap();
     }
-    eventually("every member knows the files", PATIENCE, || {
+    eventually("every member knows the files", DEADLINE, || {
         for _ in 0..10 {
             ensure!(answer(&group, &[], "Boot/BCD")? == "200 Boot/BCD");
         }
@@ -232,7 +232,7 @@ fn rules_lead_clients_of_both_protocols_to_their_files() {
     );
     // A changed map file takes effect without a restart.
     std::fs::write(map_file.path(), "r ^/?tftpboot/ /\n").unwrap();
-    eventually("the new map file is in force", PATIENCE, || {
+    eventually("the new map file is in force", DEADLINE, || {
         ensure!(tftp("tftpboot/hosts/52-54") == "hosts/52-54");
         Ok(())
     })
@@ -355,7 +355,7 @@ fn one_template_and_one_table_configure_all_phones() {
         let expected = format!("line={line}\nserver=127.0.0.1\n");
         let name = format!("{mac}.cfg");
         assert_eq!(tftp(&name), expected);
-        eventually("every member knows the files", PATIENCE, || {
+        eventually("every member knows the files", DEADLINE, || {
             for _ in 0..10 {
                 ensure!(answer(&group, &[], &name)? == format!("200 {expected}"));
             }
@@ -385,7 +385,7 @@ fn what_clients_of_http_ask_for_beside_the_bytes() {
     let group = Group::start().unwrap();
     group.put("boot/a b.txt", b"0123456789").unwrap();
     let tag = format!("If-None-Match: \"{}\"", e2e::data::sha256(b"0123456789"));
-    eventually("every member knows the file", PATIENCE, || {
+    eventually("every member knows the file", DEADLINE, || {
         for _ in 0..10 {
             ensure!(answer(&group, &[], "boot/a%20b.txt")? == "200 0123456789");
         }
@@ -424,7 +424,7 @@ fn files_over_https() {
     .unwrap();
     let content = serve(&group, "disk.img", 2, 3 * MIB + 1).unwrap();
     let file = group.scratch().join("disk.img");
-    eventually("the file comes whole", PATIENCE, || {
+    eventually("the file comes whole", DEADLINE, || {
         let url = format!("https://localhost:{}/disk.img", group.tftp_port());
         let mut command = Command::new("curl");
         command

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, ensure_identical, random_bytes};
 use e2e::process::Process;
 use e2e::program::stock;
@@ -42,7 +42,7 @@ fn downloads_over_ipv6_survive_the_loss_of_the_leader() {
         let leader = group.all_ready().unwrap();
         let output = group.scratch().join("client-output");
         let mut download = Process::start("an IPv6 client", client, output).unwrap();
-        eventually("the download runs", PATIENCE, || {
+        eventually("the download runs", DEADLINE, || {
             anyhow::ensure!(std::fs::metadata(&local)?.len() > MIB as u64);
             Ok(())
         })
@@ -52,7 +52,7 @@ fn downloads_over_ipv6_survive_the_loss_of_the_leader() {
             download.ended().unwrap().is_none(),
             "it was over before the leader died"
         );
-        download.succeed(PATIENCE * 3).unwrap();
+        download.succeed(DEADLINE * 3).unwrap();
         ensure_identical(&local, &content).unwrap();
     }
 }

@@ -127,7 +127,7 @@ fn paused_leader_is_replaced_and_says_nothing_when_it_wakes() {
         );
         eventually(
             "the woken member does not claim to serve",
-            e2e::clock::PATIENCE,
+            e2e::clock::DEADLINE,
             || {
                 let woken = group
                     .statuses()

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use e2e::raw::{Answer, RawClient};
+use e2e::raw::{RawClient, RawOutcome};
 use e2e::scenario::serve;
 use e2e::{Group, GroupOptions};
 
@@ -42,7 +42,7 @@ const SPELLINGS: &[&str] = &[
     "|cat /etc/passwd",
 ];
 
-fn ask(group: &Group, name: &str, mode: &str) -> anyhow::Result<Answer> {
+fn ask(group: &Group, name: &str, mode: &str) -> anyhow::Result<RawOutcome> {
     RawClient::connect(group.tftp_port())?.download_as(name, mode, &[], |_| Ok(()))
 }
 
@@ -110,7 +110,7 @@ fn directory_is_served_as_people_fill_it() {
         ..GroupOptions::default()
     };
     let group = Group::start_with(options).unwrap();
-    e2e::eventually("the directory is imported", e2e::clock::PATIENCE, || {
+    e2e::eventually("the directory is imported", e2e::clock::DEADLINE, || {
         anyhow::ensure!(ask(&group, "pxelinux.0", "octet")?.file()?.bytes == b"loader");
         Ok(())
     })

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::{MIB, random_bytes};
 use e2e::raw::RawClient;
 use e2e::wire::{self, Packet};
@@ -101,7 +101,7 @@ fn what_no_rule_allows_is_refused() {
 }
 
 #[test]
-fn upload_goes_on_when_its_leader_dies() {
+fn upload_continues_when_its_leader_dies() {
     let group = group().unwrap();
     let mut client = RawClient::connect(group.tftp_port()).unwrap();
     let data = |block: u16, len: usize| {
@@ -112,7 +112,7 @@ fn upload_goes_on_when_its_leader_dies() {
     };
     let acknowledged = |client: &mut RawClient, block: u16| {
         loop {
-            let answer = client.receive(PATIENCE).unwrap().unwrap();
+            let answer = client.receive(DEADLINE).unwrap().unwrap();
             match wire::decode(answer).unwrap() {
                 Packet::Ack { block: number } if number == block => return,
                 // The server retransmits its last ACK while it waits for the next block.
@@ -173,7 +173,7 @@ fn stock_clients_upload_through_a_fail_over() {
         Ok((client, process, remote, content))
     });
     let mut uploads: Vec<_> = uploads.collect::<anyhow::Result<_>>().unwrap();
-    eventually("the uploads are under way", PATIENCE, || {
+    eventually("the uploads are under way", DEADLINE, || {
         let bytes = uploaded(&group)?;
         ensure!(bytes >= 2 * MIB as u64, "{bytes} bytes have come");
         Ok(())
@@ -194,7 +194,7 @@ fn stock_clients_upload_through_a_fail_over() {
 
 /// Waits until the group's files are these.
 fn has(group: &Group, expected: &[(&str, &str)]) -> anyhow::Result<()> {
-    eventually("the directory is imported", PATIENCE, || {
+    eventually("the directory is imported", DEADLINE, || {
         let listed = group.ls()?;
         ensure!(listed.len() == expected.len(), "{listed:?}");
         for (name, text) in expected {

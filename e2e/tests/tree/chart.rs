@@ -212,7 +212,7 @@ fn group_cases() -> Vec<Case> {
             &["QuorateDiskFillsUp"],
         ),
         changed(
-            "a certificate that nobody renews",
+            "a certificate that is not renewed",
             &[(certificate("after", 1), "5800x200")],
             &["QuorateCertificateEnds"],
         ),
@@ -320,7 +320,7 @@ fn other_cases() -> Vec<Case> {
             &["QuorateOperatorDown"],
         ),
         changed(
-            "a resource that serves nobody",
+            "a resource that serves no clients",
             &[(condition("Available"), "0x200")],
             &["QuorateUnavailable"],
         ),

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use e2e::clock::PATIENCE;
+use e2e::clock::DEADLINE;
 use e2e::data::random_bytes;
 use e2e::raw::RawClient;
 use e2e::wire::{Packet, decode, unwrap_block};
@@ -80,11 +80,11 @@ fn every_client_downloads_directly_and_through_the_proxy() {
     let dir = tempfile::tempdir().unwrap();
     for client in Client::USUAL {
         let local = dir.path().join("direct");
-        client.fetch(toy.port, NAME, &local, &content, PATIENCE).unwrap();
+        client.fetch(toy.port, NAME, &local, &content, DEADLINE).unwrap();
         let proxy = Proxy::start(toy.port, Link::default()).unwrap();
         let local = dir.path().join("proxied");
         client
-            .fetch(proxy.port(), NAME, &local, &content, PATIENCE)
+            .fetch(proxy.port(), NAME, &local, &content, DEADLINE)
             .unwrap();
         let seen = proxy.conversation().unwrap();
         assert_eq!(seen.blocks, 100_000 / 512 + 1, "{}", client.name());
@@ -106,7 +106,7 @@ fn wrong_byte_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
     for client in Client::USUAL {
         let error = client
-            .fetch(toy.port, NAME, &dir.path().join("file"), &content, PATIENCE)
+            .fetch(toy.port, NAME, &dir.path().join("file"), &content, DEADLINE)
             .unwrap_err();
         assert!(
             format!("{error:#}").contains("byte 5000 differs"),
@@ -117,7 +117,7 @@ fn wrong_byte_is_noticed() {
 }
 
 #[test]
-fn silence_and_time_outs_are_measured() {
+fn stalls_and_timeouts_are_measured() {
     let content = random_bytes(3, 1_000_000);
     let toy = Toy::start(content.clone());
     let proxy = Proxy::start(toy.port, Link::default()).unwrap();
@@ -128,9 +128,9 @@ fn silence_and_time_outs_are_measured() {
     let mut download = Client::Busybox { block_size: 512 }
         .start(proxy.port(), NAME, &local)
         .unwrap();
-    let since = half_way.recv_timeout(PATIENCE).unwrap();
+    let since = half_way.recv_timeout(DEADLINE).unwrap();
     toy.paused.store(true, Ordering::Relaxed);
-    e2e::eventually("the client repeats itself", PATIENCE, || {
+    e2e::eventually("the client retransmits", DEADLINE, || {
         anyhow::ensure!(
             proxy.conversation()?.client_time_outs >= 2,
             "{:?}",
@@ -140,7 +140,7 @@ fn silence_and_time_outs_are_measured() {
     })
     .unwrap();
     toy.paused.store(false, Ordering::Relaxed);
-    download.ends_identical(&content, PATIENCE).unwrap();
+    download.ends_identical(&content, DEADLINE).unwrap();
     let seen = proxy.conversation().unwrap();
     assert!(
         seen.longest_silence_since(since) >= Duration::from_millis(50),
@@ -170,7 +170,7 @@ fn lossy_link_loses_the_same_packets_for_the_same_seed() {
 }
 
 #[test]
-fn nobody_listening_shows_as_a_refused_connection() {
+fn closed_port_shows_as_a_refused_connection() {
     let port = e2e::ports::free_run(1).unwrap();
     let mut client = RawClient::connect(port).unwrap();
     let error = client.download(NAME, &[]).unwrap_err();

@@ -347,7 +347,7 @@ fn tests_neither_sleep_nor_are_ignored() {
 
 /// Clones on one machine share their builds, so the clone that built a binary may be gone when another one runs it.
 #[test]
-fn no_program_holds_the_path_of_its_clone() {
+fn no_binary_holds_the_path_of_its_clone() {
     let mut found = Vec::new();
     for (path, text) in sources().unwrap() {
         let holding = code(&text).filter(|(_, line)| line.contains("env!(\"CARGO_MANIFEST_"));

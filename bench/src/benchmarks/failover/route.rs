@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use e2e::Admin;
 use e2e::clock::{eventually, now};
-use e2e::kubernetes::{PATIENCE, Resource};
+use e2e::kubernetes::{DEADLINE, Resource};
 use e2e::kv::load::lock;
 use operator_api::Role;
 use serde_json::Value;
@@ -60,7 +60,7 @@ impl Route {
             watch,
             thread: Some(thread),
         };
-        eventually("the slice is watched", PATIENCE, || {
+        eventually("the slice is watched", DEADLINE, || {
             ensure!(!lock(&route.seen).is_empty(), "nothing was seen");
             Ok(())
         })?;

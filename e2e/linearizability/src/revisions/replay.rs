@@ -13,7 +13,7 @@ pub(super) struct Replay<'a> {
 }
 
 /// The events of each revision.
-type Told<'a> = BTreeMap<u64, BTreeSet<&'a Event>>;
+type EventsByRevision<'a> = BTreeMap<u64, BTreeSet<&'a Event>>;
 
 impl<'a> Replay<'a> {
     /// Replays the events of all watches. The error names the revision that no transaction explains.
@@ -110,14 +110,14 @@ impl<'a> Replay<'a> {
 }
 
 /// Merges the events of all watches, which must agree and have no gaps.
-fn told(calls: &[Call]) -> Result<Told<'_>, String> {
-    let mut all = Told::new();
+fn told(calls: &[Call]) -> Result<EventsByRevision<'_>, String> {
+    let mut all = EventsByRevision::new();
     let mut watches = Vec::new();
     for call in calls {
         let (Request::Watch { from }, Answer::Told(events)) = (&call.request, &call.answer) else {
             continue;
         };
-        let mut own = Told::new();
+        let mut own = EventsByRevision::new();
         for event in events {
             if own
                 .last_key_value()

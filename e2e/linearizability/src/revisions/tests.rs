@@ -206,13 +206,13 @@ fn revisions_follow_the_clock() {
 
 #[test]
 fn compactions_explain_what_is_refused_and_nothing_else() {
-    finds("nobody has compacted it", |calls| {
+    finds("no client has compacted it", |calls| {
         calls[COMPACTION].answer = Answer::Never
     });
-    finds("nobody has compacted it", |calls| {
+    finds("no client has compacted it", |calls| {
         calls[COMPACTION].request = Request::Compact { revision: 6 }
     });
-    finds("nobody has compacted it", |calls| {
+    finds("no client has compacted it", |calls| {
         calls[COMPACTION].answer = Answer::Compacted
     });
     finds("was compacted before", |calls| {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::super::Identity;
 use super::super::identity::password_answer;
-use super::super::line::{Line, escape, unescape};
+use super::super::line::{AdcLine, escape, unescape};
 use super::AirOptions;
 
 /// How many of the last lines are kept.
@@ -25,7 +25,7 @@ const CONNECTS_MAX: usize = 40;
 
 /// A file that the client shares. It appears in search results but cannot be downloaded.
 #[derive(Debug, Clone)]
-pub struct Shared {
+pub struct SharedFile {
     /// Its name.
     pub name: String,
     /// Its size in bytes.
@@ -69,7 +69,7 @@ pub(super) enum Reaction {
 
 /// When the client connects again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Back {
+pub(super) enum Reconnect {
     /// After AirDC++'s own delay.
     #[default]
     Later,
@@ -102,7 +102,7 @@ pub struct View {
     pub moves: Vec<String>,
     lines: VecDeque<String>,
     recent: BTreeMap<(String, &'static str), VecDeque<Instant>>,
-    pub(super) back: Back,
+    pub(super) back: Reconnect,
     pub(super) udp_port: Option<u16>,
 }
 
@@ -157,7 +157,7 @@ impl View {
         self.users.clear();
         self.normal = false;
         self.sid = None;
-        self.back = Back::Later;
+        self.back = Reconnect::Later;
         // Unlike AirDC++, this client does not offer compression and filters, because it does not implement them.
         "HSUP ADBAS0 ADBASE ADTIGR ADUCM0".to_owned()
     }
@@ -175,7 +175,7 @@ impl View {
 
     pub(super) fn received(&mut self, line: &str, now: Instant) -> Vec<Reaction> {
         self.note(format!("< {line}"));
-        let parsed = Line::new(line);
+        let parsed = AdcLine::new(line);
         let command = parsed.fourcc.get(1..).unwrap_or_default();
         match parsed.fourcc {
             "ISID" => return self.identify(parsed.param(0)),
@@ -219,7 +219,7 @@ impl View {
         }
     }
 
-    fn inf(&mut self, line: Line<'_>) {
+    fn inf(&mut self, line: AdcLine<'_>) {
         if line.fourcc == "IINF" {
             return;
         }
@@ -265,13 +265,13 @@ impl View {
         }
     }
 
-    fn quit(&mut self, line: Line<'_>) {
+    fn quit(&mut self, line: AdcLine<'_>) {
         let sid = line.param(0);
         if self.sid.as_deref() == Some(sid) {
             self.back = match line.named(1, "TL") {
-                Some("-1") => Back::Never,
-                Some(seconds) => seconds.parse().map_or(Back::Later, Back::After),
-                None => Back::Later,
+                Some("-1") => Reconnect::Never,
+                Some(seconds) => seconds.parse().map_or(Reconnect::Later, Reconnect::After),
+                None => Reconnect::Later,
             };
         } else if let Some(user) = self.users.remove(sid) {
             self.moves.push(format!("-{}", user.nick()));
@@ -282,7 +282,7 @@ impl View {
 
     /// Handles a message from another user. A message for a different recipient, or from an unknown sender, is a
     /// violation by the hub.
-    fn relayed(&mut self, line: Line<'_>, command: &str, now: Instant) -> Vec<Reaction> {
+    fn relayed(&mut self, line: AdcLine<'_>, command: &str, now: Instant) -> Vec<Reaction> {
         let from = line.param(0).to_owned();
         let own = self.sid.clone().unwrap_or_default();
         let is_direct = line.fourcc.starts_with(['D', 'E']);
@@ -292,7 +292,7 @@ impl View {
         }
         if !self.users.contains_key(&from) {
             self.violations
-                .push(format!("{} {} is from nobody", line.fourcc, line.rest));
+                .push(format!("{} {} has an unknown sender", line.fourcc, line.rest));
         }
         let limit = match command {
             "SCH" => Some(("SCH", SEARCHES_MAX)),
@@ -305,7 +305,7 @@ impl View {
             self.violations.push(format!(
                 "{from} floods with {counted}: the client leaves for ten minutes"
             ));
-            self.back = Back::Never;
+            self.back = Reconnect::Never;
             return vec![Reaction::Leave];
         }
         if command == "SCH" && from != own {
@@ -327,7 +327,7 @@ impl View {
     }
 
     /// Responds to a search over UDP if the searcher is reachable, and through the hub otherwise.
-    fn answer(&self, line: Line<'_>, from: &str, own: &str) -> Vec<Reaction> {
+    fn answer(&self, line: AdcLine<'_>, from: &str, own: &str) -> Vec<Reaction> {
         let (Some(options), Some(asking)) = (&self.options, self.users.get(from)) else {
             return Vec::new();
         };
@@ -338,8 +338,9 @@ impl View {
             .map(unescape)
             .collect();
         let token = line.named(1, "TO").unwrap_or_default();
-        let matches = |file: &&Shared| !words.is_empty() && words.iter().all(|word| file.name.contains(word));
-        let reply = |file: &Shared| {
+        let matches =
+            |file: &&SharedFile| !words.is_empty() && words.iter().all(|word| file.name.contains(word));
+        let reply = |file: &SharedFile| {
             let what = format!(
                 "FN/pubair/{} SI{} SL5 TO{token} TR{}",
                 escape(&file.name),

@@ -13,14 +13,14 @@ use rustls::{ClientConnection, StreamOwned};
 use super::super::line::escape;
 use super::super::tls::client_config;
 use super::AirOptions;
-use super::view::{Back, Reaction, View};
+use super::view::{Reaction, Reconnect, View};
 use crate::clock::now;
 
 /// Interval at which the thread alternates between waiting for data and for commands.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long connecting and writing may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// AirDC++'s own delay before it connects again, counted from the last sign of life (`Client::connect`).
 const RECONNECT_SECONDS: std::ops::Range<u64> = 120..180;
@@ -29,7 +29,7 @@ const RECONNECT_SECONDS: std::ops::Range<u64> = 120..180;
 const KEEP_ALIVE: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum AirCommand {
     Say(String),
     Tell { nick: String, text: String },
     Search(String),
@@ -40,16 +40,16 @@ pub(super) enum Order {
 pub(super) struct Worker {
     options: AirOptions,
     view: Arc<Mutex<View>>,
-    orders: Receiver<Order>,
+    orders: Receiver<AirCommand>,
     udp: Option<UdpSocket>,
     last_activity: Instant,
     /// Commands that arrived before the login, to be run after it.
-    waiting: Vec<Order>,
+    waiting: Vec<AirCommand>,
     token: u64,
 }
 
 /// Why the loop of one connection ended.
-enum End {
+enum ConnectionEnd {
     Lost,
     Stopped,
 }
@@ -61,7 +61,7 @@ impl Worker {
     pub(super) fn new(
         options: AirOptions,
         view: Arc<Mutex<View>>,
-        orders: Receiver<Order>,
+        orders: Receiver<AirCommand>,
     ) -> anyhow::Result<Self> {
         let udp = options
             .active
@@ -91,11 +91,11 @@ impl Worker {
                 Err(error) => {
                     self.view().note(format!("! {error:#}"));
                     // After a refused connection AirDC++ forgets the delay that the hub asked for.
-                    self.view().back = Back::Later;
-                    End::Lost
+                    self.view().back = Reconnect::Later;
+                    ConnectionEnd::Lost
                 }
             };
-            if matches!(end, End::Stopped) || !self.rest() {
+            if matches!(end, ConnectionEnd::Stopped) || !self.rest() {
                 return;
             }
         }
@@ -110,7 +110,7 @@ impl Worker {
         let (secure, rest) = match self.options.url.split_once("://") {
             Some(("adc", rest)) => (false, rest),
             Some(("adcs", rest)) => (true, rest),
-            _ => bail!("{} is no address of a hub", self.options.url),
+            _ => bail!("{} is not a hub URL", self.options.url),
         };
         let (host, query) = rest.split_once('?').unwrap_or((rest, ""));
         let host = host.trim_end_matches('/');
@@ -118,14 +118,14 @@ impl Worker {
             .to_socket_addrs()
             .ok()
             .and_then(|mut all| all.next())
-            .with_context(|| format!("{host} is no address"))?;
-        let stream = TcpStream::connect_timeout(&address, PATIENCE).context("connecting")?;
+            .with_context(|| format!("{host} is not an address"))?;
+        let stream = TcpStream::connect_timeout(&address, DEADLINE).context("connecting")?;
         stream.set_nodelay(true).context("preparing the socket")?;
         stream
-            .set_read_timeout(Some(LOOK))
+            .set_read_timeout(Some(POLL_INTERVAL))
             .context("preparing the socket")?;
         stream
-            .set_write_timeout(Some(PATIENCE))
+            .set_write_timeout(Some(DEADLINE))
             .context("preparing the socket")?;
         if !secure {
             return Ok(Box::new(stream));
@@ -136,7 +136,7 @@ impl Worker {
         Ok(Box::new(StreamOwned::new(connection, stream)))
     }
 
-    fn converse(&mut self, mut stream: Box<dyn Stream>) -> End {
+    fn converse(&mut self, mut stream: Box<dyn Stream>) -> ConnectionEnd {
         let greeting = self.view().connected();
         let mut out = Vec::new();
         self.put(&mut out, &greeting);
@@ -151,7 +151,7 @@ impl Worker {
                 // Data that the socket does not accept in time stays in `out` for the next iteration.
                 if write(&mut *stream, &mut out).is_err() {
                     self.view().lost();
-                    return End::Lost;
+                    return ConnectionEnd::Lost;
                 }
                 self.last_activity = now();
             }
@@ -170,12 +170,12 @@ impl Worker {
             };
             let Some(count) = read else {
                 self.view().lost();
-                return End::Lost;
+                return ConnectionEnd::Lost;
             };
             unread.extend_from_slice(&chunk[..count]);
             if self.read_lines(&mut unread, &mut out) {
                 self.view().lost();
-                return End::Lost;
+                return ConnectionEnd::Lost;
             }
             self.read_datagrams();
         }
@@ -230,10 +230,10 @@ impl Worker {
         out.push(b'\n');
     }
 
-    fn take_orders(&mut self, out: &mut Vec<u8>) -> Result<(), End> {
+    fn take_orders(&mut self, out: &mut Vec<u8>) -> Result<(), ConnectionEnd> {
         loop {
             match self.orders.try_recv() {
-                Ok(Order::Stop) | Err(TryRecvError::Disconnected) => return Err(End::Stopped),
+                Ok(AirCommand::Stop) | Err(TryRecvError::Disconnected) => return Err(ConnectionEnd::Stopped),
                 Ok(order) => self.waiting.push(order),
                 Err(TryRecvError::Empty) => break,
             }
@@ -252,17 +252,17 @@ impl Worker {
         Ok(())
     }
 
-    fn lines_of(&mut self, order: Order, sid: &str) -> Vec<String> {
+    fn lines_of(&mut self, order: AirCommand, sid: &str) -> Vec<String> {
         match order {
-            Order::Say(text) => vec![format!("BMSG {sid} {}", escape(&text))],
-            Order::Tell { nick, text } => {
+            AirCommand::Say(text) => vec![format!("BMSG {sid} {}", escape(&text))],
+            AirCommand::Tell { nick, text } => {
                 let to = self.view().user(&nick).map(|user| user.sid.clone());
                 // Nothing is sent if no user has that nick.
                 to.map(|to| format!("EMSG {sid} {to} {} PM{sid}", escape(&text)))
                     .into_iter()
                     .collect()
             }
-            Order::Search(word) => {
+            AirCommand::Search(word) => {
                 self.token += 1;
                 let what = format!("AN{} TO{}", escape(&word), self.token);
                 if self.udp.is_some() {
@@ -274,8 +274,8 @@ impl Worker {
                     ]
                 }
             }
-            Order::Raw(line) => vec![line.replace("{sid}", sid)],
-            Order::Stop => Vec::new(),
+            AirCommand::Raw(line) => vec![line.replace("{sid}", sid)],
+            AirCommand::Stop => Vec::new(),
         }
     }
 
@@ -283,16 +283,16 @@ impl Worker {
     fn rest(&mut self) -> bool {
         let back = self.view().back;
         let (since, delay) = match back {
-            Back::After(seconds) => (now(), Duration::from_secs(seconds)),
-            Back::Later => {
+            Reconnect::After(seconds) => (now(), Duration::from_secs(seconds)),
+            Reconnect::Later => {
                 let delay = Duration::from_secs(rand::random_range(RECONNECT_SECONDS));
                 (self.last_activity, delay.mul_f64(self.options.delays))
             }
-            Back::Never => (now(), Duration::MAX),
+            Reconnect::Never => (now(), Duration::MAX),
         };
         while since.elapsed() < delay {
-            match self.orders.recv_timeout(LOOK) {
-                Ok(Order::Stop) => return false,
+            match self.orders.recv_timeout(POLL_INTERVAL) {
+                Ok(AirCommand::Stop) => return false,
                 Ok(order) => self.waiting.push(order),
                 Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return false,
                 Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}

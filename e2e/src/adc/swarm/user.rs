@@ -30,7 +30,7 @@ pub enum Phase {
 
 /// What a received batch of lines means for the user's own connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum Received {
     /// Nothing of importance.
     Nothing,
     /// The connection ends, and the user may come back after so many seconds.
@@ -73,7 +73,7 @@ impl User {
     /// Starts connecting from this user's own loopback address.
     pub(super) fn connect(&mut self, to: SocketAddr, epoll: &OwnedFd, key: usize) -> anyhow::Result<()> {
         let socket =
-            Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).context("making a socket")?;
+            Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).context("creating a socket")?;
         socket.set_nonblocking(true).context("preparing a socket")?;
         socket.set_tcp_nodelay(true).context("preparing a socket")?;
         let from = SocketAddr::V4(SocketAddrV4::new(address(self.number), 0));
@@ -181,8 +181,8 @@ impl User {
         mut bytes: &[u8],
         answers: &mut Vec<u8>,
         each: &mut dyn FnMut(&[u8]),
-    ) -> Heard {
-        let mut heard = Heard::Nothing;
+    ) -> Received {
+        let mut heard = Received::Nothing;
         if !self.rest.is_empty() {
             let Some(end) = memchr(b'\n', bytes) else {
                 self.rest.extend_from_slice(bytes);
@@ -206,12 +206,12 @@ impl User {
         heard
     }
 
-    fn line(&mut self, line: &[u8], answers: &mut Vec<u8>, heard: &mut Heard) {
+    fn line(&mut self, line: &[u8], answers: &mut Vec<u8>, heard: &mut Received) {
         match line.get(..5) {
             Some(b"BINF ") if self.phase == Phase::Identifying && self.is_own(line) => {
                 self.phase = Phase::Normal
             }
-            Some(b"IQUI ") if self.is_own(line) => *heard = Heard::Quit(pause(line)),
+            Some(b"IQUI ") if self.is_own(line) => *heard = Received::Quit(pause(line)),
             Some(b"ISID ") => {
                 self.sid = String::from_utf8_lossy(&line[5..]).trim_end().to_owned();
                 self.phase = Phase::Identifying;
@@ -263,15 +263,15 @@ mod tests {
         let text = b"ISUP ADBASE\nISID AAAB\nBINF AAAC NIx\nBINF AAAB NIme\nIQUI AAAB TL3 MSgo\n";
         for size in 1..text.len() {
             let mut user = User::new(Identity::of("test", 0), 0);
-            let (mut lines, mut answers, mut heard) = (0, Vec::new(), Heard::Nothing);
+            let (mut lines, mut answers, mut heard) = (0, Vec::new(), Received::Nothing);
             for part in text.chunks(size) {
-                if let Heard::Quit(seconds) = user.take(part, &mut answers, &mut |_| lines += 1) {
-                    heard = Heard::Quit(seconds);
+                if let Received::Quit(seconds) = user.take(part, &mut answers, &mut |_| lines += 1) {
+                    heard = Received::Quit(seconds);
                 }
             }
             assert_eq!(
                 (lines, user.phase, heard),
-                (5, Phase::Normal, Heard::Quit(3)),
+                (5, Phase::Normal, Received::Quit(3)),
                 "cut at {size}"
             );
             assert!(answers.starts_with(b"BINF AAAB ID"), "{answers:?}");

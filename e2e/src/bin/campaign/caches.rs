@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::clock::{PATIENCE, now};
+use e2e::clock::{DEADLINE, now};
 use e2e::data::{MIB, random_bytes};
 use e2e::eventually;
-use e2e::line::{BadLine, Passed, Quality};
 use e2e::machines::Machines;
-use e2e::namespace::apart;
+use e2e::namespace::run_isolated;
+use e2e::wan::{LinkQuality, LinkTraffic, WanLink};
 
 /// Takes the WAN link of an edge cache down several times while files change.
 #[derive(Args)]
@@ -43,12 +43,12 @@ const IDLE: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
-    apart(&words, || {
-        let place = tempfile::tempdir().context("making a directory")?;
+    run_isolated(&words, || {
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(CACHE, place.path())?;
-        let line = machines.worsen(
+        let line = machines.add_wan_link(
             CACHE,
-            Quality {
+            LinkQuality {
                 loss: arguments.loss,
                 delay: Duration::from_millis(arguments.delay_ms / 2),
                 seed: 1,
@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         let mut present = random_bytes(0, MIB / 8);
         machines.put(leader, "image", &present)?;
         machines.start(CACHE, &[&member[..], &["--role", "cache"]].concat())?;
-        eventually("the first file", PATIENCE, || {
+        eventually("the first file", DEADLINE, || {
             machines.serves(CACHE, "image", &present)
         })?;
 
@@ -108,12 +108,12 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 /// number of downloads during the outage, none of which may fail.
 fn cut_in_the_middle(
     machines: &Machines,
-    line: &BadLine,
+    line: &WanLink,
     (present, next): (&[u8], &[u8]),
     length: Duration,
 ) -> anyhow::Result<u32> {
     let (at, mut downloads) = (line.passed().arrived, 0);
-    let most = Duration::from_secs(next.len() as u64 / RATE_MIN) + PATIENCE;
+    let most = Duration::from_secs(next.len() as u64 / RATE_MIN) + DEADLINE;
     eventually("a third of the new file", most, || {
         ensure!(line.passed().arrived - at > next.len() as u64 / 3, "less came");
         Ok(())
@@ -135,15 +135,15 @@ fn cut_in_the_middle(
     Ok(downloads)
 }
 
-fn since(now: Passed, before: Passed) -> Passed {
-    Passed {
+fn since(now: LinkTraffic, before: LinkTraffic) -> LinkTraffic {
+    LinkTraffic {
         to_machine: now.to_machine - before.to_machine,
         arrived: now.arrived - before.arrived,
         from_machine: now.from_machine - before.from_machine,
     }
 }
 
-fn report(passed: Passed, files: u64) {
+fn report(passed: LinkTraffic, files: u64) {
     for (what, bytes) in [
         ("arrived at the cache", passed.arrived),
         ("were sent to it, lost ones included", passed.to_machine),

@@ -36,7 +36,7 @@ enum Change {
 
 /// The possible states of one file: the last acknowledged change, and later changes whose outcome is unknown.
 #[derive(Debug, Default)]
-struct Known {
+struct FileStates {
     acknowledged: Option<Change>,
     open: Vec<Change>,
 }
@@ -44,7 +44,7 @@ struct Known {
 /// What the load has done so far.
 #[derive(Debug, Default)]
 struct Load {
-    known: Mutex<BTreeMap<String, Known>>,
+    known: Mutex<BTreeMap<String, FileStates>>,
     puts: AtomicU64,
     refused: AtomicU64,
     downloads: AtomicU64,
@@ -157,7 +157,7 @@ fn kill_leaders(group: &Group, load: &Load, kills: u32, seed: u64) -> anyhow::Re
 
 fn await_changes(load: &Load, more: u64) -> anyhow::Result<()> {
     let wanted = load.puts.load(Ordering::Relaxed) + more;
-    e2e::eventually("the load goes on", e2e::clock::PATIENCE, || {
+    e2e::eventually("the load makes progress", e2e::clock::DEADLINE, || {
         let done = load.puts.load(Ordering::Relaxed);
         ensure!(done >= wanted, "{done} changes, waiting for {wanted}");
         Ok(())
@@ -202,7 +202,7 @@ fn change_files(group: &Group, load: &Load, seed: u64) {
         };
         if outcome.is_ok() {
             note(load, &name, |known| {
-                *known = Known {
+                *known = FileStates {
                     acknowledged: Some(change),
                     open: Vec::new(),
                 }
@@ -214,7 +214,7 @@ fn change_files(group: &Group, load: &Load, seed: u64) {
     }
 }
 
-fn note(load: &Load, name: &str, change: impl FnOnce(&mut Known)) {
+fn note(load: &Load, name: &str, change: impl FnOnce(&mut FileStates)) {
     let mut known = load.known.lock().unwrap_or_else(PoisonError::into_inner);
     change(known.entry(name.to_owned()).or_default());
 }
@@ -282,7 +282,7 @@ fn check_files(group: &Group, load: &Load) -> anyhow::Result<()> {
 
 fn check_claims(claims: &Claims, kills: u64) -> anyhow::Result<()> {
     println!(
-        "{} answers of serving leaders in {} terms",
+        "{} reports of serving leaders in {} terms",
         claims.count(),
         claims.terms()
     );

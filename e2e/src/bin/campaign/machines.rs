@@ -9,8 +9,8 @@ use e2e::Client;
 use e2e::data::{MIB, random_bytes};
 use e2e::firmware::Firmware;
 use e2e::latency::Latencies;
-use e2e::machines::{Loss, Machines};
-use e2e::namespace::apart;
+use e2e::machines::{MachineFault, Machines};
+use e2e::namespace::run_isolated;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -42,8 +42,8 @@ const KILLED_WITHIN_MS: u64 = 1500;
 
 pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
-    apart(&words, || {
-        let place = tempfile::tempdir().context("making a directory")?;
+    run_isolated(&words, || {
+        let place = tempfile::tempdir().context("creating a directory")?;
         let mut machines = Machines::connect(ALL.len(), place.path())?;
         let secret = machines.secret_file()?.display().to_string();
         let address = format!("{ADDRESS}/24");
@@ -62,11 +62,11 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         let seed = arguments.seed.unwrap_or_else(rand::random);
         println!("seed {seed}");
         let mut random = StdRng::seed_from_u64(seed);
-        for founding in 1..=arguments.bootstraps {
-            found(&mut machines, &line, &mut random).with_context(|| format!("founding {founding}"))?;
+        for run in 1..=arguments.bootstraps {
+            bootstrap(&mut machines, &line, &mut random).with_context(|| format!("bootstrap {run}"))?;
         }
-        println!("{} foundings made one group each", arguments.bootstraps);
-        machines.begin_anew()?;
+        println!("{} bootstraps formed one group each", arguments.bootstraps);
+        machines.reset()?;
         ALL.iter().try_for_each(|number| machines.start(*number, &line))?;
         lose(&mut machines, &line, arguments.losses)?;
         boot(&mut machines, &line, arguments.boots)
@@ -74,8 +74,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
 }
 
 /// Starts three machines at random moments, and kills one during the bootstrap.
-fn found(machines: &mut Machines, line: &[&str], random: &mut StdRng) -> anyhow::Result<()> {
-    machines.begin_anew()?;
+fn bootstrap(machines: &mut Machines, line: &[&str], random: &mut StdRng) -> anyhow::Result<()> {
+    machines.reset()?;
     for number in ALL {
         machines.start(number, line)?;
         std::thread::sleep(Duration::from_millis(
@@ -95,7 +95,7 @@ fn lose(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()
     let leader = machines.leader(&ALL, ALL.len())?;
     let content = random_bytes(1, 11 * MIB);
     machines.put(leader, "image", &content)?;
-    for how in Loss::ALL {
+    for how in MachineFault::ALL {
         let mut pauses = Latencies::default();
         for time in 0..times {
             let client = match time % 2 {
@@ -112,7 +112,7 @@ fn lose(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()
 /// Boots machines alternately with UEFI's PXE client and GRUB, and fails the leader halfway, in each way.
 fn boot(machines: &mut Machines, line: &[&str], times: u32) -> anyhow::Result<()> {
     let mut failed = 0;
-    for how in Loss::ALL {
+    for how in MachineFault::ALL {
         let mut pauses = Latencies::default();
         for time in 0..times {
             let firmware = match time % 2 {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use e2e::clock::{PATIENCE, eventually};
+use e2e::clock::{DEADLINE, eventually};
 use e2e::group::pid;
 use e2e::process::signal;
 use e2e::stored::{
@@ -71,7 +71,7 @@ fn pids(group: &Group) -> anyhow::Result<Vec<u32>> {
 fn restart(group: &Group, index: usize) -> anyhow::Result<()> {
     let old = pids(group)?[index];
     signal(old, Signal::TERM)?;
-    eventually("the member runs again", PATIENCE, || {
+    eventually("the member runs again", DEADLINE, || {
         ensure!(pids(group)?[index] != old, "the old process still runs");
         Ok(())
     })

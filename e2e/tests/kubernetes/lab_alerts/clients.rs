@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use e2e::adc::swarm::raise_limit_of_files;
 use e2e::adc_user::AdcIdentity;
 use e2e::kubernetes::faults::slow_disk;
-use e2e::kubernetes::{AdcHub, Cluster, KvCluster, Operator, Prometheus, Resource, Space, TftpCluster};
+use e2e::kubernetes::{AdcHub, Cluster, KvCluster, Namespace, Operator, Prometheus, Resource, TftpCluster};
 use e2e::raw::RawClient;
 use e2e::wire::request;
 use e2e::{AdcUser, Group, GroupOptions};
@@ -25,7 +25,7 @@ fn leader_at(group: &Resource<'_>, port: u16) -> anyhow::Result<SocketAddr> {
 fn alerts_fire_on_users_that_do_not_read_and_on_too_many_connections() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "crowds").unwrap();
+    let space = Namespace::new(&cluster, "crowds").unwrap();
     let operator = Operator::start(&space).unwrap();
     let limits = json!({
         "connectionsPerAddressMax": 0, "sendQueueBytesMax": "64Ki", "floodLimits": {"chat": {"burst": 100, "intervalMilliseconds": 0}},
@@ -68,7 +68,7 @@ fn alerts_fire_on_users_that_do_not_read_and_on_too_many_connections() {
 fn alerts_fire_on_downloads_that_fail_or_begin_late() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "downloads").unwrap();
+    let space = Namespace::new(&cluster, "downloads").unwrap();
     let operator = Operator::start(&space).unwrap();
     let manifest = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "TftpCluster", "metadata": {"name": "boot"},
@@ -101,7 +101,7 @@ fn alerts_fire_on_downloads_that_fail_or_begin_late() {
 fn alerts_fire_on_tokens_that_cannot_be_read_and_on_a_group_that_runs_twice() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "twice").unwrap();
+    let space = Namespace::new(&cluster, "twice").unwrap();
     let operator = Operator::start(&space).unwrap();
     let keep = |tokens: &Value| {
         let secret = json!({

@@ -3,17 +3,17 @@
 use std::time::{Duration, SystemTime};
 
 use e2e::kubernetes::faults::{fill_disk, kill_pod};
-use e2e::kubernetes::{Cluster, Operator, PATIENCE, Prometheus, Space, TftpCluster, image};
+use e2e::kubernetes::{Cluster, DEADLINE, Namespace, Operator, Prometheus, TftpCluster, image};
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;
 
 const DAY: Duration = Duration::from_hours(24);
 
 #[test]
-fn alerts_fire_before_a_disk_is_full_or_a_certificate_ends() {
+fn alerts_fire_before_a_disk_is_full_or_a_certificate_expires() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "ends").unwrap();
+    let space = Namespace::new(&cluster, "ends").unwrap();
     let operator = Operator::start(&space).unwrap();
     let mut certificate = CertificateParams::new(["boot".to_owned()]).unwrap();
     #[expect(clippy::disallowed_methods, reason = "members go by this clock")]
@@ -39,7 +39,7 @@ fn alerts_fire_before_a_disk_is_full_or_a_certificate_ends() {
     // The same binary, patched to report a later version.
     let later = json!({"image": image("later_agent").unwrap(), "upgrade": {"type": "OnDelete"}});
     boot.change(&later).unwrap();
-    boot.await_reason("Progressing", "UpgradePending", PATIENCE)
+    boot.await_reason("Progressing", "UpgradePending", DEADLINE)
         .unwrap();
     kill_pod(&space, "boot-2").unwrap();
     boot.await_settled().unwrap();

@@ -3,14 +3,14 @@
 use anyhow::ensure;
 use e2e::eventually;
 use e2e::kubernetes::faults::{PausedPod, kill_processes};
-use e2e::kubernetes::{ClientPod, Cluster, KvCluster, Operator, PATIENCE, Prometheus, Space};
+use e2e::kubernetes::{ClientPod, Cluster, DEADLINE, KvCluster, Namespace, Operator, Prometheus};
 use serde_json::json;
 
 #[test]
 fn alerts_fire_when_members_are_lost_one_by_one() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "alerts").unwrap();
+    let space = Namespace::new(&cluster, "alerts").unwrap();
     let operator = Operator::start(&space).unwrap();
     // No server listens at this endpoint.
     let bucket = json!({"bucket": "none", "endpoint": "http://127.0.0.1:1", "secretRef": {"name": "bucket"}});
@@ -69,7 +69,7 @@ fn alerts_fire_when_members_are_lost_one_by_one() {
     for restarts in 1..5 {
         kill_processes(&space, &leader).unwrap();
         let seen = format!("changes(process_start_time_seconds{{member=\"{leader}\"}}[30m]) >= {restarts}");
-        eventually("it runs again", PATIENCE, || {
+        eventually("it runs again", DEADLINE, || {
             ensure!(!prometheus.query(&seen)?.is_empty(), "not {restarts} times");
             Ok(())
         })

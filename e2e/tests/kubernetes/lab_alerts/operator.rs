@@ -4,14 +4,14 @@ use std::net::{SocketAddr, TcpStream};
 
 use e2e::AdcUser;
 use e2e::adc_user::AdcIdentity;
-use e2e::kubernetes::{AdcHub, Cluster, Operator, Prometheus, Space};
+use e2e::kubernetes::{AdcHub, Cluster, Namespace, Operator, Prometheus};
 use serde_json::json;
 
 #[test]
 fn alerts_fire_on_a_hub_that_is_full_and_an_operator_that_cannot_work() {
     let cluster = Cluster::share().unwrap();
     Operator::define(&cluster).unwrap();
-    let space = Space::new(&cluster, "crowd").unwrap();
+    let space = Namespace::new(&cluster, "crowd").unwrap();
     let operator = Operator::start(&space).unwrap();
     let spec = json!({
         "admission": {"usersMax": 1, "reservedPlaces": 0}, "limits": {"connectionsPerAddressMax": 3},

@@ -39,9 +39,9 @@ fn own_inf_is_the_login() {
 fn hub_says_when_to_come_back() {
     let mut view = view();
     hear(&mut view, &["ISID AAAB", "IQUI AAAB TL2 MSgo"]);
-    assert_eq!(view.back, Back::After(2));
+    assert_eq!(view.back, Reconnect::After(2));
     hear(&mut view, &["IQUI AAAB TL-1"]);
-    assert_eq!(view.back, Back::Never);
+    assert_eq!(view.back, Reconnect::Never);
 }
 
 #[test]

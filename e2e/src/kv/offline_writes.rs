@@ -18,7 +18,7 @@ const KEYS: usize = 2;
 
 /// A writer's progress on one of its keys, whose values are counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Promise {
+pub struct WriteProgress {
     /// The newest value that a quorum has committed.
     pub stored: u64,
     /// The newest value that was accepted, by a quorum or by the member alone.
@@ -29,14 +29,14 @@ pub struct Promise {
 
 /// The progress of all offline writers.
 #[derive(Debug)]
-pub struct Remembered {
-    promises: Mutex<BTreeMap<String, Promise>>,
+pub struct OfflineWrites {
+    promises: Mutex<BTreeMap<String, WriteProgress>>,
     accepted_alone: Vec<AtomicU64>,
     members: usize,
     lost_disks: Vec<AtomicU64>,
 }
 
-impl Remembered {
+impl OfflineWrites {
     pub(super) fn new(members: usize) -> Self {
         let zeros = || (0..members).map(|_| AtomicU64::new(0)).collect();
         Self {
@@ -53,7 +53,7 @@ impl Remembered {
     }
 
     /// The progress of every key.
-    pub fn promises(&self) -> BTreeMap<String, Promise> {
+    pub fn promises(&self) -> BTreeMap<String, WriteProgress> {
         lock(&self.promises).clone()
     }
 
@@ -69,7 +69,7 @@ impl Remembered {
         }
     }
 
-    fn update(&self, key: &str, change: impl FnOnce(&mut Promise)) -> Promise {
+    fn update(&self, key: &str, change: impl FnOnce(&mut WriteProgress)) -> WriteProgress {
         let mut promises = lock(&self.promises);
         let promise = promises.entry(key.to_owned()).or_default();
         change(promise);
@@ -171,7 +171,7 @@ pub(super) async fn watch_order(load: Arc<Load>) -> anyhow::Result<()> {
             let last = seen.entry(key.clone()).or_default();
             ensure!(
                 number >= *last,
-                "{key} fell from {last} to {number}: a remembered write acted twice, or out of order"
+                "{key} fell from {last} to {number}: a queued offline write was applied twice or out of order"
             );
             *last = number;
         }

@@ -22,7 +22,7 @@ use crate::clock::now;
 
 /// Loss and delay of a link, in each direction.
 #[derive(Debug, Clone, Copy)]
-pub struct Quality {
+pub struct LinkQuality {
     /// Fraction of packets that is lost, 0 to 1.
     pub loss: f64,
     /// One-way delay.
@@ -33,7 +33,7 @@ pub struct Quality {
 
 /// Traffic counters, in bytes of IP packets including headers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Passed {
+pub struct LinkTraffic {
     /// Bytes sent to the machine, including lost packets.
     pub to_machine: u64,
     /// Bytes that reached the machine.
@@ -44,13 +44,13 @@ pub struct Passed {
 
 /// A running WAN link. Dropping it stops it.
 #[derive(Debug)]
-pub struct BadLine {
-    shared: Arc<Shared>,
+pub struct WanLink {
+    shared: Arc<LinkState>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct LinkState {
     stop: AtomicBool,
     is_cut: AtomicBool,
     to_machine: AtomicU64,
@@ -70,11 +70,11 @@ const FRAME_BYTES_MAX: usize = 65_536;
 /// Maximum time between checks of the stop flag.
 const WAKE_UP: Duration = Duration::from_millis(50);
 
-impl BadLine {
+impl WanLink {
     /// Connects the interface that leads to a machine with the one that leads to the others.
-    pub fn start(machine: &str, others: &str, quality: Quality) -> anyhow::Result<Self> {
-        let shared = Arc::new(Shared::default());
-        let mut carrier = Carrier {
+    pub fn start(machine: &str, others: &str, quality: LinkQuality) -> anyhow::Result<Self> {
+        let shared = Arc::new(LinkState::default());
+        let mut carrier = LinkThread {
             ends: [open(machine)?, open(others)?],
             travelling: [VecDeque::new(), VecDeque::new()],
             quality,
@@ -88,7 +88,7 @@ impl BadLine {
                     carrier.turn();
                 }
             })
-            .context("starting the line's thread")?;
+            .context("starting the WAN link's thread")?;
         Ok(Self {
             shared,
             thread: Some(thread),
@@ -102,9 +102,9 @@ impl BadLine {
 
     /// The traffic since the start.
     #[must_use]
-    pub fn passed(&self) -> Passed {
+    pub fn passed(&self) -> LinkTraffic {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Passed {
+        LinkTraffic {
             to_machine: read(&self.shared.to_machine),
             arrived: read(&self.shared.arrived),
             from_machine: read(&self.shared.from_machine),
@@ -112,7 +112,7 @@ impl BadLine {
     }
 }
 
-impl Drop for BadLine {
+impl Drop for WanLink {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -123,16 +123,16 @@ impl Drop for BadLine {
 }
 
 /// The state of the link's thread. The first end faces the machine.
-struct Carrier {
+struct LinkThread {
     ends: [OwnedFd; 2],
     /// Frames on their way to each end, with the time of their arrival.
     travelling: [VecDeque<(Instant, Vec<u8>)>; 2],
-    quality: Quality,
+    quality: LinkQuality,
     random: StdRng,
-    shared: Arc<Shared>,
+    shared: Arc<LinkState>,
 }
 
-impl Carrier {
+impl LinkThread {
     /// Waits for the next event and handles it.
     fn turn(&mut self) {
         let due = self
