@@ -69,6 +69,7 @@ const IN_MEMBERS: &[&str] = &[
 ];
 
 /// Which of our crates each crate may use.
+#[expect(clippy::too_many_lines, reason = "one table with a row for each crate")]
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let services = ServiceKind::ALL.map(ServiceKind::name);
     let mut arrows = BTreeMap::from([
