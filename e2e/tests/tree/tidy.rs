@@ -19,6 +19,23 @@ const PURE: [&str; 12] = [
     "outbox", "peer",
 ];
 
+/// The pure files and folders of the key-value service.
+const PURE_IN_KV: &[&str] = &[
+    "api/src",
+    "etcd/src",
+    "etcd-snapshot/src",
+    "store/src",
+    "requests/src/access.rs",
+    "requests/src/access/table.rs",
+    "requests/src/access/tokens.rs",
+    "requests/src/outbox/log.rs",
+    "requests/src/outbox/queue.rs",
+    "requests/src/peer.rs",
+    "requests/src/peer",
+    "requests/src/writes/quota.rs",
+    "cache/src/copying.rs",
+];
+
 /// The operator's pure files and folders. Each uses only those before it.
 const PURE_IN_OPERATOR: [&str; 7] = [
     "ip_family",
@@ -64,6 +81,11 @@ const IN_MEMBERS: &[&str] = &[
     "wal",
     "kv-api",
     "kv-store",
+    "kv-requests",
+    "kv-transport",
+    "kv-native",
+    "kv-etcd-server",
+    "kv-cache",
     "etcd-api",
     "etcd-snapshot",
 ];
@@ -157,21 +179,44 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ),
     ]);
     arrows.extend(services.map(|service| (service, BTreeSet::from(["front", "replication"]))));
-    let below = [
-        "front",
-        "kv-api",
-        "kv-store",
-        "etcd-api",
-        "etcd-snapshot",
-        "replication",
-    ];
-    arrows.insert("kv", BTreeSet::from(below));
+    arrows.extend(kv_arrows());
     // Every crate may use `base`.
     for (_, allowed) in arrows.iter_mut().filter(|(name, _)| **name != "base") {
         allowed.insert("base");
     }
     arrows.entry("tftp").or_default().insert("outbound");
     arrows
+}
+
+/// The layers of the key-value service above its store. Neither front end may use the other.
+fn kv_arrows() -> [(&'static str, BTreeSet<&'static str>); 6] {
+    let uses = |crates: &[&'static str]| {
+        BTreeSet::from_iter([crates, &["kv-api", "kv-store", "replication"]].concat())
+    };
+    let (requests, transport) = ("kv-requests", "kv-transport");
+    [
+        (requests, uses(&["front"])),
+        (transport, uses(&[requests])),
+        ("kv-native", uses(&[requests, transport])),
+        (
+            "kv-etcd-server",
+            uses(&[requests, transport, "etcd-api", "etcd-snapshot"]),
+        ),
+        ("kv-cache", uses(&[requests, transport, "kv-native", "front"])),
+        // Only its tests and the simulation use etcd's messages.
+        (
+            "kv",
+            uses(&[
+                requests,
+                transport,
+                "kv-native",
+                "kv-etcd-server",
+                "kv-cache",
+                "front",
+                "etcd-api",
+            ]),
+        ),
+    ]
 }
 
 /// Every Rust file of the tree with its text, by its path from the top.
@@ -250,10 +295,7 @@ fn stem(path: &Path, depth: usize) -> Option<&str> {
 /// `<service>/src/<role>/....rs`, and the operator's.
 fn is_pure(path: &Path) -> bool {
     let kv = Path::new("node-agent/services/kv");
-    if ["api/src", "etcd/src", "etcd-snapshot/src", "store/src"]
-        .iter()
-        .any(|pure| path.starts_with(kv.join(pure)))
-    {
+    if PURE_IN_KV.iter().any(|pure| path.starts_with(kv.join(pure))) {
         return true;
     }
     if let Ok(inside) = path.strip_prefix("node-agent/services") {

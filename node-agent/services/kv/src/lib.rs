@@ -1,18 +1,18 @@
-//! A key-value store that answers with and without a quorum, and never leaves a caller guessing.
+//! A replicated key-value service that keeps serving without a quorum, and always reports what happened to a write.
 //!
-//! - `api`: what can be asked and answered, in a crate that clients share
-//! - `access`: who may do what
-//! - `state`: what every member holds
-//! - `outbox`: the writes that one member accepted while there was no quorum
-//! - `peer`: what members ask each other
-//! - `server`: drives all of these, and has the sockets, the clock and the disk
+//! This crate assembles the layers, each a crate of its own, and owns the sockets:
+//!
+//! - `kv-native`, `kv-etcd-server`: the front ends, which only translate; `kv-transport` has what both need
+//! - `kv-cache`: the edge cache
+//! - `kv-requests`: request logic: writes, reads, watches, leases, locks, access control
+//! - `kv-store` ([`state`]): the pure state machine
+//! - `kv-api` ([`api`]): operations and responses, shared with clients
 
-pub mod access;
-pub mod outbox;
-pub mod peer;
-pub mod proto;
+mod compat;
 pub mod server;
 
+pub use compat::{access, outbox, peer};
 pub use kv_api as api;
+pub use kv_native::proto;
 pub use kv_store as state;
 pub use server::{AccessFiles, Cache, CacheTerms, Kv, Metrics, Options};

@@ -12,12 +12,12 @@ use hyper::Response;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kv_transport::http::is_grpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tracing::debug;
 
-use super::http::{self, ConnectionContext};
-use super::{etcd, grpc};
+use super::listener::ClientConnection;
 
 /// How the preface begins; no method of HTTP/1.1 does.
 const PREFACE: &[u8; 4] = b"PRI ";
@@ -57,24 +57,28 @@ pub(super) async fn is_spoken(stream: &TcpStream) -> io::Result<bool> {
 }
 
 /// Serves the requests of one connection.
-pub(super) async fn conversation(
+pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    shared: ConnectionContext,
+    client: ClientConnection,
 ) {
-    let until = shared.until.clone();
+    let until = client.signals.until.clone();
     let service = service_fn(move |mut request| {
-        let shared = shared.clone();
-        shared.identify(&mut request);
+        let client = client.clone();
+        client.identify(&mut request);
         // Boxed one by one: a future for all three would be as large as the largest, and is copied several times on its way
         // into a task. If all connection slots are taken, `http::answer` says so also to clients of gRPC: they understand
         // the status code of HTTP.
         let as_grpc = |answer: Response<_>| Ok::<_, Infallible>(answer.map(Either::Right));
-        if !grpc::is_grpc(&request) || shared.is_full {
-            async move { Ok(http::answer(&shared, request).await.map(Either::Left)) }.boxed()
-        } else if etcd::is_called(request.uri().path()) {
-            etcd::answer(shared, request).map(as_grpc).boxed()
+        if !is_grpc(&request) || client.is_full {
+            async move { Ok(client.serve_http(request).await.map(Either::Left)) }.boxed()
+        } else if kv_etcd_server::is_grpc_path(request.uri().path()) {
+            kv_etcd_server::serve_grpc(client.handles, client.signals, request)
+                .map(as_grpc)
+                .boxed()
         } else {
-            grpc::answer(shared, request).map(as_grpc).boxed()
+            kv_native::grpc::serve(client.native, client.signals, request)
+                .map(as_grpc)
+                .boxed()
         }
     });
     let connection = http2::Builder::new(TokioExecutor::new())

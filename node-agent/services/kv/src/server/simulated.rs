@@ -12,20 +12,23 @@ use futures::stream::BoxStream;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, Response, StatusCode};
 use kv_api::{Answer, Lifetime, Operation, Refusal, Repeats, Step, Terms, Transaction, Value};
+use kv_native::{DEFAULT_TIMEOUT, NativeResponse};
+use kv_requests::Settings;
+use kv_requests::access::{AccessFiles, Grant};
+use kv_requests::deadline::Deadline;
+use kv_requests::events::StreamEvent;
+use kv_requests::metrics::Metrics;
+use kv_requests::rows::{found, timeout};
+use kv_requests::status::StatusHandle;
+use kv_store::{Compacted, Event, KvState};
 use prost::Message as _;
 use replication::simulation::{Bug, is_planted, unix_ms};
 use replication::{Replica, ServeError, Shutdown};
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 
-use super::answers::{found, timeout};
-use super::deadline::Deadline;
-use super::events::StreamEvent;
-pub use super::past::Retention;
-use super::perform::{Reply, TIMEOUT};
-use super::{Context, Metrics, Options, Shown, etcd};
-use crate::access::Grant;
-use crate::state::{Compacted, Event, KvState};
+use super::layers::Layers;
+pub use kv_requests::history::Retention;
 
 /// Bugs of the server that can be planted. It is [`Front`] that misbehaves, so that the server itself needs
 /// no code for them; its callers see no difference.
@@ -89,7 +92,7 @@ fn with_planted_bugs(mut retention: Retention) -> Retention {
 
 /// The key-value service of one member, without its sockets.
 #[derive(Clone)]
-pub struct Front(Arc<Context>);
+pub struct Front(Arc<Layers>);
 
 impl Front {
     /// Starts the service; its tasks run in `tasks`. Without `retention` it keeps its past as real members do.
@@ -102,28 +105,22 @@ impl Front {
         retention: Option<Retention>,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
-        let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
-        let options = Options {
-            listen: nowhere,
-            socket: None,
-            member_listen: nowhere,
+        let quota_bytes = u64::MAX;
+        let settings = Settings {
             value_bytes_max: 1 << 20,
-            quota_bytes: u64::MAX,
-            connections_max: 1,
+            quota_bytes,
             doubt: DOUBT,
+            retention: retention.map_or(Retention::of_quota(quota_bytes), with_planted_bugs),
             policies: Vec::new(),
             outbox_file,
-            access: super::AccessFiles::default(),
-            metrics: Metrics::register(&prometheus::Registry::new(), Shown::default())
+            access: AccessFiles::default(),
+            client_port: 0,
+            metrics: Metrics::register(&prometheus::Registry::new(), StatusHandle::default())
                 .map_err(|error| ServeError(error.to_string()))?,
-            shown: Shown::default(),
-            cache: None,
+            status: StatusHandle::default(),
         };
-        let mut context = Context::open(&options, replica, tasks).await?;
-        context.retention = retention.map_or(context.retention, with_planted_bugs);
-        let context = Arc::new(context);
-        context.answer_peers(Shutdown::new());
-        Ok(Self(context))
+        let layers = Layers::start(settings, None, &replica, Shutdown::new(), tasks)?;
+        Ok(Self(Arc::new(layers)))
     }
 
     /// Keeps this member's session open, and ends what is due while it leads. Never returns.
@@ -138,7 +135,12 @@ impl Front {
     pub async fn perform(&self, mut operation: Operation, terms: &Terms) -> Result<Answer, Refusal> {
         match &operation {
             Operation::Get { key } if !terms.local && is_planted("local-read") => {
-                let item = self.0.replica.local(|state| state.get(&**key).cloned());
+                let item = self
+                    .0
+                    .handles
+                    .cluster
+                    .replica()
+                    .local(|state| state.get(&**key).cloned());
                 return Ok(found(item.as_ref()));
             }
             Operation::Get { key } if !terms.local && is_planted("ends-by-own-clock") => {
@@ -175,7 +177,7 @@ impl Front {
         if is_change && !terms.blocking && is_planted("timeout-without-cancel") {
             return tokio::select! {
                 biased;
-                () = tokio::time::sleep(terms.timeout.unwrap_or(TIMEOUT)) => Ok(timeout()),
+                () = tokio::time::sleep(terms.timeout.unwrap_or(DEFAULT_TIMEOUT)) => Ok(timeout()),
                 answer = performed => answer,
             };
         }
@@ -196,12 +198,11 @@ impl Front {
     }
 
     async fn carry_out(&self, operation: Operation, terms: &Terms) -> Result<Answer, Refusal> {
-        let performed = self
-            .0
-            .perform(operation, terms, &Grant::EVERYTHING, Shutdown::new());
+        let (grant, until) = (Grant::EVERYTHING, Shutdown::new());
+        let performed = self.0.native.execute(operation, terms, &grant, &until);
         match performed.await? {
-            Reply::Answer(answer) => Ok(answer),
-            Reply::Outbox(_) | Reply::Events(_) => Ok(Answer::default()),
+            NativeResponse::Answer(answer) => Ok(answer),
+            NativeResponse::Outbox(_) | NativeResponse::Events(_) => Ok(Answer::default()),
         }
     }
 
@@ -209,9 +210,9 @@ impl Front {
         let read = |state: &KvState| (state.get(key).cloned(), state.ends(key));
         let deadline = match terms.blocking {
             true => Deadline::NONE,
-            false => Deadline::new(terms.timeout.unwrap_or(TIMEOUT), DOUBT),
+            false => Deadline::new(terms.timeout.unwrap_or(DEFAULT_TIMEOUT), DOUBT),
         };
-        match self.0.consistent(deadline, read).await {
+        match self.0.handles.reads.barrier().linearizable(deadline, read).await {
             Some((item, ends)) => found(
                 item.as_ref()
                     .filter(|_| ends.is_none_or(|ends| ends > unix_ms(0))),
@@ -225,7 +226,7 @@ impl Front {
         if request.uri().path() == "/etcdserverpb.KV/Range" && is_planted("old-read-shows-present") {
             request = without_revision(request).await;
         }
-        etcd::answer_inside(self.0.clone(), request).await
+        kv_etcd_server::serve_in_process(self.0.handles.clone(), request).await
     }
 
     /// The changes of all keys from a revision on, as this member applies them. Ends when the next ones are
@@ -238,8 +239,12 @@ impl Front {
         from: u64,
     ) -> Result<BoxStream<'static, Result<Vec<Event>, Compacted>>, Refusal> {
         let from = (!is_planted("watch-from-now")).then_some(from);
-        let deadline = Deadline::new(TIMEOUT, DOUBT);
-        let events = self.0.watch("".into(), false, from, deadline, Shutdown::new());
+        let deadline = Deadline::new(DEFAULT_TIMEOUT, DOUBT);
+        let events = self
+            .0
+            .handles
+            .watches
+            .stream("".into(), false, from, deadline, Shutdown::new());
         let changes = events.await?.filter_map(async |event| match event {
             StreamEvent::Changes(changes) => Some(Ok(changes.into_events().collect())),
             StreamEvent::Compacted { oldest } => Some(Err(Compacted { oldest })),
@@ -251,7 +256,7 @@ impl Front {
     /// How many writes are remembered.
     #[must_use]
     pub fn remembered(&self) -> usize {
-        self.0.outbox.summary().0
+        self.0.handles.writes.outbox().summary().0
     }
 }
 

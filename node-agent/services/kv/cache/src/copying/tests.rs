@@ -1,0 +1,357 @@
+//! A cache and its group, without a line between them: what one asks, the other answers.
+
+use kv_requests::peer::{self, Next};
+use kv_store::{Change, Command, Event, Policy, Remembered, Request, Value};
+use proptest::prelude::*;
+use replication::{LogTime, State as _};
+
+use super::*;
+
+const CACHE: NodeId = 1 << 63;
+
+struct Pair {
+    id: u128,
+    group: KvState,
+    cache: KvState,
+    copying: Copying,
+}
+
+fn apply(state: &mut KvState, change: Change) {
+    let request = Request {
+        session: 0,
+        seq: 0,
+        floor: 0,
+        change,
+    };
+    state.apply(LogTime::default(), Command::Batch(vec![request]));
+}
+
+fn set(key: &str, value: &str) -> Change {
+    Change::Set {
+        key: key.into(),
+        value: value.into(),
+    }
+}
+
+fn delete(key: &str) -> Change {
+    Change::Delete { key: key.into() }
+}
+
+impl Pair {
+    fn new(prefixes: &[&str], bytes_max: u64) -> Self {
+        Self {
+            id: 7,
+            group: KvState::default(),
+            cache: KvState::default(),
+            copying: copying(prefixes, bytes_max),
+        }
+    }
+
+    fn change(&mut self, change: Change) {
+        apply(&mut self.group, change);
+    }
+
+    /// Lets the cache ask until it knows everything, or has been told so many parts. Returns the bytes of these.
+    fn follow(&mut self, mut parts: usize) -> usize {
+        let mut bytes = 0;
+        'questions: loop {
+            let mut question = match self.copying.step(&self.cache) {
+                Step::Enter(part) => {
+                    apply(&mut self.cache, Change::Mirror(part));
+                    continue;
+                }
+                Step::Ask(question) => question,
+            };
+            loop {
+                let next = match question.group == self.id {
+                    true => question.next(&self.group),
+                    false => Next::Tell(Told::Group(self.id)),
+                };
+                let told = match next {
+                    Next::Tell(told) => told,
+                    Next::Look => continue,
+                    Next::Wait => return bytes,
+                };
+                if parts == 0 {
+                    return bytes;
+                }
+                parts -= 1;
+                bytes += peer::encode(&told).len();
+                let is_last = told.is_last();
+                let taken = self.copying.take(&self.cache, told);
+                if let Some(part) = taken.part {
+                    apply(&mut self.cache, Change::Mirror(part));
+                }
+                if is_last || !taken.goes_on {
+                    continue 'questions;
+                }
+            }
+        }
+    }
+
+    fn restart(&mut self, prefixes: &[&str], bytes_max: u64) {
+        self.cache = KvState::restore(&self.cache.snapshot()).unwrap();
+        self.copying = copying(prefixes, bytes_max);
+    }
+
+    /// The keys that the cache has. What it says of a key must be so.
+    fn keys(&self) -> Vec<String> {
+        let extent = self.cache.extent().unwrap();
+        for (key, item) in self.group.range_from(b"") {
+            let expected = extent.holds(key).then_some(item);
+            assert_eq!(self.cache.get(key), expected, "{key}");
+        }
+        let keys = self.cache.range_from(b"").map(|(key, _)| key.to_string());
+        let keys: Vec<_> = keys.collect();
+        assert!(keys.iter().all(|key| self.group.get(key).is_some()), "{keys:?}");
+        let bytes = self
+            .cache
+            .range_from(b"")
+            .map(|(key, item)| key.len() + item.value.len());
+        assert_eq!(self.cache.bytes(), bytes.sum::<usize>() as u64);
+        keys
+    }
+
+    fn events(&self, from: u64) -> Option<Vec<(u64, String)>> {
+        let events = self.cache.changes(from).ok()?;
+        let event = |event: &Event| (event.revision, event.key.to_string());
+        Some(events.map(event).collect())
+    }
+}
+
+fn copying(prefixes: &[&str], bytes_max: u64) -> Copying {
+    let prefixes: Vec<_> = prefixes.iter().map(ToString::to_string).collect();
+    Copying::new(CACHE, &prefixes, bytes_max)
+}
+
+/// More changes than a member remembers.
+fn forget_history(pair: &mut Pair) {
+    for _ in 0..20_000 {
+        pair.change(set("hot", "x"));
+    }
+}
+
+#[test]
+fn changes_are_told_once_and_watchers_see_them_in_order() {
+    let mut pair = Pair::new(&["b", "a/", "a/x"], u64::MAX);
+    for key in ["a", "a/1", "a/2", "b", "c"] {
+        pair.change(set(key, "1"));
+    }
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["a/1", "a/2", "b"]);
+    // Revisions 6 to 11; one change of `b` is not told, since a later one is.
+    for change in [
+        set("b", "2"),
+        set("c", "2"),
+        delete("a/1"),
+        set("b", "3"),
+        set("a/3", "1"),
+    ] {
+        pair.change(change);
+    }
+    let bytes = pair.follow(99);
+    assert!(bytes < 60, "{bytes}");
+    assert_eq!(pair.keys(), ["a/2", "a/3", "b"]);
+    let named = |all: &[(u64, &str)]| Some(all.iter().map(|(at, key)| (*at, (*key).to_owned())).collect());
+    assert_eq!(pair.events(6), named(&[(8, "a/1"), (9, "b"), (10, "a/3")]));
+    assert_eq!(pair.events(9), named(&[(9, "b"), (10, "a/3")]));
+    assert_eq!(pair.follow(99), 0);
+}
+
+#[test]
+fn part_that_is_taken_in_twice_changes_nothing_more() {
+    let mut pair = Pair::new(&[], u64::MAX);
+    pair.change(set("a", "1"));
+    pair.follow(99);
+    let write = |number, policy| Remembered {
+        number,
+        session: 0,
+        seq: 0,
+        key: "a".into(),
+        value: Some(Value::from("mine")),
+        base: 0,
+        after: 0,
+        unix_ms: 1,
+        policy,
+    };
+    let both = vec![write(1, Policy::KeepQuorum), write(2, Policy::Arrival)];
+    for _ in 0..2 {
+        pair.change(Change::Merge {
+            member: CACHE,
+            remembered: both.clone(),
+        });
+    }
+    let Step::Ask(mut question) = pair.copying.step(&pair.cache) else {
+        panic!();
+    };
+    let Next::Tell(told) = question.next(&pair.group) else {
+        panic!();
+    };
+    let part = pair.copying.take(&pair.cache, told).part.unwrap();
+    apply(&mut pair.cache, Change::Mirror(part.clone()));
+    let once = pair.cache.snapshot();
+    apply(&mut pair.cache, Change::Mirror(part));
+    assert_eq!(pair.cache.snapshot(), once);
+    assert_eq!((pair.cache.merged(CACHE), pair.cache.dropped()), (2, 1));
+    assert!(pair.cache.was_dropped(CACHE, 1));
+    assert_eq!(question.next(&pair.group), Next::Wait);
+    assert_eq!(pair.keys(), ["a"]);
+}
+
+#[test]
+fn interrupted_walk_goes_on_where_it_stopped() {
+    let mut pair = Pair::new(&[], u64::MAX);
+    let value = "v".repeat(1000);
+    for number in 0..500 {
+        pair.change(set(&format!("k{number:03}"), &value));
+    }
+    // The first part names the group.
+    let mut bytes = pair.follow(4);
+    let extent = pair.cache.extent().unwrap();
+    assert!(extent.holds("k000") && !extent.holds("k499"));
+    // What changes meanwhile is told later, also behind the walk.
+    pair.change(delete("k001"));
+    pair.change(set("k002", "new"));
+    pair.restart(&[], u64::MAX);
+    bytes += pair.follow(99);
+    assert_eq!(pair.keys().len(), 499);
+    assert!(bytes < 500 * 1000 * 11 / 10, "{bytes}");
+}
+
+#[test]
+fn long_outage_costs_little_more_than_what_has_changed() {
+    let mut pair = Pair::new(&[], u64::MAX);
+    let value = "v".repeat(1000);
+    for number in 0..100 {
+        pair.change(set(&format!("k{number:02}"), &value));
+    }
+    pair.follow(99);
+    let before = pair.cache.revision();
+    pair.change(delete("k50"));
+    pair.change(set("k51", "new"));
+    forget_history(&mut pair);
+    let bytes = pair.follow(99);
+    assert!(bytes < 100 * 10 + 100, "{bytes}");
+    assert_eq!(pair.keys().len(), 100);
+    // Whoever watched has missed changes, and is told so.
+    assert_eq!(pair.events(before + 1), None);
+    assert_eq!(pair.events(pair.group.revision() + 1), Some(Vec::new()));
+}
+
+#[test]
+fn keys_from_the_first_without_room_on_are_not_held() {
+    let mut pair = Pair::new(&[], 3 * 150);
+    for key in ["a", "b", "c", "d", "e"] {
+        pair.change(set(key, "1"));
+    }
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["a", "b", "c"]);
+    let holds = |pair: &Pair, begin: &str| pair.cache.extent().unwrap().holds_all(begin);
+    assert!(holds(&pair, "c") && !holds(&pair, "d") && !holds(&pair, "f") && !holds(&pair, ""));
+    // One that grows pushes the last ones out, and whoever watches those is told.
+    pair.change(set("a", &"1".repeat(100)));
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["a", "b"]);
+    assert_eq!(pair.events(6), None);
+    // One that is new behind the border costs nothing.
+    pair.change(set("cc", "1"));
+    assert_eq!(pair.follow(99), 0);
+    pair.change(delete("a"));
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["b", "c", "cc"]);
+    pair.restart(&[], u64::MAX);
+    pair.follow(99);
+    assert_eq!(pair.keys().len(), 5);
+    pair.restart(&[], 150);
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["b"]);
+}
+
+#[test]
+fn many_keys_leave_in_several_steps() {
+    let mut pair = Pair::new(&[], u64::MAX);
+    for number in 0..2 * LEAVING_MAX + 9 {
+        pair.change(set(&format!("k{number:05}"), "v"));
+    }
+    pair.follow(usize::MAX);
+    assert_eq!(pair.keys().len(), 2 * LEAVING_MAX + 9);
+    // The budget is lower after a restart, and another group has next to nothing.
+    pair.restart(&[], 143 * 9);
+    pair.follow(usize::MAX);
+    assert!(pair.keys().len() <= 9);
+    pair.restart(&[], u64::MAX);
+    pair.follow(usize::MAX);
+    (pair.id, pair.group) = (8, KvState::default());
+    pair.change(set("k05000", "new"));
+    pair.follow(usize::MAX);
+    assert_eq!(pair.keys(), ["k05000"]);
+}
+
+#[test]
+fn another_group_and_other_prefixes_leave_nothing_wrong() {
+    let mut pair = Pair::new(&["b"], u64::MAX);
+    for key in ["a", "b", "c"] {
+        pair.change(set(key, "old"));
+    }
+    pair.follow(99);
+    pair.restart(&[], u64::MAX);
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["a", "b", "c"]);
+    pair.restart(&["a"], u64::MAX);
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["a"]);
+    // The same revisions, and another value.
+    (pair.id, pair.group) = (8, KvState::default());
+    for key in ["a", "b", "c", "aa"] {
+        pair.change(set(key, "new"));
+    }
+    pair.follow(99);
+    assert_eq!(pair.keys(), ["a", "aa"]);
+}
+
+#[test]
+fn member_that_lags_is_waited_for() {
+    let mut pair = Pair::new(&[], u64::MAX);
+    pair.change(set("a", "1"));
+    let behind = KvState::restore(&pair.group.snapshot()).unwrap();
+    pair.change(set("a", "2"));
+    pair.follow(99);
+    let current = std::mem::replace(&mut pair.group, behind);
+    assert_eq!(pair.follow(99), 0);
+    // Nor does a walk bring older values back.
+    pair.restart(&["a"], u64::MAX);
+    assert_eq!(pair.follow(99), 0);
+    // The member has waited in vain, and says so: the walk is still to be done.
+    let Step::Ask(question) = pair.copying.step(&pair.cache) else {
+        panic!();
+    };
+    let taken = pair.copying.take(&pair.cache, question.nothing_more());
+    assert_eq!((taken.part, taken.goes_on), (None, false));
+    pair.group = current;
+    assert_eq!(pair.keys(), ["a"]);
+}
+
+proptest! {
+    /// Whatever happens, what the cache says in the end is so.
+    #[test]
+    fn copy_ends_the_same(
+        steps in prop::collection::vec((0..12_usize, 0..200_usize, 0..8_usize), 1..60),
+        keys_max in 1..12_u64,
+    ) {
+        let mut pair = Pair::new(&[], keys_max * 200);
+        for (key, bytes, parts) in steps {
+            let key = format!("k{key:02}");
+            pair.change(match bytes {
+                0..60 => delete(&key),
+                _ => set(&key, &"v".repeat(bytes)),
+            });
+            match parts {
+                0 => pair.restart(&[], keys_max * 200),
+                _ => { pair.follow(parts - 1); }
+            }
+        }
+        pair.follow(usize::MAX);
+        pair.keys();
+        prop_assert!(pair.cache.used() <= keys_max * 200);
+    }
+}

@@ -1,0 +1,79 @@
+//! A running edge cache, as the rest of the service sees it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use kv_native::EdgeRouter;
+use kv_requests::peer::TokensCopy;
+use kv_requests::{Handles, Upstream};
+use kv_store::{KvState, Outcome, Owner, Remembered};
+use replication::{NodeId, Replica};
+use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+
+use crate::link::Cache;
+use crate::router::CacheRouter;
+use crate::tokens::CopiedTokens;
+
+/// Name of the file, next to the outbox, that stores the digests of the group's tokens.
+const GROUP_TOKENS_FILE: &str = "group-tokens";
+
+/// The link to the upstream group, and the copy of its tokens.
+pub struct EdgeCache {
+    cache: Cache,
+    tokens: CopiedTokens,
+}
+
+impl EdgeCache {
+    /// Loads the stored copy of the group's tokens. `has_tokens_file` says whether the edge cache also has tokens of its own.
+    #[must_use]
+    pub fn open(cache: Cache, outbox_file: &Path, has_tokens_file: bool) -> Self {
+        let file = outbox_file.with_file_name(GROUP_TOKENS_FILE);
+        Self {
+            tokens: CopiedTokens::open(cache.clone(), file, has_tokens_file),
+            cache,
+        }
+    }
+
+    /// The router for this edge cache's native API.
+    #[must_use]
+    pub fn router(&self, handles: Arc<Handles>, tasks: TaskTracker) -> Box<dyn EdgeRouter> {
+        Box::new(CacheRouter::new(self.cache.clone(), handles, tasks))
+    }
+
+    /// Keeps the keys and the tokens in sync with the group. Never returns.
+    pub async fn run(&self, replica: &Replica<KvState>) {
+        tokio::select! {
+            never = self.cache.follow(replica, &self.tokens) => match never {},
+            never = self.tokens.follow(replica) => match never {},
+        }
+    }
+}
+
+impl Upstream for EdgeCache {
+    fn cache_id(&self) -> NodeId {
+        self.cache.id()
+    }
+
+    fn tokens(&self) -> Option<Arc<TokensCopy>> {
+        self.tokens.get()
+    }
+
+    fn tokens_changed(&self) -> watch::Sender<()> {
+        self.tokens.changed()
+    }
+
+    fn tokens_alarm(&self) -> Option<String> {
+        self.tokens.alarm()
+    }
+
+    fn merge(&self, member: NodeId, mut writes: Vec<(Owner, Remembered)>) -> BoxFuture<'_, Option<Outcome>> {
+        if !self.tokens.is_upgraded() {
+            // An older member would take the marker for a token, and fail to deduplicate a retried request.
+            writes.iter_mut().for_each(|(owner, _)| *owner = owner.unmarked());
+        }
+        self.cache.merge(member, writes).boxed()
+    }
+}

@@ -1,0 +1,245 @@
+//! An edge cache's copy of its group's tokens: fetched from a member, kept on the disk, and in force while the WAN link is
+//! down. It has digests, and no token. An edge cache without a copy serves nothing by itself.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use base::atomic::{self, FileMode, Fsync};
+use base::blocking;
+use hyper::Method;
+use kv_api::Value;
+use kv_requests::peer::{GroupTokens, Handed, Question, TokensCopy};
+use kv_store::KvState;
+use replication::{AskError, Replica};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::forwarded::{ForwardedPart, ended};
+use crate::link::{Cache, copied_group};
+
+/// The pause after a question that no member answered.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How often members are asked that are too old to report changes.
+const POLL_EVERY: Duration = Duration::from_secs(5);
+/// So many responses of old members in a row leave a copy in force: during a rolling upgrade, the next member may be a
+/// new one. More than a group has voters.
+const OLD_RESPONSES_MAX: u32 = 8;
+
+/// The copy, and the way to keep it up to date. Clones share everything.
+#[derive(Clone)]
+pub(crate) struct CopiedTokens(Arc<Shared>);
+
+struct Shared {
+    cache: Cache,
+    path: PathBuf,
+    has_own_file: bool,
+    held: Mutex<Held>,
+    /// The copy that the file has. Locked while the file is written.
+    stored: tokio::sync::Mutex<Option<Arc<TokensCopy>>>,
+    /// Notified when the copy has changed.
+    changed: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Held {
+    copy: Option<Arc<TokensCopy>>,
+    /// Responses in a row from members that cannot list their tokens.
+    old_responses: u32,
+    /// Why the copy is not on the disk.
+    unstored: Option<String>,
+    /// The alarm that the log has last reported.
+    logged: Option<String>,
+}
+
+impl CopiedTokens {
+    /// Reads the copy at `path`. A file that cannot be used counts as none.
+    pub(crate) fn open(cache: Cache, path: PathBuf, has_own_file: bool) -> Self {
+        let read = fs::read(&path)
+            .and_then(|bytes| TokensCopy::of_file(&bytes).ok_or_else(|| io::Error::other("it is damaged")));
+        if let Err(error) = &read
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            warn!(%error, path = %path.display(), "the copy of the group's tokens cannot be read: it is fetched again");
+        }
+        let copy = read.ok().map(Arc::new);
+        Self(Arc::new(Shared {
+            cache,
+            path,
+            has_own_file,
+            stored: copy.clone().into(),
+            held: Mutex::new(Held {
+                copy,
+                ..Held::default()
+            }),
+            changed: watch::channel(()).0,
+        }))
+    }
+
+    /// The copy in force; none before a member has answered.
+    pub(crate) fn get(&self) -> Option<Arc<TokensCopy>> {
+        self.held().copy.clone()
+    }
+
+    /// The channel that is notified when the copy changes.
+    pub(crate) fn changed(&self) -> watch::Sender<()> {
+        self.0.changed.clone()
+    }
+
+    /// See [`TokensCopy::is_upgraded`].
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.get().is_some_and(|copy| copy.is_upgraded)
+    }
+
+    /// Why the group's tokens are not enforced here as they should be, and what follows from it.
+    pub(crate) fn alarm(&self) -> Option<String> {
+        let held = self.held();
+        let why = match held.copy.as_ref().map(|copy| &copy.tokens) {
+            None => "no member has told it yet",
+            Some(GroupTokens::Unlisted) => "the members are too old to list them: upgrade them",
+            Some(GroupTokens::Open | GroupTokens::Listed(_)) => return held.unstored.clone(),
+        };
+        let meanwhile = match self.0.has_own_file {
+            true => "checks only its own tokensFile",
+            false => "forwards every request to a member, and serves nothing while the WAN link is down",
+        };
+        Some(format!(
+            "this edge cache does not know its group's tokens ({why}); meanwhile it {meanwhile}"
+        ))
+    }
+
+    /// Takes in each change of the group's tokens. Never ends.
+    pub(crate) async fn follow(&self, replica: &Replica<KvState>) -> Infallible {
+        loop {
+            let mut changes = self.0.changed.subscribe();
+            let fetched = tokio::select! {
+                fetched = self.fetch(copied_group(replica), true) => fetched,
+                // The member waits for a change of a copy that is no longer the one in force.
+                _ = changes.changed() => continue,
+            };
+            if self.take_in(fetched).await.is_err() {
+                sleep(RETRY_AFTER).await;
+            } else if self.held().old_responses > 0 {
+                sleep(POLL_EVERY).await;
+                if self.get().is_some_and(|copy| copy.tokens != GroupTokens::Open) {
+                    // Another member may be upgraded already.
+                    self.0.cache.note_silence();
+                }
+            }
+        }
+    }
+
+    /// Brings the copy up to date now, if the members are in the group of this UUID, or it is 0.
+    pub(crate) async fn refresh(&self, group: u128) -> Result<(), AskError> {
+        self.take_in(self.fetch(group, false).await).await
+    }
+
+    /// Asks a member. Returns none if the copy is to stay.
+    async fn fetch(&self, group: u128, wait: bool) -> Result<Option<TokensCopy>, AskError> {
+        let known = self.get().map(|copy| copy.fingerprint());
+        match self
+            .0
+            .cache
+            .ask_for_one(&Question::Tokens { group, known, wait })
+            .await
+        {
+            // What members say to a question that they cannot read.
+            Err(error) if error.0.contains("no question: ") => self.fetch_from_old_member().await.map(Some),
+            fetched => fetched.inspect(|_| self.held().old_responses = 0),
+        }
+    }
+
+    async fn fetch_from_old_member(&self) -> Result<TokensCopy, AskError> {
+        let asks_for_tokens = is_token_required(&self.0.cache).await?;
+        let mut held = self.held();
+        held.old_responses = held.old_responses.saturating_add(1);
+        let tokens = match held.copy.as_ref().map(|copy| &copy.tokens) {
+            Some(listed @ GroupTokens::Listed(_))
+                if !asks_for_tokens || held.old_responses <= OLD_RESPONSES_MAX =>
+            {
+                listed.clone()
+            }
+            _ if asks_for_tokens => GroupTokens::Unlisted,
+            _ => GroupTokens::Open,
+        };
+        Ok(TokensCopy {
+            tokens,
+            is_upgraded: false,
+        })
+    }
+
+    /// Puts a fetched copy in force, stores it, and logs what has changed.
+    async fn take_in(&self, fetched: Result<Option<TokensCopy>, AskError>) -> Result<(), AskError> {
+        if let Ok(Some(copy)) = &fetched
+            && self.get().as_deref() != Some(copy)
+        {
+            self.held().copy = Some(Arc::new(copy.clone()));
+            self.0.changed.send_replace(());
+        }
+        self.store().await;
+        let alarm = self.alarm();
+        let logged = std::mem::replace(&mut self.held().logged, alarm.clone());
+        match alarm {
+            alarm if alarm == logged => {}
+            Some(alarm) => warn!("{alarm}"),
+            None => info!("the group's tokens are in force, and stored"),
+        }
+        fetched.map(drop)
+    }
+
+    /// Writes the copy to the disk, unless it is there.
+    async fn store(&self) {
+        let mut stored = self.0.stored.lock().await;
+        let Some(copy) = self.get().filter(|copy| stored.as_ref() != Some(copy)) else {
+            return;
+        };
+        let (path, bytes) = (self.0.path.clone(), copy.to_file());
+        let written = blocking(move || {
+            // An outdated file would bring a withdrawn token back at the next start.
+            replace(&path, &bytes).inspect_err(|_| drop(fs::remove_file(&path)))
+        });
+        let written = written.await.and_then(|written| written);
+        *stored = written.is_ok().then_some(copy);
+        self.held().unstored = written.err().map(|error| {
+            format!(
+                "the group's tokens cannot be stored in {} ({error}): after a restart, this edge cache needs the WAN link \
+                 to learn them",
+                self.0.path.display()
+            )
+        });
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Replaces a file atomically and durably. Only its owner may read it.
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    atomic::write(
+        path,
+        path.with_extension("new"),
+        bytes,
+        FileMode::OwnerOnly,
+        Fsync::Yes,
+    )
+}
+
+/// Probes whether a member refuses a request without a token. This works with members too old to list their tokens.
+async fn is_token_required(cache: &Cache) -> Result<bool, AskError> {
+    let harmless = Question::Perform(Handed {
+        authorization: None,
+        method: Method::GET.to_string(),
+        path: "/v1/leases/9007199254740991?consistent=false".to_owned(),
+        body: Value::empty(),
+    });
+    match cache.ask_for_one(&harmless).await? {
+        ForwardedPart::Answer(_) => Ok(false),
+        ForwardedPart::Refused { status: 401, .. } => Ok(true),
+        ForwardedPart::Refused { sentence, .. } => Err(AskError(sentence)),
+        ForwardedPart::Event(_) => Err(ended()),
+    }
+}

@@ -1,0 +1,87 @@
+//! The members of the group. They come and go by the operator, or by `quorate-agent members`.
+
+use etcd_api::etcdserverpb::cluster_server::Cluster;
+use etcd_api::etcdserverpb::{
+    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
+    MemberUpdateResponse,
+};
+use futures::future::join_all;
+use kv_requests::cluster::ClientEndpoint;
+use replication::Peer;
+use tonic::{Request, Response, Status};
+
+use crate::errors::status;
+use crate::service::EtcdService;
+
+fn unchangeable<T>() -> Result<Response<T>, Status> {
+    Err(Status::unimplemented(
+        "members are managed by the operator (`spec.replicas`), or by `quorate-agent members`",
+    ))
+}
+
+#[tonic::async_trait]
+impl Cluster for EtcdService {
+    async fn member_add(&self, _: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>, Status> {
+        unchangeable()
+    }
+
+    async fn member_remove(
+        &self,
+        _: Request<MemberRemoveRequest>,
+    ) -> Result<Response<MemberRemoveResponse>, Status> {
+        unchangeable()
+    }
+
+    async fn member_update(
+        &self,
+        _: Request<MemberUpdateRequest>,
+    ) -> Result<Response<MemberUpdateResponse>, Status> {
+        unchangeable()
+    }
+
+    async fn member_list(
+        &self,
+        request: Request<MemberListRequest>,
+    ) -> Result<Response<MemberListResponse>, Status> {
+        // As in etcd, this needs no token: Patroni asks before it authenticates.
+        let caller = self.anonymous(request.metadata())?;
+        if request.into_inner().linearizable {
+            let barrier = self.handles.reads.barrier();
+            barrier.current(caller.deadline, |_| ()).await.map_err(status)?;
+        }
+        let members = self.replica().members();
+        let members = join_all(members.into_iter().map(|member| describe(self, member))).await;
+        Ok(Response::new(MemberListResponse {
+            // As in etcd, this is about no revision.
+            header: Some(self.header(0)),
+            members,
+        }))
+    }
+
+    async fn member_promote(
+        &self,
+        _: Request<MemberPromoteRequest>,
+    ) -> Result<Response<MemberPromoteResponse>, Status> {
+        unchangeable()
+    }
+}
+
+/// A member as etcd lists it. An unreachable one has no client URL.
+async fn describe(service: &EtcdService, member: Peer) -> Member {
+    let scheme = |tls| if tls { "https" } else { "http" };
+    let endpoint = service.handles.cluster.endpoint(&member).await;
+    let host = member
+        .address
+        .rsplit_once(':')
+        .map_or(&*member.address, |(host, _)| host);
+    let client_url = endpoint.map(|ClientEndpoint { port, tls }| format!("{}://{host}:{port}", scheme(tls)));
+    let peer_scheme = scheme(service.replica().has_peer_tls());
+    Member {
+        id: member.id,
+        peer_urls: vec![format!("{peer_scheme}://{}", member.address)],
+        name: member.name,
+        client_urls: client_url.into_iter().collect(),
+        is_learner: !member.voter,
+    }
+}

@@ -1,0 +1,244 @@
+//! The `KV` service: ranges, puts, deletions, transactions and compaction.
+
+use etcd_api::Error;
+use etcd_api::etcdserverpb::kv_server::Kv;
+use etcd_api::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
+use kv_requests::access::Level;
+use kv_requests::budget::Taken;
+use kv_requests::reads::Fetched;
+use kv_requests::writes::OfflineOutcome;
+use kv_store::etcd::{Put, Span, Step, StepDone, Txn, TxnDone};
+use kv_store::{Change, KvState, Lifetime, Outcome};
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Request, Response, Status};
+
+use crate::errors::{refused, status, unexpected};
+use crate::service::{EtcdCaller, EtcdService, reported};
+use crate::{large, messages, requests};
+
+/// Request metadata: with the value `false`, a put is queued if no quorum commits it quickly.
+const CONSISTENT: &str = "quorate-consistent";
+/// Response metadata that marks a put as queued in the member's outbox.
+pub(crate) const QUEUED: &str = "quorate-remembered";
+
+#[tonic::async_trait]
+impl Kv for EtcdService {
+    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+        let range = requests::range(request.get_ref())?;
+        let caller = self
+            .begin_read(request.metadata(), request.get_ref().serializable)
+            .await?;
+        let found = self.handles.reads.range(&range, caller.requester()).await;
+        let Fetched {
+            value,
+            revision,
+            room,
+        } = found.map_err(status)?;
+        let header = self.header(reported(revision));
+        Ok(match room {
+            None => Response::new(messages::found(value, header)),
+            room => self.streamed(large::found(value, header), room),
+        })
+    }
+
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        let put = requests::put(request.get_ref())?;
+        if request
+            .metadata()
+            .get(CONSISTENT)
+            .is_some_and(|given| given == "false")
+        {
+            return Box::pin(put_or_queue(self, request.metadata(), put)).await;
+        }
+        let caller = self.begin(request.metadata()).await?;
+        let (outcome, room) = write_reading(self, &caller, put_change(put)).await?;
+        let (revision, previous) = match outcome {
+            Outcome::Done { revision } => (revision, None),
+            Outcome::Txn { done, revision } => match only_step(done) {
+                Some(StepDone::Put { previous }) => (revision, previous),
+                _ => (revision, None),
+            },
+            other => return Err(unexpected(&other)),
+        };
+        if room.is_some() {
+            return Ok(self.streamed(large::put(previous, self.header(revision)), room));
+        }
+        Ok(Response::new(PutResponse {
+            header: Some(self.header(revision)),
+            prev_kv: previous.map(messages::pair),
+        }))
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<DeleteRangeRequest>,
+    ) -> Result<Response<DeleteRangeResponse>, Status> {
+        let delete = requests::delete(request.get_ref())?;
+        let caller = self.begin(request.metadata()).await?;
+
+        let (outcome, room) = write_reading(self, &caller, alone(Step::Delete(delete))).await?;
+        match outcome {
+            Outcome::Txn { done, revision } => {
+                let (deleted, previous) = match only_step(done) {
+                    Some(StepDone::Delete { deleted, previous }) => (deleted, previous),
+                    _ => (0, Vec::new()),
+                };
+                if room.is_some() {
+                    return Ok(self.streamed(large::deleted(deleted, previous, self.header(revision)), room));
+                }
+                Ok(Response::new(DeleteRangeResponse {
+                    header: Some(self.header(revision)),
+                    deleted: messages::signed(deleted),
+                    prev_kvs: previous.into_iter().map(messages::pair).collect(),
+                }))
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        let txn = requests::txn(request.get_ref())?;
+        let is_serializable = requests::is_serializable(request.get_ref());
+        let caller = self.begin_read(request.metadata(), is_serializable).await?;
+        let (done, revision, room) = if is_serializable || txn.only_reads() {
+            let fetched = self
+                .handles
+                .reads
+                .txn(&txn, caller.requester())
+                .await
+                .map_err(status)?;
+            (fetched.value, reported(fetched.revision), fetched.room)
+        } else {
+            if txn.bytes() / 2 > self.handles.limits.value_bytes_max {
+                caller.grant.check_txn(&txn).map_err(refused)?;
+                return Err(Error::RequestTooLarge.into());
+            }
+            match write_reading(self, &caller, Change::Txn(Box::new(txn))).await? {
+                (Outcome::Txn { done, revision }, room) => (done, revision, room),
+                (other, _) => return Err(unexpected(&other)),
+            }
+        };
+        Ok(match room {
+            None => Response::new(messages::txn(done, self.header(revision))),
+            room => self.streamed(large::txn(done, self.header(revision)), room),
+        })
+    }
+
+    async fn compact(
+        &self,
+        request: Request<CompactionRequest>,
+    ) -> Result<Response<CompactionResponse>, Status> {
+        let caller = self.begin(request.metadata()).await?;
+        let compact = Change::Compact {
+            revision: requests::natural(request.get_ref().revision),
+        };
+        let revision = if request.get_ref().revision == 0 {
+            // Nothing precedes revision 0, so no log entry is needed.
+            caller.grant.check_change(&compact).map_err(refused)?;
+            let read = |state: &KvState| (state.compacted(), state.revision());
+            match self
+                .handles
+                .reads
+                .barrier()
+                .current(caller.deadline, read)
+                .await
+                .map_err(status)?
+            {
+                (0, revision) => revision,
+                _ => return Err(Error::Compacted.into()),
+            }
+        } else {
+            match self.write(&caller, &compact).await? {
+                Outcome::Done { revision } => revision,
+                other => return Err(unexpected(&other)),
+            }
+        };
+        Ok(Response::new(CompactionResponse {
+            header: Some(self.header(revision)),
+        }))
+    }
+}
+
+/// Submits a write, and reserves memory for the keys that it returns.
+async fn write_reading(
+    service: &EtcdService,
+    caller: &EtcdCaller,
+    change: Change,
+) -> Result<(Outcome, Taken), Status> {
+    let claim = service.handles.writes.claim_response(&change, caller.requester());
+    let claim = claim.await.map_err(status)?;
+    let outcome = service.write(caller, &change).await?;
+    let room = match (&outcome, claim) {
+        (Outcome::Txn { done, .. }, Some(claim)) => claim.settle(done.memory()),
+        _ => None,
+    };
+    Ok((outcome, room))
+}
+
+/// Serves a put with [`CONSISTENT`] set to `false`.
+async fn put_or_queue(
+    service: &EtcdService,
+    metadata: &MetadataMap,
+    put: Put,
+) -> Result<Response<PutResponse>, Status> {
+    let caller = service.caller(metadata)?.local();
+    let (Some(key), Some(value), Some(0), false) = (put.key.text(), put.value, put.lease, put.previous)
+    else {
+        caller
+            .grant
+            .check_span(Level::Write, &Span::one(put.key.clone()))
+            .map_err(refused)?;
+        return Err(Status::invalid_argument(
+            "without a quorum, a member remembers a value for a key in UTF-8, without a lease, and answers no \
+             previous value",
+        ));
+    };
+    let written = service
+        .handles
+        .writes
+        .submit_or_queue(key.into(), Some(value), caller.requester());
+    let (revision, is_queued) = match written.await.map_err(status)? {
+        OfflineOutcome::Committed(Outcome::Done { revision }) => (revision, false),
+        OfflineOutcome::Queued => (service.replica().local(KvState::revision), true),
+        // Only a blocking request waits for the merge, and etcd's API has none.
+        _ => return Err(Error::TimeoutDueToLeaderFail.into()),
+    };
+    let mut response = Response::new(PutResponse {
+        header: Some(service.header(revision)),
+        prev_kv: None,
+    });
+    if is_queued {
+        response
+            .metadata_mut()
+            .insert(QUEUED, MetadataValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// The change for a put. A plain put uses the same, shorter log entry as the native API.
+fn put_change(put: Put) -> Change {
+    let (Some(value), Some(lease), false, Some(key)) = (&put.value, put.lease, put.previous, put.key.text())
+    else {
+        return alone(Step::Put(put));
+    };
+    let lifetime = match lease {
+        0 => Lifetime::Forever,
+        lease => Lifetime::Lease(lease),
+    };
+    Change::set(key.into(), value.clone(), lifetime)
+}
+
+/// A transaction with a single step.
+fn alone(step: Step) -> Change {
+    Change::Txn(Box::new(Txn {
+        then: vec![step],
+        ..Txn::default()
+    }))
+}
+
+fn only_step(done: TxnDone) -> Option<StepDone> {
+    done.steps.into_iter().next()
+}

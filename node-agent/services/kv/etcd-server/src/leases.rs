@@ -1,0 +1,188 @@
+//! Leases. Those of both APIs are the same.
+
+use etcd_api::Error;
+use etcd_api::etcdserverpb::lease_server::Lease;
+use etcd_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use kv_requests::access::Grant;
+use kv_requests::reads::Fetched;
+use kv_store::{Change, Outcome};
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::errors::{status, unexpected};
+use crate::messages;
+use crate::service::{EtcdCaller, EtcdService};
+
+/// The longest lease, in seconds, as etcd has it.
+const TTL_MAX: i64 = 9_000_000_000;
+/// The shortest lease, in seconds, as etcd has it with its defaults.
+const TTL_MIN: i64 = 2;
+/// Renewals of one stream that are under way at a time; further ones wait on its connection. A client has one stream for all
+/// its leases. If each renewal waited for a sync of its own, the last leases would end meanwhile.
+const RENEWALS_MAX: usize = 256;
+
+#[tonic::async_trait]
+impl Lease for EtcdService {
+    async fn lease_grant(
+        &self,
+        request: Request<LeaseGrantRequest>,
+    ) -> Result<Response<LeaseGrantResponse>, Status> {
+        let caller = self.begin(request.metadata()).await?;
+        check_somewhere(&caller)?;
+        let LeaseGrantRequest { ttl, id } = request.into_inner();
+        if ttl > TTL_MAX {
+            return Err(Error::LeaseTtlTooLarge.into());
+        }
+        let ttl_ms = ttl.max(TTL_MIN).cast_unsigned() * 1000;
+        let grant = match id.cast_unsigned() {
+            0 => Change::Grant { ttl_ms },
+            lease => Change::GrantAs { lease, ttl_ms },
+        };
+        match self.write(&caller, &grant).await? {
+            Outcome::Leased { lease, ttl_ms } => Ok(Response::new(LeaseGrantResponse {
+                header: Some(self.header_now()),
+                id: lease.cast_signed(),
+                ttl: seconds(ttl_ms),
+                error: String::new(),
+            })),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<LeaseRevokeRequest>,
+    ) -> Result<Response<LeaseRevokeResponse>, Status> {
+        let caller = self.begin(request.metadata()).await?;
+        let lease = request.into_inner().id.cast_unsigned();
+        match self.write(&caller, &Change::Revoke { lease }).await? {
+            Outcome::Done { revision } => Ok(Response::new(LeaseRevokeResponse {
+                header: Some(self.header(revision)),
+            })),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    type LeaseKeepAliveStream = BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        let metadata = request.metadata().clone();
+        let caller = self.begin(&metadata).await?;
+        check_somewhere(&caller)?;
+        let open = (self.until.clone(), request.into_inner());
+        let asked = stream::unfold(Some(open), |open| async move {
+            let (until, mut requests) = open?;
+            tokio::select! {
+                asked = requests.message() => Some((Ok(asked.ok()??.id), Some((until, requests)))),
+                // After this error etcd's client goes on at another member; after `NoLeader` it may give its leases up.
+                () = until.requested() => Some((Err(Status::from(Error::Stopped)), None)),
+            }
+        });
+        let service = self.clone();
+        let renewals = asked.map(move |id| {
+            // Each renewal has a deadline of its own: the stream stays open for as long as the client wants.
+            let (service, caller) = (service.clone(), service.caller(&metadata));
+            async move { keep_alive(&service, &caller?, id?).await }
+        });
+        // The first error ends the stream.
+        let kept = renewals.buffered(RENEWALS_MAX).boxed();
+        Ok(Response::new(self.while_allowed(
+            caller.grant,
+            Grant::writes_somewhere,
+            kept,
+        )))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<LeaseTimeToLiveRequest>,
+    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
+        let caller = self.begin(request.metadata()).await?;
+        let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        let leases = &self.handles.leases;
+        let inspected = leases.inspect(id.cast_unsigned(), keys, caller.requester()).await;
+        let Fetched {
+            value: lease,
+            revision,
+            room,
+        } = inspected.map_err(status)?;
+        let answer = LeaseTimeToLiveResponse {
+            header: Some(self.header(revision)),
+            id,
+            ttl: -1,
+            ..LeaseTimeToLiveResponse::default()
+        };
+        let Some(lease) = lease else {
+            return Ok(Response::new(answer));
+        };
+
+        let response = LeaseTimeToLiveResponse {
+            ttl: seconds(leases.remaining_ms(lease.expires_ms)),
+            granted_ttl: seconds(lease.ttl_ms),
+            keys: lease.keys.iter().map(messages::key).collect(),
+            ..answer
+        };
+        Ok(self.copied(response, room))
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<LeaseLeasesRequest>,
+    ) -> Result<Response<LeaseLeasesResponse>, Status> {
+        let caller = self.begin(request.metadata()).await?;
+        let listed = self.handles.leases.list(caller.requester()).await;
+        let Fetched {
+            value: leases,
+            revision,
+            room,
+        } = listed.map_err(status)?;
+        let status = |lease: u64| LeaseStatus {
+            id: lease.cast_signed(),
+        };
+        let response = LeaseLeasesResponse {
+            header: Some(self.header(revision)),
+            leases: leases.into_iter().map(status).collect(),
+        };
+        Ok(self.copied(response, room))
+    }
+}
+
+async fn keep_alive(
+    service: &EtcdService,
+    caller: &EtcdCaller,
+    id: i64,
+) -> Result<LeaseKeepAliveResponse, Status> {
+    let lease = id.cast_unsigned();
+    let ttl = match service.write(caller, &Change::KeepAlive { lease }).await {
+        Ok(Outcome::Leased { ttl_ms, .. }) => seconds(ttl_ms),
+        Ok(other) => return Err(unexpected(&other)),
+        // etcd reports an expired lease as a TTL of 0.
+        Err(status) if status.code() == Code::NotFound => 0,
+        Err(status) => return Err(status),
+    };
+    Ok(LeaseKeepAliveResponse {
+        header: Some(service.header_now()),
+        id,
+        ttl,
+    })
+}
+
+/// Refuses a caller that may write nothing at all.
+fn check_somewhere(caller: &EtcdCaller) -> Result<(), Error> {
+    match caller.grant.writes_somewhere() {
+        true => Ok(()),
+        false => Err(Error::PermissionDenied),
+    }
+}
+
+fn seconds(millis: u64) -> i64 {
+    messages::signed(millis / 1000)
+}

@@ -1,0 +1,352 @@
+//! Reads the messages of requests, and refuses what etcd refuses before it looks at any key.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use etcd_api::Error;
+use etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd_api::etcdserverpb::request_op::Request;
+use etcd_api::etcdserverpb::{self as messages, RequestOp};
+use kv_api::KEY_BYTES_MAX;
+use kv_store::etcd::{Compare, Delete, End, Field, Order, Put, Range, Relation, Span, Step, Target, Txn};
+use kv_store::{Key, Value};
+
+/// Comparisons, and steps of each branch, in one transaction: etcd's default.
+const OPS_MAX: usize = 128;
+/// Comparisons and steps of a transaction together with those of all within it: each step is checked against the others.
+const ALL_OPS_MAX: usize = 1024;
+/// Levels of transactions within the outermost one.
+const DEPTH_MAX: usize = 8;
+
+/// A number of which negative ones mean the same as 0.
+pub(crate) fn natural(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or_default()
+}
+
+/// The keys from one on: without an end only this one, with the end `\0` all that follow.
+pub(crate) fn span(key: &Bytes, end: &Bytes) -> Result<Span, Error> {
+    if key.is_empty() {
+        return Err(Error::EmptyKey);
+    }
+    Ok(Span {
+        key: Key::from(&key[..]),
+        end: match &end[..] {
+            [] => End::Here,
+            [0] => End::Nowhere,
+            end => End::Before(Key::from(end)),
+        },
+    })
+}
+
+pub(crate) fn range(message: &messages::RangeRequest) -> Result<Range, Error> {
+    let (order, target) = (
+        SortOrder::try_from(message.sort_order).map_err(|_| Error::InvalidSortOption)?,
+        SortTarget::try_from(message.sort_target).map_err(|_| Error::InvalidSortOption)?,
+    );
+    let by = match target {
+        SortTarget::Key => Field::Key,
+        SortTarget::Version => Field::Version,
+        SortTarget::Create => Field::Created,
+        SortTarget::Mod => Field::Modified,
+        SortTarget::Value => Field::Value,
+    };
+    let falls = order == SortOrder::Descend;
+    let between = |from, to| (natural(from), natural(to));
+    Ok(Range {
+        span: span(&message.key, &message.range_end)?,
+        revision: natural(message.revision),
+        limit: natural(message.limit),
+        // Keys come in their order anyway.
+        order: (by != Field::Key || falls).then_some(Order { by, falls }),
+        keys_only: message.keys_only,
+        count_only: message.count_only,
+        modified: between(message.min_mod_revision, message.max_mod_revision),
+        created: between(message.min_create_revision, message.max_create_revision),
+    })
+}
+
+pub(crate) fn put(message: &messages::PutRequest) -> Result<Put, Error> {
+    if message.key.is_empty() {
+        return Err(Error::EmptyKey);
+    }
+    if message.key.len() > KEY_BYTES_MAX {
+        return Err(Error::RequestTooLarge);
+    }
+    if message.ignore_value && !message.value.is_empty() {
+        return Err(Error::ValueProvided);
+    }
+    if message.ignore_lease && message.lease != 0 {
+        return Err(Error::LeaseProvided);
+    }
+    Ok(Put {
+        key: Key::from(&message.key[..]),
+        value: (!message.ignore_value).then(|| Value::from(&message.value[..])),
+        lease: (!message.ignore_lease).then_some(message.lease.cast_unsigned()),
+        previous: message.prev_kv,
+    })
+}
+
+pub(crate) fn delete(message: &messages::DeleteRangeRequest) -> Result<Delete, Error> {
+    Ok(Delete {
+        span: span(&message.key, &message.range_end)?,
+        previous: message.prev_kv,
+    })
+}
+
+pub(crate) fn txn(message: &messages::TxnRequest) -> Result<Txn, Error> {
+    let txn = txn_within(message, 1 + DEPTH_MAX)?;
+    if ops(&txn) > ALL_OPS_MAX {
+        return Err(Error::TooManyOps);
+    }
+    Written::by(&txn.then)?;
+    Written::by(&txn.otherwise)?;
+    Ok(txn)
+}
+
+/// Whether a transaction has nothing but serializable reads, which a member answers by itself.
+pub(crate) fn is_serializable(message: &messages::TxnRequest) -> bool {
+    let mut ops = message.success.iter().chain(&message.failure).peekable();
+    ops.peek().is_some()
+        && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+}
+
+fn ops(txn: &Txn) -> usize {
+    let steps = txn.steps().map(|step| match step {
+        Step::Txn(txn) => 1 + ops(txn),
+        Step::Range(_) | Step::Put(_) | Step::Delete(_) => 1,
+    });
+    txn.compare.len() + steps.sum::<usize>()
+}
+
+fn txn_within(message: &messages::TxnRequest, depth: usize) -> Result<Txn, Error> {
+    let most = message
+        .compare
+        .len()
+        .max(message.success.len())
+        .max(message.failure.len());
+    let depth = depth.checked_sub(1).filter(|_| most <= OPS_MAX);
+    let depth = depth.ok_or(Error::TooManyOps)?;
+    let steps = |ops: &[RequestOp]| ops.iter().map(|op| step(op, depth)).collect::<Result<_, _>>();
+    Ok(Txn {
+        compare: message.compare.iter().map(compare).collect::<Result<_, _>>()?,
+        then: steps(&message.success)?,
+        otherwise: steps(&message.failure)?,
+    })
+}
+
+fn step(op: &RequestOp, depth: usize) -> Result<Step, Error> {
+    Ok(match &op.request {
+        Some(Request::RequestRange(message)) => Step::Range(range(message)?),
+        Some(Request::RequestPut(message)) => Step::Put(put(message)?),
+        Some(Request::RequestDeleteRange(message)) => Step::Delete(delete(message)?),
+        Some(Request::RequestTxn(message)) => Step::Txn(Box::new(txn_within(message, depth)?)),
+        // etcd says the same of a step that it does not know.
+        None => return Err(Error::KeyNotFound),
+    })
+}
+
+fn compare(message: &messages::Compare) -> Result<Compare, Error> {
+    // What a client leaves out counts as 0, and an unknown relation as equality.
+    let relation = match CompareResult::try_from(message.result).unwrap_or(CompareResult::Equal) {
+        CompareResult::Equal => Relation::Equal,
+        CompareResult::Greater => Relation::Greater,
+        CompareResult::Less => Relation::Less,
+        CompareResult::NotEqual => Relation::NotEqual,
+    };
+    let number = |target: fn(u64) -> Target, number: i64| match (u64::try_from(number), relation) {
+        (Ok(number), _) => (relation, target(number)),
+        // The store has no negative numbers, so the comparison holds always, or never.
+        (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, target(u64::MAX)),
+        (Err(_), Relation::Equal | Relation::Less) => (Relation::Less, target(0)),
+    };
+    // `target` says what is compared. An operand of another kind counts as left out.
+    let target = CompareTarget::try_from(message.target).unwrap_or(CompareTarget::Version);
+    let (relation, target) = match (target, &message.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(version))) => number(Target::Version, *version),
+        (CompareTarget::Version, _) => number(Target::Version, 0),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(at))) => number(Target::Created, *at),
+        (CompareTarget::Create, _) => number(Target::Created, 0),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(at))) => number(Target::Modified, *at),
+        (CompareTarget::Mod, _) => number(Target::Modified, 0),
+        (CompareTarget::Value, Some(TargetUnion::Value(value))) => {
+            (relation, Target::Value(Value::from(&value[..])))
+        }
+        (CompareTarget::Value, _) => (relation, Target::Value(Value::empty())),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(lease)))
+            if matches!(relation, Relation::Greater | Relation::Less) =>
+        {
+            number(Target::Lease, *lease)
+        }
+        // A client may have chosen a negative id, which the store holds as a large one.
+        (CompareTarget::Lease, Some(TargetUnion::Lease(lease))) => {
+            (relation, Target::Lease(lease.cast_unsigned()))
+        }
+        (CompareTarget::Lease, _) => number(Target::Lease, 0),
+    };
+    Ok(Compare {
+        span: span(&message.key, &message.range_end)?,
+        relation,
+        target,
+    })
+}
+
+/// What the steps of a branch write. No key may be written twice, since its changes would share a revision.
+#[derive(Default)]
+struct Written<'a> {
+    puts: BTreeSet<&'a [u8]>,
+    deletes: Vec<&'a Span>,
+}
+
+impl<'a> Written<'a> {
+    fn by(steps: &'a [Step]) -> Result<Self, Error> {
+        let mut written = Self::default();
+        for step in steps {
+            if let Step::Delete(delete) = step {
+                written.deletes.push(&delete.span);
+            }
+        }
+        for step in steps {
+            if let Step::Txn(txn) = step {
+                // Only one of both branches is carried out, so they may write the same keys.
+                let (then, otherwise) = (Self::by(&txn.then)?, Self::by(&txn.otherwise)?);
+                let mut puts = then.puts;
+                puts.extend(otherwise.puts);
+                puts.into_iter().try_for_each(|key| written.put(key))?;
+                written.deletes.extend(then.deletes);
+                written.deletes.extend(otherwise.deletes);
+            }
+        }
+        for step in steps {
+            if let Step::Put(put) = step {
+                written.put(&put.key)?;
+            }
+        }
+        Ok(written)
+    }
+
+    fn put(&mut self, key: &'a [u8]) -> Result<(), Error> {
+        let is_deleted = self.deletes.iter().any(|span| span.has(key));
+        match !is_deleted && self.puts.insert(key) {
+            true => Ok(()),
+            false => Err(Error::DuplicateKey),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn op(request: Request) -> RequestOp {
+        RequestOp {
+            request: Some(request),
+        }
+    }
+
+    fn putting(key: &'static str) -> RequestOp {
+        op(Request::RequestPut(messages::PutRequest {
+            key: key.into(),
+            ..Default::default()
+        }))
+    }
+
+    fn deleting(key: &'static str, end: &'static str) -> RequestOp {
+        op(Request::RequestDeleteRange(messages::DeleteRangeRequest {
+            key: key.into(),
+            range_end: end.into(),
+            ..Default::default()
+        }))
+    }
+
+    fn inner(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> RequestOp {
+        op(Request::RequestTxn(messages::TxnRequest {
+            success,
+            failure,
+            ..Default::default()
+        }))
+    }
+
+    fn read(success: Vec<RequestOp>) -> Result<(), Error> {
+        let message = messages::TxnRequest {
+            success,
+            ..Default::default()
+        };
+        txn(&message).map(drop)
+    }
+
+    #[test]
+    fn no_key_is_written_twice_in_a_transaction() {
+        assert_eq!(read(vec![putting("a"), putting("b"), deleting("c", "")]), Ok(()));
+        assert_eq!(read(vec![putting("a"), putting("a")]), Err(Error::DuplicateKey));
+        assert_eq!(
+            read(vec![putting("b"), deleting("a", "c")]),
+            Err(Error::DuplicateKey)
+        );
+        assert_eq!(read(vec![deleting("a", "c"), deleting("b", "")]), Ok(()));
+        // Of two branches only one is carried out.
+        let both = || inner(vec![putting("a")], vec![putting("a"), putting("b")]);
+        assert_eq!(read(vec![both()]), Ok(()));
+        assert_eq!(read(vec![both(), putting("b")]), Err(Error::DuplicateKey));
+        assert_eq!(read(vec![both(), both()]), Err(Error::DuplicateKey));
+        assert_eq!(read(vec![both(), deleting("a", "")]), Err(Error::DuplicateKey));
+    }
+
+    #[test]
+    fn transactions_are_bounded_in_steps_and_depth() {
+        assert_eq!(read(vec![deleting("a", ""); OPS_MAX]), Ok(()));
+        assert_eq!(read(vec![deleting("a", ""); OPS_MAX + 1]), Err(Error::TooManyOps));
+        let deep = |depth| (0..depth).fold(putting("a"), |within, _| inner(vec![within], vec![]));
+        assert_eq!(read(vec![deep(8)]), Ok(()));
+        assert_eq!(read(vec![deep(9)]), Err(Error::TooManyOps));
+        let wide = |inner_txns| vec![inner(vec![deleting("a", ""); OPS_MAX - 1], vec![]); inner_txns];
+        assert_eq!(read(wide(ALL_OPS_MAX / OPS_MAX)), Ok(()));
+        assert_eq!(read(wide(ALL_OPS_MAX / OPS_MAX + 1)), Err(Error::TooManyOps));
+    }
+
+    #[test]
+    fn comparison_follows_its_target_and_not_its_operand() {
+        let read = |target: CompareTarget, operand| {
+            let message = messages::Compare {
+                key: "k".into(),
+                target: target.into(),
+                target_union: Some(operand),
+                ..Default::default()
+            };
+            compare(&message).unwrap().target
+        };
+        assert_eq!(
+            read(CompareTarget::Mod, TargetUnion::ModRevision(7)),
+            Target::Modified(7)
+        );
+        assert_eq!(
+            read(CompareTarget::Mod, TargetUnion::Version(7)),
+            Target::Modified(0)
+        );
+        assert_eq!(
+            read(CompareTarget::Version, TargetUnion::Value("v".into())),
+            Target::Version(0)
+        );
+        assert_eq!(
+            read(CompareTarget::Value, TargetUnion::Lease(7)),
+            Target::Value(Value::empty())
+        );
+    }
+
+    #[test]
+    fn keys_are_required_and_ends_have_their_meaning() {
+        let span = |key: &'static str, end: &'static str| span(&key.into(), &end.into());
+        assert_eq!(span("", ""), Err(Error::EmptyKey));
+        let named = |bytes| {
+            put(&messages::PutRequest {
+                key: vec![b'k'; bytes].into(),
+                ..Default::default()
+            })
+        };
+        assert!(named(KEY_BYTES_MAX).is_ok());
+        assert_eq!(named(KEY_BYTES_MAX + 1), Err(Error::RequestTooLarge));
+        assert_eq!(span("a", "").unwrap().end, End::Here);
+        assert_eq!(span("a", "\0").unwrap().end, End::Nowhere);
+        assert_eq!(span("a", "b").unwrap().end, End::Before("b".into()));
+    }
+}

@@ -1,0 +1,301 @@
+//! What all calls share: authentication, deadlines, response headers and memory for responses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_api::Error;
+use etcd_api::etcdserverpb::ResponseHeader;
+use futures::stream::BoxStream;
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use kv_api::{Refusal, Terms};
+use kv_requests::access::{self, ETCD_TOKEN, Grant, ended_by};
+use kv_requests::budget::{Cutoff, Taken};
+use kv_requests::deadline::Deadline;
+use kv_requests::history::HistoryError;
+use kv_requests::{Handles, Requester};
+use kv_store::{Change, KvState, Outcome};
+use kv_transport::bodies::Arriving;
+use kv_transport::http::ConnectionSignals;
+use kv_transport::outgoing::Outgoing;
+use kv_transport::outgoing::protobuf::streamed;
+use replication::{Replica, Shutdown};
+use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
+
+use crate::errors::{refused, status};
+use crate::messages::signed;
+
+/// Default and maximum timeout of a request, as in etcd.
+const TIMEOUT: Duration = Duration::from_secs(7);
+/// Part of the client's timeout that is left for sending the response, up to a tenth of it. A client that has timed out
+/// would not see the error.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
+/// Bytes that a request may have in addition to its values.
+const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
+
+/// Implements etcd's gRPC services for one connection.
+#[derive(Clone)]
+pub(crate) struct EtcdService {
+    pub(crate) handles: Arc<Handles>,
+    pub(crate) until: Shutdown,
+    pub(crate) cutoff: Cutoff,
+}
+
+/// The client of one call: its rights and deadline.
+pub(crate) struct EtcdCaller {
+    terms: Terms,
+    pub(crate) grant: Grant,
+    pub(crate) deadline: Deadline,
+}
+
+impl EtcdCaller {
+    pub(crate) const fn requester(&self) -> Requester<'_> {
+        Requester {
+            terms: &self.terms,
+            grant: &self.grant,
+            deadline: self.deadline,
+            awaits_apply: !self.terms.local,
+        }
+    }
+
+    /// The same caller, for a request that does not wait for a quorum.
+    pub(crate) const fn local(mut self) -> Self {
+        self.terms.local = true;
+        self
+    }
+}
+
+/// The revision as etcd reports it: an empty store is at 1, even before its MVCC history is enabled.
+pub(crate) fn reported(revision: u64) -> u64 {
+    revision.max(1)
+}
+
+impl EtcdService {
+    pub(crate) fn new(handles: Arc<Handles>, signals: ConnectionSignals) -> Self {
+        Self {
+            handles,
+            until: signals.until,
+            cutoff: signals.cutoff,
+        }
+    }
+
+    pub(crate) fn replica(&self) -> &Replica<KvState> {
+        self.handles.cluster.replica()
+    }
+
+    /// Reads a request's body. Only an authenticated client gets memory for a large one; calls that need no token are small.
+    pub(crate) async fn body(&self, arriving: &mut Arriving<'_>) -> Result<Bytes, Status> {
+        let admit = |headers: &HeaderMap| match self.grant(headers) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(Refusal::new(StatusCode::UNAUTHORIZED, error.text())),
+        };
+        let body = arriving.body(self.request_bytes_max(), admit).await;
+        // A candidate waits until it leads. gRPC and the gateway differ in the case of its path.
+        if matches!(
+            arriving.request.uri().path().rsplit('/').next(),
+            Some("Campaign" | "campaign")
+        ) {
+            arriving.yield_room(&self.cutoff);
+        }
+        body.map_err(|refusal| match refusal.status {
+            StatusCode::PAYLOAD_TOO_LARGE => Error::RequestTooLarge.into(),
+            _ if refusal.sentence == Error::UserEmpty.text() => Error::UserEmpty.into(),
+            _ => refused(refusal),
+        })
+    }
+
+    /// Maximum size of a request. A transaction may hold two values of the maximum size, as over HTTP.
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        2 * self.handles.limits.value_bytes_max + MESSAGE_MARGIN_BYTES
+    }
+
+    /// Authenticates the client of a call that touches no keys.
+    pub(crate) fn caller(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
+        let anonymous = self.anonymous(metadata)?;
+        Ok(EtcdCaller {
+            grant: self.grant(metadata.as_ref())?,
+            ..anonymous
+        })
+    }
+
+    /// The client of a call that needs no token. It has all rights, so the call must not touch keys.
+    pub(crate) fn anonymous(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
+        if self.handles.cluster.is_edge_cache() {
+            return Err(Status::unimplemented(
+                "this is a cache, which does not speak etcd's API: ask a member of its group",
+            ));
+        }
+        Ok(EtcdCaller {
+            terms: Terms::default(),
+            grant: Grant::EVERYTHING,
+            deadline: self.deadline(metadata.as_ref()),
+        })
+    }
+
+    /// Authenticates the client of a call that touches keys. The first such call enables the MVCC history.
+    pub(crate) async fn begin(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
+        let caller = self.caller(metadata)?;
+        match self.handles.history.enable(caller.deadline).await {
+            Ok(()) => Ok(caller),
+            Err(HistoryError::Late) => Err(Error::NoLeader.into()),
+            Err(HistoryError::Outdated(member)) => Err(Status::unavailable(format!(
+                "member {member} runs a version that does not know etcd's API: upgrade it"
+            ))),
+        }
+    }
+
+    /// Like [`EtcdService::begin`], for a read. A serializable one needs no quorum.
+    pub(crate) async fn begin_read(
+        &self,
+        metadata: &MetadataMap,
+        is_serializable: bool,
+    ) -> Result<EtcdCaller, Status> {
+        if !is_serializable {
+            return self.begin(metadata).await;
+        }
+        let (caller, handles) = (self.caller(metadata)?.local(), &self.handles);
+        let prepared = handles
+            .history
+            .prepare_local_read(caller.deadline, handles.limits.doubt);
+        prepared.await.map_err(status)?;
+        Ok(caller)
+    }
+
+    /// Submits a write.
+    pub(crate) async fn write(&self, caller: &EtcdCaller, change: &Change) -> Result<Outcome, Status> {
+        self.handles
+            .writes
+            .submit(change, caller.requester())
+            .await
+            .map_err(status)
+    }
+
+    /// Looks up the client's rights. Its token is in etcd's `token` metadata or in the `Authorization` header.
+    fn grant(&self, headers: &HeaderMap) -> Result<Grant, Error> {
+        let given = headers.get(ETCD_TOKEN).or_else(|| headers.get(AUTHORIZATION));
+        let mut asked = HeaderMap::new();
+        if let Some(given) = given {
+            let scheme = [access::SCHEME.as_bytes(), b" "].concat();
+            let is_whole = given.as_bytes().starts_with(&scheme);
+            let header = match is_whole {
+                true => given.as_bytes().to_vec(),
+                false => [&scheme, given.as_bytes()].concat(),
+            };
+            let header = HeaderValue::from_bytes(&header).map_err(|_| Error::InvalidAuthToken)?;
+            asked.insert(AUTHORIZATION, header);
+        }
+        self.handles.authenticator.grant(&asked).map_err(|_| match given {
+            Some(_) => Error::InvalidAuthToken,
+            None => Error::UserEmpty,
+        })
+    }
+
+    /// Ends a stream with an error once the client's token is removed, or its rights no longer satisfy `allows`.
+    pub(crate) fn while_allowed<T: Send + 'static>(
+        &self,
+        grant: Grant,
+        allows: fn(&Grant) -> bool,
+        responses: BoxStream<'static, Result<T, Status>>,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let authenticator = self.handles.authenticator.clone();
+        let check = move |grant: &Grant| match allows(grant) {
+            true => Ok(()),
+            false => Err(Refusal::new(
+                StatusCode::FORBIDDEN,
+                Error::PermissionDenied.text(),
+            )),
+        };
+        ended_by(responses, async move {
+            Err(refused(authenticator.withdrawn(&grant, check).await))
+        })
+    }
+
+    /// The deadline for a call, which leaves time to send the response.
+    fn deadline(&self, headers: &HeaderMap) -> Deadline {
+        let given = headers.get("grpc-timeout").and_then(timeout);
+        Deadline::new(given.map_or(TIMEOUT, usable), self.handles.limits.doubt)
+    }
+
+    /// The header of a response that shows the store at `revision`.
+    pub(crate) fn header(&self, revision: u64) -> ResponseHeader {
+        let replica = self.replica();
+        ResponseHeader {
+            cluster_id: cluster_id(replica.group()),
+            member_id: replica.id(),
+            revision: signed(revision),
+            raft_term: replica.term(),
+        }
+    }
+
+    /// A response header with this member's current revision.
+    pub(crate) fn header_now(&self) -> ResponseHeader {
+        self.header(reported(self.replica().local(KvState::revision)))
+    }
+
+    /// Makes a message hold its memory reservation until it is sent.
+    pub(crate) fn holding(&self, message: Outgoing, room: Taken) -> Outgoing {
+        message.holding(room.map(|room| self.cutoff.hold(room)))
+    }
+
+    /// A response that is encoded while it is sent, and holds its reservation until then.
+    pub(crate) fn streamed<M: Default>(&self, message: Outgoing, room: Taken) -> Response<M> {
+        streamed(self.holding(message, room))
+    }
+
+    /// Like [`EtcdService::streamed`], for a message that shares no bytes with the store.
+    pub(crate) fn copied<M: prost::Message + Default>(&self, message: M, room: Taken) -> Response<M> {
+        match room {
+            None => Response::new(message),
+            room => self.streamed(Outgoing::of(&message), room),
+        }
+    }
+}
+
+/// etcd's cluster ID: the upper half of the group's UUID.
+fn cluster_id(group: u128) -> u64 {
+    u64::try_from(group >> 64).unwrap_or_default()
+}
+
+/// The part of a client's timeout that the store may use.
+fn usable(given: Duration) -> Duration {
+    (given - RESPONSE_MARGIN.min(given / 10)).min(TIMEOUT)
+}
+
+/// Parses a `grpc-timeout` header: up to eight digits and a unit.
+fn timeout(header: &HeaderValue) -> Option<Duration> {
+    let text = header.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let number: u64 = digits.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(number.saturating_mul(3600)),
+        "M" => Duration::from_secs(number.saturating_mul(60)),
+        "S" => Duration::from_secs(number),
+        "m" => Duration::from_millis(number),
+        "u" => Duration::from_micros(number),
+        "n" => Duration::from_nanos(number),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_deadline_leaves_the_store_some_time() {
+        let usable = |ms| usable(Duration::from_millis(ms)).as_millis();
+        assert_eq!([20, 1000, 60_000].map(usable), [18, 980, 7000]);
+    }
+
+    #[test]
+    fn timeouts_are_read_as_grpc_writes_them() {
+        let read = |text: &'static str| timeout(&HeaderValue::from_static(text));
+        assert_eq!(read("4999m"), Some(Duration::from_millis(4999)));
+        assert_eq!(read("1H"), Some(Duration::from_secs(3600)));
+        assert_eq!(read("7"), None);
+        assert_eq!(read(""), None);
+        assert_eq!(read("-1S"), None);
+    }
+}

@@ -1,0 +1,443 @@
+//! The `Watch` service: multiplexes many watches on one stream. [`WatchSet`] finds their events.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::Error;
+use etcd_api::etcdserverpb::watch_create_request::FilterType;
+use etcd_api::etcdserverpb::watch_request::RequestUnion;
+use etcd_api::etcdserverpb::watch_server::Watch;
+use etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use kv_requests::access::{Grant, Level};
+use kv_requests::budget::Transfer;
+use kv_requests::deadline::{now, reached};
+use kv_requests::watches::{Batch, Cursor, WatchSet};
+use kv_store::etcd::{End, Span};
+use kv_store::{Event, Key, KvState};
+use kv_transport::outgoing::Outgoing;
+use kv_transport::outgoing::protobuf::streamed_all;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::errors::status;
+use crate::service::EtcdService;
+use crate::{large, messages, requests};
+
+/// Maximum number of watches on one stream.
+const WATCHES_MAX: usize = 65_536;
+/// Maximum number of responses buffered for the client. Further events wait in the history.
+const RESPONSES_MAX: usize = 4;
+/// Maximum bytes of events in one fragment. A single larger event gets a fragment of its own.
+const FRAGMENT_BYTES_MAX: usize = 1 << 20;
+/// Interval of progress notifications on an idle watch that requested them.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// The watch ID in a progress response for the whole stream, and in the response to a refused watch.
+const NO_WATCH: i64 = -1;
+/// Request metadata with which a client asks for the stream to end when the member has no leader.
+const NEEDS_LEADER: &str = "hasleader";
+/// How often such a stream checks for a leader.
+const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The stream ends after this many consecutive checks without a leader. A single check may fall into an election, and a
+/// Kubernetes API server lists all its objects again when its watches end.
+const LEADERLESS_CHECKS_MAX: u32 = 2;
+
+// Reasons for refusing a watch, in etcd's wording.
+const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
+const TOO_MANY: &str = "etcdserver: too many watches on one stream";
+
+#[tonic::async_trait]
+impl Watch for EtcdService {
+    type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let caller = self.begin(request.metadata()).await?;
+        let watches = self
+            .handles
+            .watches
+            .multiplexed(caller.deadline)
+            .await
+            .map_err(status)?;
+        let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
+        let needs_leader = request
+            .metadata()
+            .get(NEEDS_LEADER)
+            .is_some_and(|given| given == "true");
+        let driver = StreamDriver {
+            tokens: self.handles.authenticator.changes(),
+            service: self.clone(),
+            grant: caller.grant.clone(),
+            check_leader_at: needs_leader.then(|| now() + LEADER_CHECK_EVERY),
+            watches,
+            next_id: 0,
+            wants_progress: false,
+            responses: responses.clone(),
+            transfer: self.cutoff.transfer(),
+        };
+        let running = driver.run(request.into_inner());
+        self.handles.watches.spawn(async move {
+            tokio::select! {
+                () = running => {}
+                () = responses.closed() => {}
+            }
+        });
+        let responses = stream::unfold(receiver, |mut receiver| async move {
+            receiver.recv().await.map(|response| (response, receiver))
+        });
+        // Removing the token ends the stream. If the token only loses a prefix, the driver cancels the watches under it.
+        Ok(streamed_all(self.while_allowed(
+            caller.grant,
+            |_| true,
+            responses.boxed(),
+        )))
+    }
+}
+
+/// Handles the requests of one stream and sends its responses.
+struct StreamDriver {
+    service: EtcdService,
+    grant: Grant,
+    /// Signals changes of the tokens that `grant` does not reflect yet.
+    tokens: watch::Receiver<()>,
+    /// When to check for a leader next; `None` if the client did not send [`NEEDS_LEADER`].
+    check_leader_at: Option<Instant>,
+    watches: WatchSet<WatchOptions>,
+    next_id: i64,
+    /// Whether a progress request waits for all watches to catch up.
+    wants_progress: bool,
+    responses: mpsc::Sender<Result<Outgoing, Status>>,
+    /// Tracks how fast the client takes large revisions.
+    transfer: Arc<Transfer>,
+}
+
+/// How one watch's responses are encoded.
+#[derive(Clone, Copy)]
+struct WatchOptions {
+    /// Whether events include the previous value.
+    previous: bool,
+    /// Whether a large response may be split into fragments.
+    fragments: bool,
+    /// When the next progress notification is due; `None` if the client wants none.
+    progress_at: Option<Instant>,
+}
+
+/// The stream is over: the client has disconnected or lost its token.
+struct StreamClosed;
+
+impl StreamDriver {
+    async fn run(mut self, mut requests: Streaming<WatchRequest>) {
+        let until = self.service.until.clone();
+        let (mut has_requests, mut leaderless_checks) = (true, 0);
+        loop {
+            let progress_at = self
+                .watches
+                .iter()
+                .filter_map(|(_, _, options)| options.progress_at)
+                .min();
+            let step = tokio::select! {
+                biased;
+                // After this error etcd's client fails over to another member; after `NoLeader` it would end its watches.
+                () = until.requested() => return self.end(Error::Stopped).await,
+                Ok(()) = self.tokens.changed() => self.cancel_forbidden().await,
+                request = requests.message(), if has_requests => match request {
+                    Ok(Some(request)) => self.handle(request).await,
+                    // The client has closed its side of the stream, and still receives responses.
+                    Ok(None) => {
+                        has_requests = false;
+                        Ok(())
+                    }
+                    Err(_) => return,
+                },
+                is_running = self.watches.changed() => match is_running {
+                    true => self.catch_up().await,
+                    false => return,
+                },
+                () = reached(progress_at) => self.send_progress().await,
+                () = reached(self.check_leader_at) => {
+                    let has_leader = self.service.replica().is_current();
+                    leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
+                    if leaderless_checks == LEADERLESS_CHECKS_MAX {
+                        return self.end(Error::NoLeader).await;
+                    }
+                    self.check_leader_at = Some(now() + LEADER_CHECK_EVERY);
+                    Ok(())
+                }
+            };
+            if step.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn end(self, why: Error) {
+        // Fails if the client has disconnected.
+        self.responses.send(Err(why.into())).await.ok();
+    }
+
+    async fn send(&self, response: WatchResponse) -> Result<(), StreamClosed> {
+        let sent = self.responses.send(Ok(Outgoing::of(&response))).await;
+        sent.map_err(|_| StreamClosed)
+    }
+
+    fn response(&self, revision: u64, watch_id: i64) -> WatchResponse {
+        WatchResponse {
+            header: Some(self.service.header(revision)),
+            watch_id,
+            ..WatchResponse::default()
+        }
+    }
+
+    fn revision(&self) -> u64 {
+        self.service.replica().local(KvState::revision)
+    }
+
+    /// Looks the client's rights up again, and cancels the watches that they no longer cover.
+    async fn cancel_forbidden(&mut self) -> Result<(), StreamClosed> {
+        self.tokens.mark_unchanged();
+        let renewed = self.service.handles.authenticator.renew(&self.grant);
+        self.grant = renewed.map_err(|_| StreamClosed)?;
+        for id in self.watches.remove_forbidden(&self.grant) {
+            let cancelled = WatchResponse {
+                canceled: true,
+                cancel_reason: Error::PermissionDenied.text().to_owned(),
+                ..self.response(self.revision(), id)
+            };
+            self.send(cancelled).await?;
+        }
+        Ok(())
+    }
+
+    fn have_tokens_changed(&self) -> bool {
+        self.tokens.has_changed().unwrap_or_default()
+    }
+
+    async fn handle(&mut self, request: WatchRequest) -> Result<(), StreamClosed> {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => self.create(request).await,
+            Some(RequestUnion::CancelRequest(request)) => {
+                if !self.watches.remove(request.watch_id) {
+                    return Ok(());
+                }
+                let cancelled = WatchResponse {
+                    canceled: true,
+                    ..self.response(self.revision(), request.watch_id)
+                };
+                self.send(cancelled).await
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.wants_progress = true;
+                self.catch_up().await
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), StreamClosed> {
+        let revision = self.revision();
+        let cursor = match self.cursor(&request, revision) {
+            Ok(cursor) => cursor,
+            Err(reason) => {
+                let refused = WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason: reason.to_owned(),
+                    ..self.response(revision, NO_WATCH)
+                };
+                return self.send(refused).await;
+            }
+        };
+        let id = match request.watch_id {
+            0 => {
+                while self.watches.get(self.next_id).is_some() {
+                    self.next_id += 1;
+                }
+                self.next_id += 1;
+                self.next_id - 1
+            }
+            chosen => chosen,
+        };
+        let options = WatchOptions {
+            previous: request.prev_kv,
+            fragments: request.fragment,
+            progress_at: request.progress_notify.then(|| now() + PROGRESS_EVERY),
+        };
+        self.watches.insert(id, cursor.clone(), options);
+        let created = WatchResponse {
+            created: true,
+            ..self.response(revision, id)
+        };
+        self.send(created).await?;
+        if cursor.next > revision {
+            return Ok(());
+        }
+        if let Some((batch, revision)) = self.watches.initial_events(&cursor) {
+            self.send_events(id, &batch, (revision, u64::MAX)).await?;
+            if let Some((cursor, _)) = self.watches.get_mut(id) {
+                cursor.next += 1;
+            }
+        }
+        self.catch_up().await
+    }
+
+    /// Validates a create request. The error is the reason for the client.
+    fn cursor(&self, request: &WatchCreateRequest, revision: u64) -> Result<Cursor, &'static str> {
+        // In a watch, an empty key means the smallest key.
+        let key = if request.key.is_empty() {
+            &b"\0"[..]
+        } else {
+            &request.key
+        };
+        let span = Span {
+            key: Key::from(key),
+            end: match &request.range_end[..] {
+                [] => End::Here,
+                [0] => End::Nowhere,
+                end if end <= key => return Err(EMPTY_RANGE),
+                end => End::Before(Key::from(end)),
+            },
+        };
+        if !self.grant.allows_span(Level::Read, &span) {
+            return Err(Error::PermissionDenied.text());
+        }
+        if request.watch_id != 0 && self.watches.get(request.watch_id).is_some() {
+            return Err(DUPLICATE_ID);
+        }
+        if self.watches.len() >= WATCHES_MAX {
+            return Err(TOO_MANY);
+        }
+        let has_filter = |filter: FilterType| request.filters.contains(&filter.into());
+        Ok(Cursor {
+            span,
+            next: match requests::natural(request.start_revision) {
+                0 => revision + 1,
+                start => start,
+            },
+            skips_puts: has_filter(FilterType::Noput),
+            skips_deletes: has_filter(FilterType::Nodelete),
+        })
+    }
+
+    /// Sends events until all watches have reached the store's revision.
+    async fn catch_up(&mut self) -> Result<(), StreamClosed> {
+        loop {
+            // A slow client can keep this loop running for as long as there are writes, so it checks the tokens itself.
+            while self.have_tokens_changed() {
+                self.cancel_forbidden().await?;
+            }
+            let scan = self.watches.scan().await;
+            for id in &scan.compacted {
+                let cancelled = WatchResponse {
+                    canceled: true,
+                    compact_revision: messages::signed(scan.oldest),
+                    ..self.response(scan.revision, *id)
+                };
+                self.send(cancelled).await?;
+            }
+            if let Some(batch) = &scan.batch {
+                // The tokens may have changed while the scan waited for memory.
+                if self.have_tokens_changed() {
+                    continue;
+                }
+                let has_events = |cursor: &Cursor| batch.events().iter().any(|event| cursor.wants(event));
+                let receivers = self.watches.iter().filter(|(_, cursor, _)| has_events(cursor));
+                for id in receivers.map(|(id, ..)| id).collect::<Vec<_>>() {
+                    self.send_events(id, batch, (scan.revision, scan.previous_from))
+                        .await?;
+                }
+            }
+            if self.watches.advance(&scan) {
+                if self.wants_progress
+                    && !self.watches.is_empty()
+                    && self
+                        .watches
+                        .iter()
+                        .all(|(_, cursor, _)| cursor.is_at(scan.revision))
+                {
+                    self.wants_progress = false;
+                    self.send(self.response(scan.revision, NO_WATCH)).await?;
+                }
+                return Ok(());
+            }
+            drop(scan);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Sends one watch its events of a batch. `revision` and `previous_from` are as in [`kv_requests::watches::Scan`].
+    async fn send_events(
+        &mut self,
+        id: i64,
+        batch: &Batch,
+        (revision, previous_from): (u64, u64),
+    ) -> Result<(), StreamClosed> {
+        let Some((cursor, options)) = self.watches.get_mut(id) else {
+            return Ok(());
+        };
+        options.progress_at = options.progress_at.map(|_| now() + PROGRESS_EVERY);
+        let previous_from = if options.previous { previous_from } else { u64::MAX };
+        let bytes_max = if options.fragments {
+            FRAGMENT_BYTES_MAX
+        } else {
+            usize::MAX
+        };
+        let cursor = cursor.clone();
+        let mut fragments = fragments(&cursor, batch.events(), previous_from, bytes_max)
+            .into_iter()
+            .peekable();
+        while let Some(indexes) = fragments.next() {
+            let head = WatchResponse {
+                fragment: fragments.peek().is_some(),
+                ..self.response(revision, id)
+            };
+            let filter = cursor.clone();
+            let message = large::events(
+                &head,
+                (batch, indexes),
+                move |event| filter.wants(event),
+                previous_from,
+            );
+            let message = message.holding(batch.room().map(|room| self.transfer.hold(room)));
+            self.responses.send(Ok(message)).await.map_err(|_| StreamClosed)?;
+        }
+        Ok(())
+    }
+
+    async fn send_progress(&mut self) -> Result<(), StreamClosed> {
+        // All events up to the reported revision must have been sent.
+        self.catch_up().await?;
+        let (revision, now) = (self.revision(), now());
+        let is_due = |(id, cursor, options): (i64, &Cursor, &mut WatchOptions)| {
+            let due = options.progress_at.filter(|at| *at <= now)?;
+            options.progress_at = Some(due.max(now) + PROGRESS_EVERY);
+            cursor.is_at(revision).then_some(id)
+        };
+        let due: Vec<i64> = self.watches.iter_mut().filter_map(is_due).collect();
+        for id in due {
+            self.send(self.response(revision, id)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Splits the events that a cursor wants into index ranges of up to `bytes_max` encoded bytes, one for each response.
+fn fragments(cursor: &Cursor, events: &[Event], previous_from: u64, bytes_max: usize) -> Vec<Range<usize>> {
+    let (mut fragments, mut bytes) = (Vec::<Range<usize>>::new(), 0);
+    for (index, event) in events.iter().enumerate().filter(|(_, event)| cursor.wants(event)) {
+        let size = large::event_len(event, previous_from);
+        match fragments.last_mut() {
+            Some(last) if bytes + size <= bytes_max => (last.end, bytes) = (index + 1, bytes + size),
+            _ => {
+                fragments.push(index..index + 1);
+                bytes = size;
+            }
+        }
+    }
+    fragments
+}

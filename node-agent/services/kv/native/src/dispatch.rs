@@ -1,0 +1,379 @@
+//! Maps each operation to a call of the request layer, whether it came by HTTP, by gRPC or from an edge cache.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use hyper::header::HeaderMap;
+use kv_api::{Answer, Operation, Outbox, Refusal, Row, Step, Terms, Value};
+use kv_requests::access::{Grant, Level, ended_by};
+use kv_requests::budget::Taken;
+use kv_requests::deadline::{Deadline, now};
+use kv_requests::events::{EventStream, StreamEvent};
+use kv_requests::{Handles, Requester, metrics};
+use kv_store::{Change, KvState, lines};
+use replication::Shutdown;
+
+use crate::outcomes;
+
+/// Timeout of a request that names none and is not blocking.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of queued writes that [`Operation::Outbox`] lists.
+const OUTBOX_ROWS_MAX: usize = 200;
+
+/// The response to an operation, before it is encoded.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is built once per request and consumed at once"
+)]
+pub enum NativeResponse {
+    /// The response of most operations.
+    Answer(Answer),
+    /// The contents of the outbox.
+    Outbox(Outbox),
+    /// The events of a watch or a subscription.
+    Events(EventStream),
+}
+
+/// Lets an edge cache take over the operations that it cannot serve as a member would.
+pub trait EdgeRouter: Send + Sync {
+    /// Serves an operation from the cached keys or through a member; `None` leaves it to the local request layer.
+    fn route<'a>(
+        &'a self,
+        operation: &'a Operation,
+        requester: Requester<'a>,
+        until: &'a Shutdown,
+    ) -> Option<BoxFuture<'a, Result<NativeResponse, Refusal>>>;
+}
+
+/// Executes the operations of the native API.
+pub struct NativeApi {
+    pub(crate) handles: Arc<Handles>,
+    edge: Option<Box<dyn EdgeRouter>>,
+}
+
+impl NativeApi {
+    /// Only an edge cache has an `edge` router.
+    #[must_use]
+    pub fn new(handles: Arc<Handles>, edge: Option<Box<dyn EdgeRouter>>) -> Self {
+        Self { handles, edge }
+    }
+
+    /// Authenticates the client, and refuses it early if the names in the operation are outside its rights.
+    pub(crate) fn admit(&self, operation: &Operation, headers: &HeaderMap) -> Result<Grant, Refusal> {
+        let authenticator = &self.handles.authenticator;
+        let grant = authenticator.grant(headers)?;
+        grant.check_operation(operation)?;
+        Ok(match self.edge {
+            None => grant,
+            Some(_) => {
+                let authorization = authenticator.authorization(&grant, headers);
+                grant.handing_on(authorization)
+            }
+        })
+    }
+
+    /// Like [`NativeApi::execute`], and reserves memory for the response. A read that finds none is repeated once there is
+    /// some. A write waits for memory before it is proposed, so a refusal means that nothing was changed.
+    ///
+    /// # Errors
+    /// When the operation is refused.
+    pub async fn respond(
+        &self,
+        mut operation: Operation,
+        terms: &Terms,
+        grant: &Grant,
+        until: &Shutdown,
+    ) -> Result<(NativeResponse, Taken), Refusal> {
+        let (claim, mut terms) = (self.handles.limits.responses.claim(), *terms);
+        let mut has_room = claim.covers(self.expected_bytes(&operation));
+        loop {
+            if !has_room {
+                let deadline = (!terms.blocking).then(|| now() + terms.timeout.unwrap_or(DEFAULT_TIMEOUT));
+                claim.wait(deadline).await?;
+                // The token may have been withdrawn during the wait.
+                let present = self.handles.authenticator.renew(grant)?;
+                present.check_operation(&operation)?;
+                present.check_whole(&operation)?;
+                terms.timeout = deadline.map(|at| at.saturating_duration_since(now()));
+            }
+            let again = is_read(&operation).then(|| operation.clone());
+            let reply = self.execute(operation, &terms, grant, until).await?;
+            let bytes = match &reply {
+                NativeResponse::Answer(answer) => memory(answer),
+                NativeResponse::Outbox(outbox) => outbox.writes.iter().map(|write| write.key.len()).sum(),
+                NativeResponse::Events(_) => 0,
+            };
+            match again {
+                Some(read) if !claim.covers(bytes) => (operation, has_room) = (read, false),
+                _ => return Ok((reply, claim.settle(bytes))),
+            }
+        }
+    }
+
+    /// Executes an operation that has passed [`Grant::check_operation`]. A waiting read and a stream end as soon as the
+    /// client's token loses the right to them.
+    ///
+    /// # Errors
+    /// When the operation is refused.
+    pub async fn execute(
+        &self,
+        operation: Operation,
+        terms: &Terms,
+        grant: &Grant,
+        until: &Shutdown,
+    ) -> Result<NativeResponse, Refusal> {
+        let read = name_read(&operation);
+        let revoked = async {
+            match &read {
+                Some(name) => {
+                    self.handles
+                        .authenticator
+                        .withdrawn(grant, |grant| grant.check(Level::Read, name))
+                        .await
+                }
+                // A write may already be in the log, so a refusal could be wrong.
+                None => std::future::pending().await,
+            }
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.route(operation, terms, grant, until) => response?,
+            refusal = revoked => return Err(refusal),
+        };
+        Ok(match (response, read) {
+            (NativeResponse::Events(events), Some(name)) => {
+                NativeResponse::Events(self.while_readable(events, name, grant))
+            }
+            (response, _) => response,
+        })
+    }
+
+    /// Records a finished request in the metrics.
+    pub fn record(
+        &self,
+        operation: &str,
+        response: &Result<(NativeResponse, Taken), Refusal>,
+        took: Duration,
+    ) {
+        let outcome = match response {
+            Ok((NativeResponse::Answer(answer), _)) => metrics::outcome(answer),
+            Ok(_) => "ok",
+            Err(_) => "refused",
+        };
+        self.handles.metrics.record(operation, outcome, took);
+    }
+
+    /// Ends a stream with a refusal once its client may no longer read `name`.
+    fn while_readable(&self, events: EventStream, name: Arc<str>, grant: &Grant) -> EventStream {
+        let (access, grant) = (self.handles.authenticator.clone(), grant.clone());
+        ended_by(events, async move {
+            let refusal = access
+                .withdrawn(&grant, |grant| grant.check(Level::Read, &name))
+                .await;
+            StreamEvent::Refused {
+                status: refusal.status.as_u16(),
+                sentence: refusal.sentence,
+            }
+        })
+    }
+
+    async fn route(
+        &self,
+        operation: Operation,
+        terms: &Terms,
+        grant: &Grant,
+        until: &Shutdown,
+    ) -> Result<NativeResponse, Refusal> {
+        let deadline = match terms.blocking {
+            true => Deadline::NONE,
+            false => Deadline::new(
+                terms.timeout.unwrap_or(DEFAULT_TIMEOUT),
+                self.handles.limits.doubt,
+            ),
+        };
+        let requester = Requester {
+            terms,
+            grant,
+            deadline,
+            awaits_apply: false,
+        };
+        grant.check_whole(&operation)?;
+        if let Some(routed) = self
+            .edge
+            .as_ref()
+            .and_then(|edge| edge.route(&operation, requester, until))
+        {
+            return routed.await;
+        }
+        self.call(operation, requester, until).await
+    }
+
+    #[expect(clippy::too_many_lines, reason = "one arm for each operation")]
+    async fn call(
+        &self,
+        operation: Operation,
+        requester: Requester<'_>,
+        until: &Shutdown,
+    ) -> Result<NativeResponse, Refusal> {
+        let Handles {
+            writes,
+            reads,
+            watches,
+            leases,
+            sessions,
+            bus,
+            ..
+        } = &*self.handles;
+        let Requester {
+            terms,
+            grant,
+            deadline,
+            ..
+        } = requester;
+        let write = |change| self.write(change, requester);
+        let answer = match operation {
+            Operation::Set { key, value, .. } if terms.local => {
+                outcomes::offline(writes.submit_or_queue(key, Some(value), requester).await)?
+            }
+            Operation::Delete { key } if terms.local => {
+                outcomes::offline(writes.submit_or_queue(key, None, requester).await)?
+            }
+            Operation::Set { key, value, lifetime } => write(Change::set(key, value, lifetime)).await?,
+            Operation::Delete { key } => write(Change::Delete { key }).await?,
+            Operation::Swap {
+                key,
+                old,
+                new,
+                lifetime,
+            } => write(Change::swap(key, old, new, lifetime)).await?,
+            Operation::Transact(transaction) => write(Change::Transact(transaction)).await?,
+            Operation::GrantLease { ttl_ms } => write(Change::Grant { ttl_ms }).await?,
+            Operation::KeepAlive { lease } => write(Change::KeepAlive { lease }).await?,
+            Operation::Revoke { lease } => write(Change::Revoke { lease }).await?,
+            Operation::Append { journal, value } => write(Change::Append { journal, value }).await?,
+            Operation::RemoveJournal { journal } => write(Change::RemoveJournal { journal }).await?,
+            Operation::DeleteRange { prefix } => {
+                outcomes::deleted(writes.delete_prefix(&prefix, requester).await)?
+            }
+            Operation::Extract {
+                server,
+                log,
+                whole_lines,
+            } => self.extract(server, &log, whole_lines, requester).await?,
+            Operation::Get { key } => reads.get(&key, requester).await,
+            Operation::Range { prefix, after, limit } => {
+                reads.list(&prefix, after.as_deref(), limit, requester).await
+            }
+            Operation::Entries { journal, from, limit } => {
+                reads.entries(&journal, from, limit, requester).await?
+            }
+            Operation::Lease { lease } => leases
+                .describe(lease, requester)
+                .await
+                .or_else(outcomes::failed)?,
+            Operation::OpenSession => outcomes::opened(sessions.open(requester).await)?,
+            Operation::Outcome { ticket } => {
+                outcomes::fate(grant, sessions.outcome(ticket, requester).await)?
+            }
+            Operation::Cancel { ticket } => {
+                outcomes::fate(grant, sessions.cancel(ticket, requester).await.map(Some))?
+            }
+            Operation::Publish { address, message } => bus.publish(address, message, deadline).await?,
+            Operation::Send { address, message } => bus.send(address, message, deadline).await?,
+            Operation::Reply { token, reply } => bus.reply(token, reply).await?,
+            Operation::Subscribe { address } => {
+                return Ok(NativeResponse::Events(bus.subscribe(address, until.clone())));
+            }
+            Operation::Watch { prefix, exact, from } => {
+                let events = watches.stream(prefix, exact, from, deadline, until.clone());
+                return events.await.map(NativeResponse::Events);
+            }
+            Operation::Outbox => {
+                return Ok(NativeResponse::Outbox(writes.outbox().describe(OUTBOX_ROWS_MAX)));
+            }
+        };
+        Ok(NativeResponse::Answer(answer))
+    }
+
+    async fn write(&self, change: Change, requester: Requester<'_>) -> Result<Answer, Refusal> {
+        outcomes::written(self.handles.writes.submit(&change, requester).await, &change)
+    }
+
+    /// `get_last_log`: returns the lines of the client's copy of a log that no client has received yet. After a timeout, this
+    /// request has marked no lines as received, and never will.
+    async fn extract(
+        &self,
+        server: Arc<str>,
+        log: &Value,
+        whole_lines: bool,
+        requester: Requester<'_>,
+    ) -> Result<Answer, Refusal> {
+        let copy = lines::considered(log.as_ref(), whole_lines);
+        let digests = lines::digests(copy)?;
+        let answer = self.write(Change::Extract { server, digests }, requester).await?;
+        Ok(match answer.start {
+            Some(start) => Answer {
+                value: Value::from(lines::suffix(copy, start)),
+                ..answer
+            },
+            None => answer,
+        })
+    }
+
+    /// Bytes of values that the response to a write would have if it were applied now.
+    fn expected_bytes(&self, operation: &Operation) -> usize {
+        let stored = |state: &KvState, key: &str| state.get(key).map_or(0, |item| item.value.len());
+        match operation {
+            Operation::Swap { key, new, .. } => self
+                .handles
+                .cluster
+                .replica()
+                .local(|state| stored(state, key))
+                .max(new.len()),
+            Operation::Transact(transaction) => self.handles.cluster.replica().local(|state| {
+                let read = |step: &Step| match step {
+                    Step::Get { key } => stored(state, key),
+                    Step::Set { .. } | Step::Delete { .. } => 0,
+                };
+                let branch = |steps: &[Step]| steps.iter().map(read).sum::<usize>();
+                branch(&transaction.then).max(branch(&transaction.otherwise))
+            }),
+            Operation::Extract { log, .. } => log.len(),
+            _ => 0,
+        }
+    }
+}
+
+/// The key, prefix, journal or bus address that an operation reads; `None` if it writes or has no name.
+fn name_read(operation: &Operation) -> Option<Arc<str>> {
+    match operation {
+        Operation::Get { key: name }
+        | Operation::Range { prefix: name, .. }
+        | Operation::Watch { prefix: name, .. }
+        | Operation::Entries { journal: name, .. }
+        | Operation::Subscribe { address: name } => Some(name.clone()),
+        _ => None,
+    }
+}
+
+const fn is_read(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Get { .. }
+            | Operation::Range { .. }
+            | Operation::Lease { .. }
+            | Operation::Entries { .. }
+            | Operation::Outbox
+    )
+}
+
+/// Bytes of memory that a response allocates or keeps alive.
+fn memory(answer: &Answer) -> usize {
+    let rows = [&answer.items, &answer.results, &answer.entries]
+        .into_iter()
+        .flatten()
+        .flatten();
+    let row = |row: &Row| size_of::<Row>() + row.key.as_ref().map_or(0, |key| key.len()) + row.value.len();
+    answer.value.len() + rows.map(row).sum::<usize>()
+}

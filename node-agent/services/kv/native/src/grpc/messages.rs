@@ -1,0 +1,242 @@
+//! Turns the fields of gRPC messages into those of operations; and answers, events and refusals into messages.
+//! A number that is 0 was left out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use hyper::StatusCode;
+use kv_api::{Fate, LIMIT, LIMIT_MAX, Lifetime, Refusal, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Ticket, within};
+use kv_requests::events::StreamEvent;
+use kv_store::Event;
+use kv_transport::outgoing::Outgoing;
+use tonic::{Code, Status};
+
+use super::large;
+use crate::proto::{self, Answer, Change, Entry, Message, Row, TicketRequest, WatchResponse};
+
+/// Metadata of a refusal: the oldest revision or journal entry that is still kept.
+const OLDEST: &str = "quorate-oldest";
+
+/// A number, unless it was left out.
+pub(super) fn given(number: impl Into<u64>) -> Option<u64> {
+    Some(number.into()).filter(|number| *number != 0)
+}
+
+pub(super) fn named(text: &str, what: &str) -> Result<Arc<str>, Refusal> {
+    kv_api::name(text, what)
+}
+
+pub(super) fn prefix(text: &str, what: &str) -> Result<Arc<str>, Refusal> {
+    kv_api::prefix(text, what)
+}
+
+pub(super) fn limit(limit: u32) -> Result<usize, Refusal> {
+    match given(limit) {
+        None => Ok(LIMIT),
+        Some(limit) => {
+            let limit = within("limit", limit, &(1..=LIMIT_MAX))?;
+            Ok(usize::try_from(limit).unwrap_or(LIMIT))
+        }
+    }
+}
+
+pub(super) fn ttl_ms(seconds: u32) -> Result<u64, Refusal> {
+    Ok(within("ttlSeconds", seconds.into(), &(0..=TTL_SECONDS_MAX))? * 1000)
+}
+
+pub(super) fn lifetime(ttl_seconds: u32, lease: u64) -> Result<Lifetime, Refusal> {
+    within("ttlSeconds", ttl_seconds.into(), &(0..=TTL_SECONDS_MAX))?;
+    Lifetime::new(given(ttl_seconds), given(lease))
+}
+
+pub(super) fn terms(terms: Option<proto::Terms>) -> Result<kv_api::Terms, Refusal> {
+    let terms = terms.unwrap_or_default();
+    let timeout = given(terms.timeout_ms).map(|ms| within("timeoutMs", ms, &(1..=TIMEOUT_MS_MAX)));
+    let read = kv_api::Terms {
+        local: terms.local,
+        blocking: terms.blocking,
+        timeout: timeout.transpose()?.map(Duration::from_millis),
+        request: None,
+        floor: terms.floor,
+        first: terms.first,
+    };
+    read.numbered(given(terms.session), given(terms.seq))
+}
+
+/// The request that a message asks about.
+pub(super) fn ticket(message: &TicketRequest) -> Result<Ticket, Refusal> {
+    let named = kv_api::Terms::default().numbered(given(message.session), given(message.seq))?;
+    named
+        .request
+        .ok_or_else(|| Refusal::bad("name the request: `session` and `seq`"))
+}
+
+impl From<kv_api::Answer> for Answer {
+    fn from(answer: kv_api::Answer) -> Self {
+        let rows = |rows: Option<Vec<kv_api::Row>>| rows.into_iter().flatten().map(Row::from).collect();
+        Self {
+            items: rows(answer.items),
+            results: rows(answer.results),
+            more: answer.more,
+            lease: answer.lease.unwrap_or_default(),
+            ttl_ms: answer.ttl_ms.unwrap_or_default(),
+            gap: answer.gap,
+            start: answer.start.unwrap_or_default(),
+            total: answer.total.unwrap_or_default(),
+            valid: answer.valid,
+            timeout: answer.timeout,
+            value: answer.value.into(),
+            revision: answer.revision.unwrap_or_default(),
+            remembered: answer.remembered,
+            unknown: answer.unknown,
+            ticket: answer.ticket.map(String::from).unwrap_or_default(),
+            session: answer.session.unwrap_or_default(),
+            outcome: answer.outcome.map_or("", Fate::name).to_owned(),
+            index: answer.index.unwrap_or_default(),
+            entries: answer.entries.into_iter().flatten().map(Entry::from).collect(),
+            deleted: answer.deleted.unwrap_or_default(),
+            delivered: answer.delivered.unwrap_or_default(),
+            unreached: answer.unreached.unwrap_or_default(),
+            error: answer.error.unwrap_or_default(),
+        }
+    }
+}
+
+impl From<kv_api::Row> for Row {
+    fn from(row: kv_api::Row) -> Self {
+        let key = row.key.unwrap_or_default();
+        let (key, raw_key) = match row.key_encoding {
+            None => (key.as_ref().to_owned(), Bytes::new()),
+            // It was encoded a moment ago.
+            Some(_) => (
+                String::new(),
+                BASE64_STANDARD.decode(&*key).unwrap_or_default().into(),
+            ),
+        };
+        Self {
+            key,
+            raw_key,
+            valid: row.valid.unwrap_or(true),
+            value: row.value.into(),
+            revision: row.revision.unwrap_or_default(),
+            remembered: row.remembered,
+            forgotten: row.forgotten,
+        }
+    }
+}
+
+impl From<kv_api::Row> for Entry {
+    fn from(row: kv_api::Row) -> Self {
+        Self {
+            index: row.index.unwrap_or_default(),
+            unix_ms: row.unix_ms.unwrap_or_default(),
+            value: row.value.into(),
+        }
+    }
+}
+
+impl From<Event> for Change {
+    fn from(event: Event) -> Self {
+        let (key, raw_key) = match event.key.text() {
+            Some(text) => (text.to_owned(), Bytes::new()),
+            None => (String::new(), Bytes::copy_from_slice(&event.key)),
+        };
+        Self {
+            key,
+            raw_key,
+            revision: event.revision,
+            removed: event.value.is_none(),
+            value: event.value.map_or_else(Bytes::new, Bytes::from),
+        }
+    }
+}
+
+/// An event of a watch as a gRPC message.
+pub(super) fn watched(event: StreamEvent) -> Result<Outgoing, Status> {
+    match event {
+        StreamEvent::Watching { next } => Ok(Outgoing::of(&WatchResponse {
+            next,
+            changes: Vec::new(),
+        })),
+        StreamEvent::Changes(changes) => Ok(large::changes(changes)),
+        StreamEvent::Compacted { oldest } => Err(forgotten(
+            "this watch was too slow: what comes next is forgotten; read the keys anew",
+            oldest,
+        )),
+        StreamEvent::Refused { status, sentence } => Err(withdrawn(status, sentence)),
+        StreamEvent::Subscribed | StreamEvent::Message(_) | StreamEvent::Overrun | StreamEvent::Beat => {
+            Err(another_shape())
+        }
+    }
+}
+
+/// An event of a subscription as a gRPC message; none for events that gRPC clients do not need.
+pub(super) fn received(event: StreamEvent) -> Option<Result<Outgoing, Status>> {
+    match event {
+        StreamEvent::Message(message) => Some(Ok(large::message(Message {
+            value: message.value.into(),
+            token: message.token.map(|token| token.to_string()).unwrap_or_default(),
+        }))),
+        StreamEvent::Overrun => Some(Err(Status::resource_exhausted(
+            "this subscriber let too many messages wait: further ones are lost",
+        ))),
+        StreamEvent::Refused { status, sentence } => Some(Err(withdrawn(status, sentence))),
+        // HTTP/2 has its own signs of life, and the stream's head says that the subscriber is found.
+        StreamEvent::Subscribed | StreamEvent::Beat => None,
+        StreamEvent::Watching { .. } | StreamEvent::Changes(_) | StreamEvent::Compacted { .. } => {
+            Some(Err(another_shape()))
+        }
+    }
+}
+
+/// A refusal as a gRPC status.
+pub(super) fn refused(refusal: Refusal) -> Status {
+    let mut status = Status::new(code(refusal.status), refusal.sentence);
+    if let Some(oldest) = refusal.oldest {
+        status.metadata_mut().insert(OLDEST, oldest.into());
+    }
+    status
+}
+
+/// The status for a message that could not be read, with the codes that gRPC clients expect for it.
+pub(super) fn refused_message(refusal: Refusal) -> Status {
+    if refusal.status == StatusCode::PAYLOAD_TOO_LARGE {
+        return Status::out_of_range(refusal.sentence);
+    }
+    refused(refusal)
+}
+
+fn withdrawn(status: u16, sentence: String) -> Status {
+    Status::new(StatusCode::from_u16(status).map_or(Code::Unknown, code), sentence)
+}
+
+fn forgotten(sentence: &str, oldest: u64) -> Status {
+    let mut status = Status::failed_precondition(sentence);
+    status.metadata_mut().insert(OLDEST, oldest.into());
+    status
+}
+
+/// The status for an answer of the wrong kind, which only a bug of this program can cause.
+pub(super) fn another_shape() -> Status {
+    Status::internal("the store answered in another shape than expected")
+}
+
+/// The gRPC code with the same meaning.
+fn code(status: StatusCode) -> Code {
+    match status {
+        StatusCode::UNAUTHORIZED => Code::Unauthenticated,
+        StatusCode::FORBIDDEN => Code::PermissionDenied,
+        StatusCode::NOT_FOUND => Code::NotFound,
+        StatusCode::GONE | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => Code::FailedPrecondition,
+        StatusCode::PAYLOAD_TOO_LARGE | StatusCode::BAD_REQUEST | StatusCode::LENGTH_REQUIRED => {
+            Code::InvalidArgument
+        }
+        StatusCode::INSUFFICIENT_STORAGE | StatusCode::TOO_MANY_REQUESTS => Code::ResourceExhausted,
+        StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
+        StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Code::DeadlineExceeded,
+        _ => Code::Unknown,
+    }
+}

@@ -1,0 +1,17 @@
+//! The messages of gRPC, and its server and client, as `e2e/run protocols` makes them from `proto/kv.proto`.
+
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    clippy::allow_attributes_without_reason,
+    clippy::too_many_lines,
+    clippy::disallowed_types,
+    reason = "generated code"
+)]
+mod generated {
+    include!("../../proto/kv.rs");
+}
+
+pub use generated::*;

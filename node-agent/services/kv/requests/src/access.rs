@@ -1,0 +1,626 @@
+//! Who may do what: the tokens of the tokens file, and what a request needs. Pure.
+//!
+//! A token grants a level on the names that begin with a prefix: names of keys, and of journals, addresses of
+//! the bus and servers of logs alike. Without a tokens file everybody may do everything.
+
+mod authenticator;
+mod table;
+mod tokens;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, ended_by};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use kv_api::{Answer, Operation, Refusal, Row, Value};
+use kv_store::etcd::{self, Span, Txn};
+use kv_store::{Change, KvState, Owner, Step, Transaction};
+use serde::{Deserialize, Serialize};
+pub use table::{Credential, TokenDigest, TokenTable};
+pub use tokens::Tokens;
+
+/// The scheme of the header that carries a token (RFC 6750 §2.1).
+pub const SCHEME: &str = "Bearer";
+
+/// The first byte of an [`Authorization`] that holds a digest. No header can have it (RFC 9110 §5.5), so no client can
+/// pass a digest off as its token.
+const DIGEST_MARK: u8 = 0;
+
+/// What a token may do, each level including those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// Read and watch.
+    Read,
+    /// Read and change.
+    Write,
+    /// See the outbox, which holds writes of all callers, and inspect or revoke any lease. That needs the empty prefix; with another one this
+    /// level allows no more than `write`.
+    Admin,
+}
+
+impl Level {
+    const fn verb(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Admin => "administrate",
+        }
+    }
+}
+
+/// What an edge cache tells a member of its client: the value of the header `Authorization`, or the digest of the
+/// client's token. It is a secret, and never shown.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authorization(Value);
+
+impl std::fmt::Debug for Authorization {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Authorization")
+    }
+}
+
+impl Authorization {
+    /// What the headers of a request have; none if they have none.
+    #[must_use]
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
+        let header = headers.get(AUTHORIZATION)?;
+        Some(Self(Value::from(header.as_bytes())))
+    }
+
+    /// Stands for the token with this digest. Members take it from log format 3 on.
+    pub(crate) fn of_digest(digest: TokenDigest) -> Self {
+        Self(Value::from(&[&[DIGEST_MARK][..], &digest.0].concat()[..]))
+    }
+
+    /// The client's token.
+    pub fn credential(&self) -> Option<Credential> {
+        match self.0.as_ref() {
+            [DIGEST_MARK, digest @ ..] => Some(Credential::Token(TokenDigest(digest.try_into().ok()?))),
+            _ => Credential::bearer(&self.headers()),
+        }
+    }
+
+    /// The inverse of [`Authorization::of`].
+    #[must_use]
+    pub fn headers(&self) -> HeaderMap {
+        // Bytes that are no header's are no token either.
+        let header = HeaderValue::from_bytes(self.0.as_ref()).ok();
+        header.map(|header| (AUTHORIZATION, header)).into_iter().collect()
+    }
+}
+
+/// What a caller may do.
+#[derive(Debug, Clone)]
+pub struct Grant {
+    granted: Option<Granted>,
+    /// What the caller presented. Its rights are looked up again when the tokens change.
+    credential: Option<Credential>,
+    /// Only at an edge cache that does not know its group's tokens: a member must check the request and carry it out.
+    is_unverified: bool,
+    /// Only at a cache, which hands it on.
+    authorization: Option<Authorization>,
+}
+
+#[derive(Debug, Clone)]
+struct Granted {
+    name: String,
+    owner: Owner,
+    rules: Vec<(Level, Arc<str>)>,
+}
+
+impl Granted {
+    fn writable(&self) -> impl Iterator<Item = Arc<str>> {
+        let rules = self.rules.iter().filter(|(has, _)| *has >= Level::Write);
+        rules.map(|(_, prefix)| prefix.clone())
+    }
+}
+
+impl Grant {
+    /// The caller may do everything, because there is no tokens file.
+    pub const EVERYTHING: Self = Self {
+        granted: None,
+        credential: None,
+        is_unverified: false,
+        authorization: None,
+    };
+
+    /// All rights, for as long as the store asks for no tokens.
+    pub(crate) fn unrestricted(credential: Option<&Credential>) -> Self {
+        Self {
+            credential: credential.cloned(),
+            ..Self::EVERYTHING
+        }
+    }
+
+    /// The rights are not known here. Such a caller passes every check, so it must get nothing but a member's response.
+    pub(crate) fn unverified(credential: Option<&Credential>) -> Self {
+        Self {
+            is_unverified: true,
+            ..Self::unrestricted(credential)
+        }
+    }
+
+    /// Whether this is [`Grant::unverified`].
+    pub const fn is_unverified(&self) -> bool {
+        self.is_unverified
+    }
+
+    /// The rights that both grants give, under the name of this one.
+    pub(crate) fn within(mut self, other: Self) -> Self {
+        match (&mut self.granted, other.granted) {
+            (Some(granted), Some(other)) => {
+                let mut common = BTreeSet::new();
+                for (level, prefix) in &granted.rules {
+                    for (other_level, other_prefix) in &other.rules {
+                        if prefix.starts_with(&**other_prefix) || other_prefix.starts_with(&**prefix) {
+                            // Of a prefix and its extension, the extension sorts last.
+                            common.insert((*level.min(other_level), prefix.max(other_prefix).clone()));
+                        }
+                    }
+                }
+                granted.rules = common.into_iter().collect();
+            }
+            (None, other) => self.granted = other,
+            (Some(_), None) => {}
+        }
+        self
+    }
+
+    /// The same rights, with what a cache hands on to its group.
+    #[must_use]
+    pub fn handing_on(self, authorization: Option<Authorization>) -> Self {
+        Self {
+            authorization,
+            ..self
+        }
+    }
+
+    /// What the caller presented.
+    pub const fn credential(&self) -> Option<&Credential> {
+        self.credential.as_ref()
+    }
+
+    /// What a cache hands on to its group.
+    #[must_use]
+    pub const fn authorization(&self) -> Option<&Authorization> {
+        self.authorization.as_ref()
+    }
+
+    /// The owner whose sessions the caller may use, and whose requests it may ask about.
+    #[must_use]
+    pub fn owner(&self) -> Owner {
+        self.granted
+            .as_ref()
+            .map_or(Owner::NOBODY, |granted| granted.owner)
+    }
+
+    /// Whether names that begin with `prefix` (or are it) may be used at this level.
+    #[must_use]
+    pub fn allows(&self, level: Level, prefix: &str) -> bool {
+        self.granted.as_ref().is_none_or(|granted| {
+            let mut rules = granted.rules.iter();
+            rules.any(|(has, begins)| *has >= level && prefix.starts_with(&**begins))
+        })
+    }
+
+    /// Whether all keys of a span may be used at this level.
+    #[must_use]
+    pub fn allows_span(&self, level: Level, span: &Span) -> bool {
+        self.granted.as_ref().is_none_or(|granted| {
+            let mut rules = granted.rules.iter();
+            rules.any(|(has, begins)| *has >= level && span.is_within(begins.as_bytes()))
+        })
+    }
+
+    /// Whether any name may be written.
+    #[must_use]
+    pub fn writes_somewhere(&self) -> bool {
+        let granted = self.granted.as_ref();
+        granted.is_none_or(|granted| granted.rules.iter().any(|(has, _)| *has >= Level::Write))
+    }
+
+    /// The prefixes of the names that may be written.
+    pub(crate) fn writable(&self) -> Vec<Arc<str>> {
+        match &self.granted {
+            Some(granted) => granted.writable().collect(),
+            None => vec!["".into()],
+        }
+    }
+
+    /// Whether the caller has `admin` without a prefix, or the store asks for no tokens.
+    pub fn is_administrator(&self) -> bool {
+        self.allows(Level::Admin, "")
+    }
+
+    /// Whether the caller may see a lease: its own, or any as an administrator.
+    pub(crate) fn may_inspect(&self, state: &KvState, lease: u64) -> bool {
+        self.is_administrator() || !state.is_foreign_lease(lease, self.owner())
+    }
+
+    /// The name of the caller's token; none where the store asks for none.
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
+        self.granted.as_ref().map(|granted| &*granted.name)
+    }
+
+    /// Refuses a caller that may not use names with this prefix at this level.
+    ///
+    /// # Errors
+    /// When it may not.
+    pub fn check(&self, level: Level, prefix: &str) -> Result<(), Refusal> {
+        match &self.granted {
+            Some(granted) if !self.allows(level, prefix) => {
+                let (name, verb) = (granted.name.escape_debug(), level.verb());
+                let what = if prefix.is_empty() {
+                    "all of the store".to_owned()
+                } else {
+                    format!("`{}`", prefix.escape_debug())
+                };
+                Err(Refusal::new(
+                    StatusCode::FORBIDDEN,
+                    format!("the token `{name}` may not {verb} {what}"),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Grant::check`], for all keys of a span.
+    ///
+    /// # Errors
+    /// When the span is not within one prefix that the caller may use at this level.
+    pub fn check_span(&self, level: Level, span: &Span) -> Result<(), Refusal> {
+        match self.allows_span(level, span) {
+            true => Ok(()),
+            // The caller has no rule without a prefix, so this fails.
+            false => self.check(level, ""),
+        }
+    }
+
+    /// Checks the right to submit a change. Every client write passes this check.
+    ///
+    /// # Errors
+    /// When the caller may not make the change.
+    pub fn check_change(&self, change: &Change) -> Result<(), Refusal> {
+        match change {
+            Change::Set { key: name, .. }
+            | Change::SetFor { key: name, .. }
+            | Change::Delete { key: name }
+            | Change::Swap { key: name, .. }
+            | Change::SwapFor { key: name, .. }
+            | Change::Append { journal: name, .. }
+            | Change::RemoveJournal { journal: name }
+            | Change::Extract { server: name, .. } => self.check(Level::Write, name),
+            Change::Transact(transaction) => self.check_transaction(transaction),
+            Change::Txn(txn) => self.check_txn(txn),
+            Change::Grant { .. }
+            | Change::GrantAs { .. }
+            | Change::KeepAlive { .. }
+            | Change::Revoke { .. } => match self.writes_somewhere() {
+                true => Ok(()),
+                false => self.check(Level::Write, ""),
+            },
+            Change::Compact { .. } => self.check(Level::Write, ""),
+            // Only members propose these; no front end builds them.
+            Change::Open { .. }
+            | Change::Cancel
+            | Change::Merge { .. }
+            | Change::MergeFor { .. }
+            | Change::Expire
+            | Change::By { .. }
+            | Change::Mirror(_)
+            | Change::KeepPast { .. }
+            | Change::Guarded { .. } => self.check(Level::Admin, ""),
+        }
+    }
+
+    /// Checks the rights on every key range in a transaction of etcd's API, including nested ones.
+    ///
+    /// # Errors
+    /// When the caller may not read or write one of them.
+    pub fn check_txn(&self, txn: &Txn) -> Result<(), Refusal> {
+        for compare in &txn.compare {
+            self.check_span(Level::Read, &compare.span)?;
+        }
+        txn.steps().try_for_each(|step| match step {
+            etcd::Step::Range(range) => self.check_span(Level::Read, &range.span),
+            etcd::Step::Put(put) => self.check_span(Level::Write, &Span::one(put.key.clone())),
+            etcd::Step::Delete(delete) => self.check_span(Level::Write, &delete.span),
+            etcd::Step::Txn(txn) => self.check_txn(txn),
+        })
+    }
+
+    /// Removes the values from the outcome of an earlier request, unless the caller may read all keys. Its token may have
+    /// lost rights since that request.
+    #[must_use]
+    pub fn hide_values(&self, answer: Answer) -> Answer {
+        if self.allows(Level::Read, "") {
+            return answer;
+        }
+        Answer {
+            value: Value::empty(),
+            results: None,
+            ..answer
+        }
+    }
+
+    /// Removes the keys that the caller may not read from the description of a lease.
+    #[must_use]
+    pub fn hide_unreadable_keys(&self, mut answer: Answer) -> Answer {
+        let may_read = |row: &Row| match (&row.key, row.key_encoding) {
+            (None, _) => true,
+            (Some(key), None) => self.allows(Level::Read, key),
+            // Prefixes are text, so a base64-encoded key needs the right to read all keys.
+            (Some(_), Some(_)) => self.allows(Level::Read, ""),
+        };
+        answer.items.iter_mut().for_each(|rows| rows.retain(may_read));
+        answer
+    }
+
+    /// Refuses a transaction if the caller may not read or write one of its keys.
+    ///
+    /// # Errors
+    /// When there is such a key.
+    pub fn check_transaction(&self, transaction: &Transaction) -> Result<(), Refusal> {
+        for comparison in &transaction.compare {
+            self.check(Level::Read, &comparison.key)?;
+        }
+        for step in transaction.then.iter().chain(&transaction.otherwise) {
+            match step {
+                Step::Set { key, .. } | Step::Delete { key } => self.check(Level::Write, key)?,
+                Step::Get { key } => self.check(Level::Read, key)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses an operation whose names were not all known to [`Grant::check_operation`].
+    ///
+    /// # Errors
+    /// When the caller may not ask for it.
+    pub fn check_whole(&self, operation: &Operation) -> Result<(), Refusal> {
+        match operation {
+            Operation::Range { prefix, .. } => self.check(Level::Read, prefix),
+            Operation::DeleteRange { prefix } => self.check(Level::Write, prefix),
+            Operation::Transact(transaction) => self.check_transaction(transaction),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an operation if its names already tell that the caller may not ask for it. What the body of its
+    /// request says may still be missing.
+    ///
+    /// # Errors
+    /// When the caller may not.
+    pub fn check_operation(&self, operation: &Operation) -> Result<(), Refusal> {
+        match need(operation) {
+            Need::On(level, name) => self.check(level, name),
+            Need::Somewhere(level) => match &self.granted {
+                Some(granted) if granted.rules.iter().all(|(has, _)| *has < level) => self.check(level, ""),
+                _ => Ok(()),
+            },
+        }
+    }
+}
+
+/// What an operation needs, as far as its names tell.
+enum Need<'a> {
+    /// A level on this name, or on all names that begin with it.
+    On(Level, &'a str),
+    /// A level on any name: the operation is about no name, or its names are checked later.
+    Somewhere(Level),
+}
+
+fn need(operation: &Operation) -> Need<'_> {
+    match operation {
+        Operation::Get { key } => Need::On(Level::Read, key),
+        Operation::Set { key, .. } | Operation::Delete { key } | Operation::Swap { key, .. } => {
+            Need::On(Level::Write, key)
+        }
+        // The keys of these are checked where they are known: the prefix, those of a transaction, and those of a
+        // lease.
+        Operation::Range { .. } | Operation::Transact(_) | Operation::Lease { .. } => {
+            Need::Somewhere(Level::Read)
+        }
+        Operation::OpenSession
+        | Operation::Outcome { .. }
+        | Operation::Cancel { .. }
+        | Operation::DeleteRange { .. }
+        | Operation::GrantLease { .. }
+        | Operation::KeepAlive { .. }
+        | Operation::Revoke { .. } => Need::Somewhere(Level::Write),
+        Operation::Watch { prefix: name, .. }
+        | Operation::Entries { journal: name, .. }
+        | Operation::Subscribe { address: name } => Need::On(Level::Read, name),
+        Operation::Extract { server: name, .. }
+        | Operation::Append { journal: name, .. }
+        | Operation::RemoveJournal { journal: name }
+        | Operation::Publish { address: name, .. }
+        | Operation::Send { address: name, .. } => Need::On(Level::Write, name),
+        // The token of the message shows that the caller was sent it.
+        Operation::Reply { .. } => Need::Somewhere(Level::Read),
+        Operation::Outbox => Need::On(Level::Admin, ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_api::{Lifetime, Ticket};
+
+    use super::*;
+
+    const FILE: &str = r#"{"tokens":[
+        {"name":"app","token":"app-0123456789abcdef","access":"write","prefix":"app/"},
+        {"name":"app","token":"app-0123456789abcdef","access":"read"},
+        {"name":"ops","token":"ops-0123456789abcdef","access":"admin"},
+        {"name":"part","token":"part-0123456789abcde","access":"admin","prefix":"p/"}]}"#;
+
+    fn grant(header: &str) -> Result<Grant, Refusal> {
+        let mut headers = HeaderMap::new();
+        if !header.is_empty() {
+            headers.insert(AUTHORIZATION, HeaderValue::from_str(header).unwrap());
+        }
+        Tokens::parse(FILE.as_bytes()).unwrap().grant(&headers)
+    }
+
+    #[test]
+    fn a_token_grants_what_its_entries_say_and_nothing_more() {
+        let app = grant("Bearer app-0123456789abcdef").unwrap();
+        for (level, name, allowed) in [
+            (Level::Write, "app/x", true),
+            (Level::Write, "app", false),
+            (Level::Write, "apps", false),
+            (Level::Read, "other", true),
+            (Level::Read, "", true),
+            (Level::Write, "", false),
+            (Level::Admin, "app/x", false),
+        ] {
+            assert_eq!(app.allows(level, name), allowed, "{level:?} {name}");
+        }
+        let ops = grant("bearer ops-0123456789abcdef").unwrap();
+        assert!(ops.allows(Level::Admin, "") && ops.allows(Level::Write, "x"));
+        let error = app.check(Level::Write, "x\n").unwrap_err();
+        assert_eq!(error.status, StatusCode::FORBIDDEN);
+        assert_eq!(error.sentence, r"the token `app` may not write `x\n`");
+    }
+
+    #[test]
+    fn two_grants_together_give_what_both_allow() {
+        let app = || grant("Bearer app-0123456789abcdef").unwrap();
+        let part = || grant("Bearer part-0123456789abcde").unwrap();
+        let grants = || [app(), part(), Grant::EVERYTHING];
+        for (one, other) in grants().iter().flat_map(|one| grants().map(|other| (one, other))) {
+            let both = one.clone().within(other.clone());
+            for level in [Level::Read, Level::Write, Level::Admin] {
+                for name in ["", "app/k", "p/k", "x"] {
+                    let expected = one.allows(level, name) && other.allows(level, name);
+                    assert_eq!(both.allows(level, name), expected, "{both:?} {level:?} {name}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn requests_are_a_names_whatever_its_token_is() {
+        let owner = |name: &str, token: &str| {
+            let file = format!(r#"{{"tokens":[{{"name":"{name}","token":"{token}","access":"read"}}]}}"#);
+            let mut headers = HeaderMap::new();
+            let header = HeaderValue::from_str(&format!("Bearer {token}")).unwrap();
+            headers.insert(AUTHORIZATION, header);
+            Tokens::parse(file.as_bytes())
+                .unwrap()
+                .grant(&headers)
+                .unwrap()
+                .owner()
+        };
+        let app = owner("app", "app-0123456789abcdef");
+        assert_eq!(owner("app", "renewed-0123456789abcdef"), app);
+        assert_ne!(owner("ops", "app-0123456789abcdef"), app);
+        assert_ne!(app, Owner::NOBODY);
+        assert_eq!(Grant::EVERYTHING.owner(), Owner::NOBODY);
+    }
+
+    #[test]
+    fn without_a_known_token_nothing_is_granted() {
+        for header in [
+            "",
+            "Bearer",
+            "Bearer ",
+            "Bearer wrong",
+            "Basic app-0123456789abcdef",
+            "Bearer  app-0123456789abcdef",
+            "Bearer app-0123456789abcdef0",
+            "Bearer app-0123456789abcde",
+            "app-0123456789abcdef",
+        ] {
+            assert_eq!(
+                grant(header).unwrap_err().status,
+                StatusCode::UNAUTHORIZED,
+                "{header}"
+            );
+        }
+        assert!(Grant::EVERYTHING.allows(Level::Admin, ""));
+    }
+
+    #[test]
+    fn what_each_request_needs() {
+        let (app, part) = (
+            grant("Bearer app-0123456789abcdef").unwrap(),
+            grant("Bearer part-0123456789abcde").unwrap(),
+        );
+        let get = |key: &str| Operation::Get { key: key.into() };
+        let set = |key: &str| Operation::Set {
+            key: key.into(),
+            value: Value::empty(),
+            lifetime: Lifetime::Forever,
+        };
+        let swap = Operation::Swap {
+            key: "p".into(),
+            old: Value::empty(),
+            new: Value::empty(),
+            lifetime: Lifetime::Forever,
+        };
+        let ticket = Ticket::default();
+        for (operation, may_app, may_part) in [
+            (get("app/k"), true, false),
+            (get("p/k"), true, true),
+            (set("app/k"), true, false),
+            (Operation::Delete { key: "p/k".into() }, false, true),
+            (swap, false, false),
+            (Operation::OpenSession, true, true),
+            (Operation::Outcome { ticket }, true, true),
+            (Operation::Outbox, false, false),
+        ] {
+            assert_eq!(
+                app.check_operation(&operation).is_ok(),
+                may_app,
+                "app {operation:?}"
+            );
+            assert_eq!(
+                part.check_operation(&operation).is_ok(),
+                may_part,
+                "part {operation:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn bad_files_are_refused_without_a_word_of_their_secrets() {
+        for (file, words) in [
+            ("", "line 1, column 0"),
+            (
+                r#"{"tokens":[{"name":"a","token":123456789012345678,"access":"read"}]}"#,
+                "expected",
+            ),
+            (
+                r#"{"tokens":[{"name":"a","token":"secret-0123456789","access":"all"}]}"#,
+                "expected",
+            ),
+            (
+                r#"{"tokens":[{"name":"a","token":"secret-0123456789","access":"read","key":"x"}]}"#,
+                "expected",
+            ),
+            (
+                r#"{"tokens":[{"name":"","token":"secret-0123456789","access":"read"}]}"#,
+                "token 1 has no name",
+            ),
+            (
+                r#"{"tokens":[{"name":"a","token":"secret short","access":"read"}]}"#,
+                "16 to 1024 visible",
+            ),
+            (
+                r#"{"tokens":[{"name":"a","token":"secret with blanks in it","access":"read"}]}"#,
+                "visible ASCII",
+            ),
+        ] {
+            let error = Tokens::parse(file.as_bytes()).unwrap_err();
+            assert!(error.contains(words), "{file}: {error}");
+            assert!(!error.contains("secret") && !error.contains("1234567"), "{error}");
+        }
+        let shown = format!("{:?}", Tokens::parse(FILE.as_bytes()).unwrap());
+        assert!(!shown.contains("0123456789"), "{shown}");
+        assert_eq!(Tokens::parse(br#"{"tokens":[]}"#).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,131 @@
+//! Tokens without their secrets: what a request is checked against, and what members give to edge caches. Pure.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HeaderMap};
+use kv_api::Refusal;
+use kv_store::Owner;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+
+use super::{Grant, Granted, Level, SCHEME};
+
+/// The SHA-256 digest of a token. It identifies the token, and no client port accepts it in the token's place.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenDigest(pub(super) [u8; 32]);
+
+impl TokenDigest {
+    pub(super) fn of(token: &[u8]) -> Self {
+        // The label keeps these digests apart from those that other software makes of the same secret.
+        let hash = Sha256::new().chain_update("quorate kv token\0");
+        Self(hash.chain_update(token).finalize().into())
+    }
+
+    /// Compares in constant time.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        self.0.ct_eq(&other.0).into()
+    }
+}
+
+impl std::fmt::Debug for TokenDigest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TokenDigest")
+    }
+}
+
+/// What a caller has presented.
+#[derive(Debug, Clone)]
+pub enum Credential {
+    /// A bearer token, as its digest.
+    Token(TokenDigest),
+    /// The common name of a verified client certificate. It has the rights of the first token of that name.
+    Certificate(Arc<str>),
+}
+
+impl Credential {
+    /// The bearer token in a request's headers; none if they have none.
+    pub(crate) fn bearer(headers: &HeaderMap) -> Option<Self> {
+        let (scheme, rest) = headers
+            .get(AUTHORIZATION)?
+            .as_bytes()
+            .split_at_checked(SCHEME.len())?;
+        // RFC 9110 §11.1: the scheme's name is case-insensitive.
+        if !scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) {
+            return None;
+        }
+        Some(Self::Token(TokenDigest::of(rest.strip_prefix(b" ")?)))
+    }
+}
+
+/// One entry of the tokens file. A stored format, and one between members and edge caches.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Rule {
+    pub(super) name: String,
+    pub(super) digest: TokenDigest,
+    pub(super) access: Level,
+    pub(super) prefix: Arc<str>,
+    /// Follows from the name.
+    pub(super) owner: Owner,
+}
+
+/// The entries of a tokens file, in its order, with digests in the place of tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenTable(pub(super) Vec<Rule>);
+
+impl TokenTable {
+    /// How many entries there are.
+    pub(crate) const fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The token that a credential stands for; none for a certificate whose name has no token.
+    pub(crate) fn digest_of(&self, credential: &Credential) -> Option<TokenDigest> {
+        match credential {
+            Credential::Token(digest) => Some(*digest),
+            Credential::Certificate(name) => self
+                .0
+                .iter()
+                .find(|rule| rule.name == **name)
+                .map(|rule| rule.digest),
+        }
+    }
+
+    /// The rights of a credential. A missing or unknown one is refused with 401.
+    pub(crate) fn grant(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
+        let unauthorized = |sentence| Refusal::new(StatusCode::UNAUTHORIZED, sentence);
+        let credential = credential
+            .ok_or_else(|| unauthorized("this store asks for a token: send `Authorization: Bearer TOKEN`"))?;
+        let granted = self
+            .digest_of(credential)
+            .and_then(|digest| self.granted(&digest));
+        Ok(Grant {
+            granted: Some(granted.ok_or_else(|| unauthorized("this store knows no such token"))?),
+            ..Grant::unrestricted(Some(credential))
+        })
+    }
+
+    /// The key prefixes that the tokens of an owner may write.
+    pub(crate) fn writable_by(&self, owner: Owner) -> Vec<Arc<str>> {
+        let named = self.0.iter().filter(|rule| rule.owner == owner);
+        let tokens = named.filter_map(|rule| self.granted(&rule.digest));
+        let mut prefixes = std::collections::BTreeSet::new();
+        tokens.for_each(|granted| prefixes.extend(granted.writable()));
+        prefixes.into_iter().collect()
+    }
+
+    fn granted(&self, digest: &TokenDigest) -> Option<Granted> {
+        // All are compared, so that the time this takes tells nothing about them.
+        let granting: Vec<_> = self.0.iter().filter(|rule| rule.digest.is(digest)).collect();
+        let first = granting.first()?;
+        Some(Granted {
+            name: first.name.clone(),
+            owner: first.owner,
+            rules: granting
+                .iter()
+                .map(|rule| (rule.access, rule.prefix.clone()))
+                .collect(),
+        })
+    }
+}

@@ -1,0 +1,153 @@
+//! The tokens file. Pure.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hyper::header::{HeaderMap, HeaderValue};
+use kv_api::Refusal;
+use kv_store::Owner;
+use serde::Deserialize;
+
+use super::table::{Credential, Rule, TokenDigest, TokenTable};
+use super::{Grant, Level, SCHEME};
+
+/// The tokens file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct File {
+    tokens: Vec<Entry>,
+}
+
+/// One grant. A token that has several stands in several entries.
+#[derive(Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Entry {
+    /// Name of the token in answers and logs.
+    name: String,
+    token: String,
+    access: Level,
+    /// How the names begin that the token may be used for; empty for all names.
+    #[serde(default)]
+    prefix: Arc<str>,
+}
+
+impl std::fmt::Debug for Entry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // The token is a secret and is never shown.
+        write!(f, "{} {:?} {:?}", self.name, self.access, self.prefix)
+    }
+}
+
+/// The tokens that are in force.
+#[derive(Debug, Clone)]
+pub struct Tokens {
+    entries: Vec<Entry>,
+    table: TokenTable,
+}
+
+impl Tokens {
+    /// Reads the tokens file. The error says what is wrong, and never what a token is.
+    ///
+    /// # Errors
+    /// When the file is malformed, or a token in it is too short, too long, or cannot be sent in a header.
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
+        // serde_json's own message would quote a value of the wrong type, and that may be a secret.
+        let file: File = serde_json::from_slice(bytes).map_err(|error| {
+            format!(
+                "line {}, column {}: expected {{\"tokens\":[{{\"name\":…,\"token\":…,\"access\":\"read|write|admin\",\
+                 \"prefix\":…}}]}} and nothing else",
+                error.line(),
+                error.column()
+            )
+        })?;
+        if file.tokens.len() > TOKENS_MAX {
+            return Err(format!(
+                "there are {} tokens: at most {TOKENS_MAX} are allowed",
+                file.tokens.len()
+            ));
+        }
+        for (number, entry) in file.tokens.iter().enumerate() {
+            let number = number + 1;
+            if entry.name.is_empty() {
+                return Err(format!("token {number} has no name"));
+            }
+            let is_sendable = entry.token.bytes().all(|byte| byte.is_ascii_graphic());
+            if !is_sendable || !(TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&entry.token.len()) {
+                return Err(format!(
+                    "token {number} (`{}`) must have {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} visible ASCII characters",
+                    entry.name.escape_debug()
+                ));
+            }
+        }
+        let rule = |entry: &Entry| Rule {
+            name: entry.name.clone(),
+            digest: TokenDigest::of(entry.token.as_bytes()),
+            access: entry.access,
+            prefix: entry.prefix.clone(),
+            owner: Owner::of(&entry.name),
+        };
+        Ok(Self {
+            table: TokenTable(file.tokens.iter().map(rule).collect()),
+            entries: file.tokens,
+        })
+    }
+
+    /// How many grants there are.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The names of the tokens.
+    #[must_use]
+    pub fn names(&self) -> BTreeSet<String> {
+        self.entries.iter().map(|entry| entry.name.clone()).collect()
+    }
+
+    /// The levels and prefixes that the tokens of this name grant.
+    #[must_use]
+    pub fn rules(&self, name: &str) -> Vec<(Level, Arc<str>)> {
+        let named = self.entries.iter().filter(|entry| entry.name == name);
+        named.map(|entry| (entry.access, entry.prefix.clone())).collect()
+    }
+
+    /// The header with which a client of this name shows its token, the first one of the file; none if nobody has the name.
+    #[must_use]
+    pub fn header_of(&self, name: &str) -> Option<HeaderValue> {
+        let entry = self.entries.iter().find(|entry| entry.name == name)?;
+        let mut header = HeaderValue::from_str(&format!("{SCHEME} {}", entry.token)).ok()?;
+        header.set_sensitive(true);
+        Some(header)
+    }
+
+    /// Whether there is such a token of this name. All tokens are compared, each in constant time.
+    #[must_use]
+    pub fn has(&self, name: &str, token: &str) -> bool {
+        let (digest, mut found) = (TokenDigest::of(token.as_bytes()), false);
+        for rule in &self.table.0 {
+            found |= rule.digest.is(&digest) && rule.name == name;
+        }
+        found
+    }
+
+    /// What the token in a request's header grants. All tokens are compared, each in constant time.
+    ///
+    /// # Errors
+    /// When the request carries no token, or an unknown one.
+    pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
+        self.table.grant(Credential::bearer(headers).as_ref())
+    }
+
+    /// The same entries without their secrets.
+    pub(crate) const fn table(&self) -> &TokenTable {
+        &self.table
+    }
+}
+
+/// A limit, because the token of each request is compared with all tokens.
+const TOKENS_MAX: usize = 1000;
+
+/// As many characters as 96 bits have in base64: nobody guesses such a token.
+const TOKEN_BYTES_MIN: usize = 16;
+/// Well below what a header may hold.
+const TOKEN_BYTES_MAX: usize = 1024;

@@ -1,0 +1,307 @@
+//! Memory budgets: one for the bodies of requests, one for responses.
+//!
+//! A budget has two pools, so that large transfers never hold up small ones. A request takes [`Room`] in one of them, or waits
+//! for it. While a request waits, clients that hold room in the same pool and are too slow lose it (`transfer.rs`).
+
+mod backlog;
+mod claim;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hyper::StatusCode;
+use kv_api::Refusal;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::deadline::{now, reached};
+use crate::metrics::BudgetMetrics;
+pub use backlog::{Backlog, BacklogSender};
+pub use claim::Claim;
+pub use transfer::{Cutoff, Hold, Transfer};
+
+/// The budget of request bodies. A body takes about three times its size until it is in the log.
+const BODIES_BYTES: usize = 48 << 20;
+/// The budget of responses. It counts the values that they share with the store, since these stay in memory even if the
+/// store drops them.
+const RESPONSES_BYTES: usize = 72 << 20;
+/// A body up to this size takes no room: the connection's buffers hold as much.
+pub const FREE_BODY_BYTES: usize = 64 << 10;
+/// A response up to this size takes no room: the head of its request may be as large.
+pub(crate) const FREE_RESPONSE_BYTES: usize = 16 << 10;
+/// Both budgets grow by their size for each so many bytes of quota, up to [`SCALE_MAX`] times.
+const QUOTA_BYTES_PER_SCALE: u64 = 512 << 20;
+const SCALE_MAX: u64 = 8;
+/// The most that is taken from the pool of small transfers: a value of the default `valueBytesMax` fits.
+const SMALL_BYTES_MAX: usize = 2 << 20;
+/// Requests that wait for room in one pool; a further one is refused at once.
+const WAITING_MAX: usize = 1024;
+/// The longest wait for room.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How often a waiting request looks for slow clients.
+const EVICT_EVERY: Duration = Duration::from_millis(250);
+
+/// The memory that transfers in one direction share. Clones share it.
+#[derive(Clone)]
+pub struct Budget {
+    free_bytes: usize,
+    small: Arc<Pool>,
+    large: Arc<Pool>,
+}
+
+/// Bytes that are taken from a budget until this is dropped.
+pub struct Room {
+    pool: Arc<Pool>,
+    bytes: usize,
+}
+
+/// The room of a transfer, which several clients may share; none for one that is small enough to need none.
+pub type Taken = Option<Arc<Room>>;
+
+/// No room became free in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this member's memory budget is taken by other large requests: nothing was done; retry, or ask another member"
+)]
+pub struct Busy;
+
+struct Pool {
+    bytes_max: usize,
+    /// Whether the smallest waiting request is served first. Otherwise the oldest is.
+    smallest_first: bool,
+    metrics: BudgetMetrics,
+    ledger: Mutex<Ledger>,
+}
+
+#[derive(Default)]
+struct Ledger {
+    used: usize,
+    /// The last number of a waiting request or a hold.
+    last: u64,
+    /// By rank and number: the bytes that a request waits for.
+    waiting: BTreeMap<(usize, u64), (usize, oneshot::Sender<Room>)>,
+    /// By the number of their [`Hold`]: the transfers that keep room taken.
+    holders: BTreeMap<u64, Arc<Transfer>>,
+    /// When the holders are next looked at.
+    evict_at: Option<Instant>,
+}
+
+/// Takes a request out of the queue when it stops waiting.
+struct Queued<'a> {
+    pool: &'a Arc<Pool>,
+    place: (usize, u64),
+}
+
+impl Budget {
+    /// The budget of request bodies, for a store with this quota.
+    pub(crate) fn of_bodies(quota_bytes: u64, metrics: BudgetMetrics) -> Self {
+        Self::new(FREE_BODY_BYTES, BODIES_BYTES * scale(quota_bytes), metrics)
+    }
+
+    /// The budget of responses, for a store with this quota.
+    pub fn of_responses(quota_bytes: u64, metrics: BudgetMetrics) -> Self {
+        Self::new(FREE_RESPONSE_BYTES, RESPONSES_BYTES * scale(quota_bytes), metrics)
+    }
+
+    fn new(free_bytes: usize, bytes_max: usize, metrics: BudgetMetrics) -> Self {
+        metrics.bytes_max.set(gauged(bytes_max));
+        let pool = |bytes_max, smallest_first| {
+            Arc::new(Pool {
+                bytes_max,
+                smallest_first,
+                metrics: metrics.clone(),
+                ledger: Mutex::default(),
+            })
+        };
+        Self {
+            free_bytes,
+            small: pool(bytes_max / 3, true),
+            large: pool(bytes_max - bytes_max / 3, false),
+        }
+    }
+
+    /// Bytes that are currently reserved.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.small.metrics.bytes.get().try_into().unwrap_or_default()
+    }
+
+    /// The pool for a transfer of this size, and the bytes that it takes there; none if it needs no room. A transfer takes two
+    /// thirds of its pool at most. So a list of a store of any size is possible, one at a time, and leaves room for others.
+    fn charge(&self, bytes: usize) -> Option<(&Arc<Pool>, usize)> {
+        if bytes <= self.free_bytes {
+            None
+        } else if bytes <= SMALL_BYTES_MAX {
+            Some((&self.small, bytes))
+        } else {
+            Some((&self.large, bytes.min(self.large.bytes_max / 3 * 2)))
+        }
+    }
+
+    /// Takes room if there is some, and no waiting request comes first.
+    pub fn try_take(&self, bytes: usize) -> Result<Taken, Busy> {
+        let Some((pool, bytes)) = self.charge(bytes) else {
+            return Ok(None);
+        };
+        let mut ledger = pool.ledger();
+        let first = ledger.waiting.first_key_value();
+        let is_first = first.is_none_or(|((rank, _), _)| pool.rank(bytes) < *rank);
+        if is_first && ledger.used + bytes <= pool.bytes_max {
+            return Ok(Some(Arc::new(pool.take(&mut ledger, bytes))));
+        }
+        drop(ledger);
+        pool.evict_slow();
+        Err(Busy)
+    }
+
+    /// Takes room even beyond the budget, for memory that is in use already. Other requests wait the longer for it.
+    pub fn overdraw(&self, bytes: usize) -> Taken {
+        let (pool, bytes) = self.charge(bytes)?;
+        Some(Arc::new(pool.take(&mut pool.ledger(), bytes)))
+    }
+
+    /// Waits for room until `deadline`, and for [`WAIT_MAX`] at most.
+    pub async fn take_by(&self, bytes: usize, deadline: Option<Instant>) -> Result<Taken, Busy> {
+        let Some((pool, _)) = self.charge(bytes) else {
+            return Ok(None);
+        };
+        if pool.ledger().waiting.len() < WAITING_MAX {
+            let latest = now() + WAIT_MAX;
+            tokio::select! {
+                biased;
+                // Boxed, or every request would carry a timer that few need.
+                taken = Box::pin(self.take(bytes)) => return Ok(taken),
+                () = Box::pin(reached(Some(deadline.map_or(latest, |at| at.min(latest))))) => {}
+            }
+        }
+        pool.metrics.refused.inc();
+        Err(Busy)
+    }
+
+    /// Waits for room as long as it takes: for streams, whose next message cannot be refused.
+    pub async fn take(&self, bytes: usize) -> Taken {
+        let (pool, bytes) = self.charge(bytes)?;
+        let (sender, mut granted) = oneshot::channel();
+        let _queued = pool.enqueue(bytes, sender);
+        pool.grant();
+        loop {
+            tokio::select! {
+                biased;
+                room = &mut granted => return Some(Arc::new(room.expect("the queue keeps the sender"))),
+                () = sleep(EVICT_EVERY) => pool.evict_slow(),
+            }
+        }
+    }
+}
+
+impl Pool {
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    const fn rank(&self, bytes: usize) -> usize {
+        if self.smallest_first { bytes } else { 0 }
+    }
+
+    fn take(self: &Arc<Self>, ledger: &mut Ledger, bytes: usize) -> Room {
+        ledger.used += bytes;
+        self.metrics.bytes.add(gauged(bytes));
+        let pool = self.clone();
+        Room { pool, bytes }
+    }
+
+    fn enqueue<'a>(self: &'a Arc<Self>, bytes: usize, sender: oneshot::Sender<Room>) -> Queued<'a> {
+        let mut ledger = self.ledger();
+        ledger.last += 1;
+        let place = (self.rank(bytes), ledger.last);
+        ledger.waiting.insert(place, (bytes, sender));
+        self.metrics.waiting.inc();
+        Queued { pool: self, place }
+    }
+
+    /// Gives room to the waiting requests that fit, in their order.
+    fn grant(self: &Arc<Self>) {
+        let (mut ledger, mut granted) = (self.ledger(), Vec::new());
+        loop {
+            let left = self.bytes_max.saturating_sub(ledger.used);
+            let Some(first) = ledger.waiting.first_entry().filter(|first| first.get().0 <= left) else {
+                break;
+            };
+            let (bytes, sender) = first.remove();
+            granted.push((sender, self.take(&mut ledger, bytes)));
+        }
+        // Room that no request takes any more is dropped, which locks the ledger.
+        drop(ledger);
+        for (sender, room) in granted {
+            sender.send(room).ok();
+        }
+    }
+
+    /// Ends the transfers that hold room here and are too slow.
+    fn evict_slow(&self) {
+        let (mut ledger, now) = (self.ledger(), now());
+        if ledger.evict_at.is_some_and(|at| now < at) {
+            return;
+        }
+        ledger.evict_at = Some(now + EVICT_EVERY);
+        let slow = ledger.holders.extract_if(.., |_, transfer| transfer.is_late(now));
+        let slow: Vec<_> = slow.collect();
+        drop(ledger);
+        for (_, transfer) in slow {
+            if transfer.evict() {
+                self.metrics.evicted.inc();
+            }
+        }
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.pool.ledger().used -= self.bytes;
+        self.pool.metrics.bytes.sub(gauged(self.bytes));
+        self.pool.grant();
+    }
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.pool.ledger().waiting.remove(&self.place);
+        self.pool.metrics.waiting.dec();
+        // The next request may be smaller.
+        self.pool.grant();
+    }
+}
+
+impl std::fmt::Debug for Room {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Room({})", self.bytes)
+    }
+}
+
+/// So that messages which carry their room can be compared.
+impl PartialEq for Room {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for Room {}
+
+impl From<Busy> for Refusal {
+    fn from(busy: Busy) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())
+    }
+}
+
+fn scale(quota_bytes: u64) -> usize {
+    usize::try_from((quota_bytes / QUOTA_BYTES_PER_SCALE).clamp(1, SCALE_MAX)).unwrap_or(1)
+}
+
+fn gauged(bytes: usize) -> i64 {
+    bytes.try_into().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

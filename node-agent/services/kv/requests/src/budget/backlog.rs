@@ -1,0 +1,62 @@
+//! The queue of a stream whose events are pushed to it. Its entries hold room in the budget; an eviction empties and closes it.
+
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::mpsc;
+
+use super::{Hold, Taken, Transfer};
+
+type Entries<T> = Mutex<mpsc::Receiver<(T, Option<Hold>)>>;
+
+/// The receiving end.
+pub struct Backlog<T>(Arc<Entries<T>>);
+
+/// The sending end. Dropping it ends the stream after the entries that wait.
+pub struct BacklogSender<T> {
+    entries: mpsc::Sender<(T, Option<Hold>)>,
+    transfer: Arc<Transfer>,
+}
+
+impl<T: Send + 'static> Backlog<T> {
+    /// A queue of at most `entries_max` entries.
+    pub fn new(entries_max: usize) -> (BacklogSender<T>, Self) {
+        let (entries, receiver) = mpsc::channel(entries_max);
+        let receiver = Arc::new(Mutex::new(receiver));
+        let queue = Arc::downgrade(&receiver);
+        let transfer = Transfer::new(move || {
+            if let Some(queue) = queue.upgrade() {
+                let mut queue = locked(&queue);
+                queue.close();
+                while queue.try_recv().is_ok() {}
+            }
+        });
+        (BacklogSender { entries, transfer }, Self(receiver))
+    }
+
+    /// The next entry; none once the queue has ended. May be cancelled.
+    pub async fn next(&self) -> Option<T> {
+        let (entry, hold) = poll_fn(|context| locked(&self.0).poll_recv(context)).await?;
+        if let Some(hold) = hold {
+            hold.moved(hold.bytes());
+        }
+        Some(entry)
+    }
+}
+
+impl<T> BacklogSender<T> {
+    /// Appends an entry that takes this room. Returns false if the queue is full or has ended.
+    pub fn push(&self, entry: T, room: Taken) -> bool {
+        let hold = room.map(|room| self.transfer.hold(room));
+        self.entries.try_send((entry, hold)).is_ok()
+    }
+
+    /// Returns once the queue has ended.
+    pub async fn closed(&self) {
+        self.entries.closed().await;
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

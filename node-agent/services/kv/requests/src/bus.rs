@@ -1,0 +1,297 @@
+//! The event bus: messages to an address, for all its subscribers or for one of them in turn. It is outside
+//! the replicated log: a message that nobody takes is lost.
+
+pub(crate) mod local;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use hyper::StatusCode;
+use kv_api::{Answer, Refusal, Token};
+use kv_store::{KvState, Value};
+use replication::{NodeId, Replica, Shutdown};
+use tokio::time::sleep;
+
+use crate::budget::{Budget, Busy};
+use crate::consensus::leader::LeaderClient;
+use crate::deadline::{Deadline, now, reached};
+use crate::events::{EventStream, StreamEvent};
+use crate::peer::{Bus as BusRequest, Question, Reply};
+use crate::rows::timeout;
+pub use local::Message;
+use local::{LocalBus, Subscription, Wait};
+
+/// How long a stream is silent before it sends a sign of life.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+/// How long another member may take to say whether it delivered a message.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a message waits for room at a member that is asked to deliver it: well within [`PEER_TIMEOUT`].
+const ROOM_WAIT: Duration = Duration::from_millis(500);
+/// How long a sender waits before it looks for subscribers again.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// How a message was handed over.
+enum Delivery {
+    Over,
+    /// Another member did not answer, and may have delivered the message.
+    InDoubt,
+    /// Nobody took the message.
+    ToNobody,
+}
+
+/// Delivers messages to subscribers on all members.
+pub struct Bus {
+    replica: Replica<KvState>,
+    leader: Arc<LeaderClient>,
+    local: Arc<LocalBus>,
+}
+
+impl Bus {
+    pub(crate) fn new(leader: Arc<LeaderClient>, responses: Budget) -> Self {
+        Self {
+            replica: leader.replica.clone(),
+            leader,
+            local: Arc::new(LocalBus::new(responses)),
+        }
+    }
+
+    pub(crate) fn local(&self) -> Arc<LocalBus> {
+        self.local.clone()
+    }
+
+    /// Subscribes to an address. Senders find the subscriber from now on.
+    pub fn subscribe(&self, address: Arc<str>, until: Shutdown) -> EventStream {
+        let subscription = self.local.subscribe(address);
+        let told = stream::unfold(Some((subscription, until)), |state| async move {
+            let (subscription, until) = state?;
+            let told = tokio::select! {
+                message = subscription.messages.next() => match message {
+                    Some(message) => StreamEvent::Message(message),
+                    // The subscriber let its queue run full, or held memory that others waited for, and was cut off.
+                    None => return Some((StreamEvent::Overrun, None)),
+                },
+                () = sleep(HEARTBEAT) => StreamEvent::Beat,
+                () = until.requested() => return None,
+            };
+            Some((told, Some::<(Subscription, Shutdown)>((subscription, until))))
+        });
+        stream::once(async { StreamEvent::Subscribed })
+            .chain(told)
+            .boxed()
+    }
+
+    /// Gives a message to all subscribers of an address, wherever they are connected.
+    pub async fn publish(
+        &self,
+        address: Arc<str>,
+        message: Value,
+        deadline: Deadline,
+    ) -> Result<Answer, Busy> {
+        let local = &self.local;
+        let delivered_here = local.publish(
+            &address,
+            &local
+                .message(&address, (message.clone(), None), deadline.at)
+                .await?,
+        );
+        let peers = self.replica.peers();
+        let answers = join_all(peers.iter().map(|peer| {
+            let question = BusRequest::Publish {
+                address: address.clone(),
+                message: message.clone(),
+            };
+            self.ask_bus(peer.id, question)
+        }))
+        .await;
+        let unreached = peers.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
+        let unreached: Vec<String> = unreached.map(|(peer, _)| peer.name.clone()).collect();
+        Ok(Answer {
+            valid: unreached.is_empty(),
+            delivered: Some(delivered_here + answers.into_iter().flatten().sum::<u64>()),
+            unreached: (!unreached.is_empty()).then_some(unreached),
+            ..Answer::default()
+        })
+    }
+
+    /// Gives a message to one subscriber of an address, in turn, and returns its reply.
+    pub async fn send(
+        &self,
+        address: Arc<str>,
+        message: Value,
+        deadline: Deadline,
+    ) -> Result<Answer, Refusal> {
+        let Some(mut wait) = self.local.wait(self.replica.id()) else {
+            return Err(Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "too many senders wait for replies at this member: try another one, or later",
+            ));
+        };
+        tokio::select! {
+            () = self.hand_over(&address, &message, &wait) => {}
+            () = reached(deadline.at) => return Ok(timeout()),
+        }
+        tokio::select! {
+            reply = &mut wait.reply => Ok(Answer {
+                valid: true,
+                value: reply.unwrap_or_default(),
+                ..Answer::default()
+            }),
+            () = reached(deadline.at) => Ok(Answer {
+                unknown: true,
+                error: Some("a subscriber was given the message, and did not reply in time".to_owned()),
+                ..Answer::default()
+            }),
+        }
+    }
+
+    /// Returns once somebody has the message, or may have it.
+    async fn hand_over(&self, address: &Arc<str>, message: &Value, wait: &Wait) {
+        let own = self.replica.id();
+        loop {
+            let places = self.places(address, own).await;
+            let total = places.len() as u64;
+            for _ in 0..total {
+                let turn = self.local.turn(address) % total;
+                let Some((member, place)) = usize::try_from(turn).ok().and_then(|turn| places.get(turn))
+                else {
+                    break;
+                };
+                match self.hand_to(*member, *place, address, message, wait).await {
+                    Delivery::Over | Delivery::InDoubt => return,
+                    Delivery::ToNobody => {}
+                }
+            }
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// All subscribers of an address: node id of the member, and the place in its list.
+    async fn places(&self, address: &Arc<str>, own: NodeId) -> Vec<(NodeId, u64)> {
+        let peers = self.replica.peers();
+        let counts = join_all(peers.iter().map(|peer| async {
+            let question = BusRequest::Count {
+                address: address.clone(),
+            };
+            (peer.id, self.ask_bus(peer.id, question).await.unwrap_or_default())
+        }));
+        let mut counts = counts.await;
+        counts.push((own, self.local.count(address)));
+        counts.sort_unstable();
+        counts
+            .into_iter()
+            .flat_map(|(member, count)| (0..count).map(move |place| (member, place)))
+            .collect()
+    }
+
+    async fn hand_to(
+        &self,
+        member: NodeId,
+        place: u64,
+        address: &Arc<str>,
+        message: &Value,
+        wait: &Wait,
+    ) -> Delivery {
+        let question = BusRequest::Send {
+            address: address.clone(),
+            place,
+            message: message.clone(),
+            number: wait.token.number,
+            secret: wait.token.secret,
+            sender: wait.token.member,
+        };
+        let delivered = match member == self.replica.id() {
+            true => self.local.answer(question).await.ok(),
+            false => self.ask_bus(member, question).await,
+        };
+        match delivered {
+            Some(0) => Delivery::ToNobody,
+            Some(_) => Delivery::Over,
+            None => Delivery::InDoubt,
+        }
+    }
+
+    /// Replies to a message that was sent.
+    pub async fn reply(&self, token: Token, reply: Value) -> Result<Answer, Refusal> {
+        let taken = if token.member == self.replica.id() {
+            Some(u64::from(self.local.reply(token, reply)))
+        } else {
+            let question = BusRequest::Reply {
+                number: token.number,
+                secret: token.secret,
+                reply,
+            };
+            self.ask_bus(token.member, question).await
+        };
+        match taken {
+            Some(0) => Err(Refusal::new(
+                StatusCode::GONE,
+                "nobody waits for this reply (any more)",
+            )),
+            Some(_) => Ok(Answer {
+                valid: true,
+                ..Answer::default()
+            }),
+            None => Err(Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the member at which the sender waits does not answer: the reply may have been lost",
+            )),
+        }
+    }
+
+    async fn ask_bus(&self, peer: NodeId, question: BusRequest) -> Option<u64> {
+        let question = Question::Bus(question);
+        let asked = self.leader.ask_member(peer, &question);
+        match tokio::time::timeout(PEER_TIMEOUT, asked).await {
+            Ok(Some(Reply::Delivered(count))) => Some(count),
+            _ => None,
+        }
+    }
+}
+
+impl LocalBus {
+    /// Answers another member: how many subscribers there are, or how many subscribers or senders took the
+    /// message.
+    pub(crate) async fn answer(&self, question: BusRequest) -> Result<u64, Busy> {
+        let deadline = Some(now() + ROOM_WAIT);
+        Ok(match question {
+            BusRequest::Publish { address, message } => self.publish(
+                &address,
+                &self.message(&address, (message, None), deadline).await?,
+            ),
+            BusRequest::Count { address } => self.count(&address),
+            BusRequest::Send {
+                address,
+                place,
+                message,
+                sender,
+                number,
+                secret,
+            } => {
+                let token = Token {
+                    member: sender,
+                    number,
+                    secret,
+                };
+                // Without room no subscriber takes it, and the sender tries again.
+                let message = self.message(&address, (message, Some(token)), deadline).await;
+                message
+                    .is_ok_and(|message| self.send(&address, place, message))
+                    .into()
+            }
+            BusRequest::Reply {
+                number,
+                secret,
+                reply,
+            } => {
+                let token = Token {
+                    member: 0,
+                    number,
+                    secret,
+                };
+                self.reply(token, reply).into()
+            }
+        })
+    }
+}

@@ -1,0 +1,317 @@
+//! One member's part of the event bus: the subscribers that are connected to it, by address, and the senders
+//! that wait there for a reply.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kv_api::Token;
+use kv_store::Value;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::budget::{Backlog, BacklogSender, Budget, Busy, Taken};
+
+/// Messages that wait for a subscriber to take them; one that lets more wait is cut off.
+const QUEUE_MAX: usize = 256;
+/// Senders that wait for a reply at a time; a further one is refused.
+const WAITING_MAX: usize = 4096;
+/// Addresses whose next turn is remembered. At the limit, all turns begin anew.
+const TURNS_MAX: usize = 4096;
+
+/// A message for one subscriber.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    /// The message's payload.
+    pub value: Value,
+    /// The token for a reply; none for a published message.
+    pub token: Option<Token>,
+    /// The room that the value takes in the budget of responses, once for all subscribers.
+    #[serde(skip)]
+    pub room: Taken,
+}
+
+struct Subscriber {
+    id: u64,
+    queue: BacklogSender<Message>,
+}
+
+struct Waiting {
+    secret: u64,
+    reply: oneshot::Sender<Value>,
+}
+
+pub(crate) struct LocalBus {
+    responses: Budget,
+    subscribers: Mutex<BTreeMap<Arc<str>, Vec<Subscriber>>>,
+    waiting: Mutex<BTreeMap<u64, Waiting>>,
+    turns: Mutex<BTreeMap<Arc<str>, u64>>,
+    last: AtomicU64,
+}
+
+/// A subscription, which ends when this is dropped.
+pub(super) struct Subscription {
+    local: Arc<LocalBus>,
+    address: Arc<str>,
+    id: u64,
+    pub(super) messages: Backlog<Message>,
+}
+
+/// A sender's wait for a reply, which ends when this is dropped.
+pub(super) struct Wait {
+    local: Arc<LocalBus>,
+    number: u64,
+    pub token: Token,
+    pub(super) reply: oneshot::Receiver<Value>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl LocalBus {
+    pub(crate) fn new(responses: Budget) -> Self {
+        Self {
+            responses,
+            subscribers: Mutex::default(),
+            waiting: Mutex::default(),
+            turns: Mutex::default(),
+            last: AtomicU64::new(0),
+        }
+    }
+
+    /// A message for subscribers of an address here, once there is room for it.
+    pub(super) async fn message(
+        &self,
+        address: &str,
+        (value, token): (Value, Option<Token>),
+        deadline: Option<Instant>,
+    ) -> Result<Message, Busy> {
+        let bytes = if self.count(address) == 0 { 0 } else { value.len() };
+        let room = self.responses.take_by(bytes, deadline).await?;
+        Ok(Message { value, token, room })
+    }
+
+    fn next(&self) -> u64 {
+        self.last.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(super) fn subscribe(self: &Arc<Self>, address: Arc<str>) -> Subscription {
+        let (queue, messages) = Backlog::new(QUEUE_MAX);
+        let id = self.next();
+        locked(&self.subscribers)
+            .entry(address.clone())
+            .or_default()
+            .push(Subscriber { id, queue });
+        Subscription {
+            local: self.clone(),
+            address,
+            id,
+            messages,
+        }
+    }
+
+    /// How many subscribers an address has here.
+    pub(super) fn count(&self, address: &str) -> u64 {
+        locked(&self.subscribers)
+            .get(address)
+            .map_or(0, |all| all.len() as u64)
+    }
+
+    /// Gives a message to all subscribers of an address here. Returns how many took it.
+    pub(super) fn publish(&self, address: &str, message: &Message) -> u64 {
+        let mut subscribers = locked(&self.subscribers);
+        let Some(all) = subscribers.get_mut(address) else {
+            return 0;
+        };
+        // A subscriber whose queue is full is cut off, so that it does not get some messages and miss others.
+        all.retain(|one| one.queue.push(message.clone(), message.room.clone()));
+        all.len() as u64
+    }
+
+    /// Gives a message to the subscriber at this place in the address's list. Returns whether there was one
+    /// and it took the message.
+    pub(super) fn send(&self, address: &str, place: u64, message: Message) -> bool {
+        let mut subscribers = locked(&self.subscribers);
+        let Some(all) = subscribers.get_mut(address) else {
+            return false;
+        };
+        let place = usize::try_from(place).unwrap_or(usize::MAX);
+        let Some(one) = all.get(place) else {
+            return false;
+        };
+        let room = message.room.clone();
+        let is_taken = one.queue.push(message, room);
+        if !is_taken {
+            all.remove(place);
+        }
+        is_taken
+    }
+
+    /// Counts the messages that are sent to an address, from 0: its subscribers take turns.
+    pub(super) fn turn(&self, address: &Arc<str>) -> u64 {
+        let mut turns = locked(&self.turns);
+        if turns.len() >= TURNS_MAX && !turns.contains_key(address) {
+            turns.clear();
+        }
+        let turn = turns.entry(address.clone()).or_default();
+        *turn += 1;
+        *turn - 1
+    }
+
+    /// Waits for a reply, under a token that nobody can guess; none when too many wait.
+    pub(super) fn wait(self: &Arc<Self>, member: u64) -> Option<Wait> {
+        let mut waiting = locked(&self.waiting);
+        if waiting.len() >= WAITING_MAX {
+            return None;
+        }
+        let number = self.next();
+        let mut chance = RandomState::new().build_hasher();
+        chance.write_u64(number);
+        let secret = chance.finish();
+        let (sender, reply) = oneshot::channel();
+        waiting.insert(
+            number,
+            Waiting {
+                secret,
+                reply: sender,
+            },
+        );
+        Some(Wait {
+            local: self.clone(),
+            number,
+            token: Token {
+                member,
+                number,
+                secret,
+            },
+            reply,
+        })
+    }
+
+    /// Gives a reply to the sender that waits for it. Returns whether one still waited.
+    pub(super) fn reply(&self, token: Token, value: Value) -> bool {
+        let mut waiting = locked(&self.waiting);
+        let is_known = waiting
+            .get(&token.number)
+            .is_some_and(|one| one.secret == token.secret);
+        if !is_known {
+            return false;
+        }
+        waiting
+            .remove(&token.number)
+            .is_some_and(|one| one.reply.send(value).is_ok())
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut subscribers = locked(&self.local.subscribers);
+        if let Some(all) = subscribers.get_mut(&self.address) {
+            all.retain(|one| one.id != self.id);
+            if all.is_empty() {
+                subscribers.remove(&self.address);
+            }
+        }
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        locked(&self.local.waiting).remove(&self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::budget::tests::budget;
+
+    /// The next message; none if the subscriber would have to wait.
+    fn next(subscription: &Subscription) -> Option<Option<Message>> {
+        subscription.messages.next().now_or_never()
+    }
+
+    fn message(text: &str) -> Message {
+        Message {
+            value: text.into(),
+            token: None,
+            room: None,
+        }
+    }
+
+    #[test]
+    fn published_messages_reach_all_and_sent_ones_one() {
+        let local = Arc::new(LocalBus::new(budget()));
+        let first = local.subscribe("a".into());
+        let second = local.subscribe("a".into());
+        let _other = local.subscribe("b".into());
+        assert_eq!(local.publish("a", &message("all")), 2);
+        assert!(local.send("a", 1, message("one")));
+        assert!(!local.send("a", 2, message("one")));
+        assert_eq!(next(&first), Some(Some(message("all"))));
+        assert_eq!(next(&second), Some(Some(message("all"))));
+        assert_eq!(next(&second), Some(Some(message("one"))));
+        assert_eq!(next(&first), None);
+        drop(first);
+        assert_eq!(local.count("a"), 1);
+        drop(second);
+        assert_eq!((local.count("a"), local.publish("a", &message("all"))), (0, 0));
+    }
+
+    #[test]
+    fn subscriber_that_takes_nothing_is_cut_off() {
+        let local = Arc::new(LocalBus::new(budget()));
+        let slow = local.subscribe("a".into());
+        for _ in 0..QUEUE_MAX {
+            assert_eq!(local.publish("a", &message("x")), 1);
+        }
+        assert_eq!(local.publish("a", &message("x")), 0);
+        for _ in 0..QUEUE_MAX {
+            assert_eq!(next(&slow), Some(Some(message("x"))));
+        }
+        assert_eq!(next(&slow), Some(None));
+    }
+
+    #[tokio::test]
+    async fn a_large_message_takes_room_once_until_its_last_subscriber_has_it() {
+        let local = Arc::new(LocalBus::new(budget()));
+        let subscribers = [(); 2].map(|()| local.subscribe("a".into()));
+        let value = Value::from(&vec![0; 1 << 20][..]);
+        local.publish("a", &local.message("a", (value, None), None).await.unwrap());
+        for subscriber in &subscribers {
+            assert_eq!(local.responses.used(), 1 << 20);
+            subscriber.messages.next().await.unwrap();
+        }
+        assert_eq!(local.responses.used(), 0);
+    }
+
+    #[test]
+    fn reply_needs_the_token_and_comes_once() {
+        let local = Arc::new(LocalBus::new(budget()));
+        let mut wait = local.wait(7).unwrap();
+        let guessed = Token {
+            secret: wait.token.secret ^ 1,
+            ..wait.token
+        };
+        assert!(!local.reply(guessed, "no".into()));
+        assert!(local.reply(wait.token, "yes".into()));
+        assert!(!local.reply(wait.token, "again".into()));
+        assert_eq!(wait.reply.try_recv(), Ok("yes".into()));
+        let late = local.wait(7).unwrap();
+        let token = late.token;
+        drop(late);
+        assert!(!local.reply(token, "late".into()));
+    }
+
+    #[test]
+    fn turns_go_round() {
+        let local = LocalBus::new(budget());
+        let address: Arc<str> = "a".into();
+        assert_eq!([(); 3].map(|()| local.turn(&address) % 2), [0, 1, 0]);
+    }
+}

@@ -1,0 +1,87 @@
+//! This member and its peers: their addresses, and the requests that they send each other.
+
+mod peer_server;
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use kv_store::KvState;
+use replication::{Peer, Replica};
+use tokio::time::timeout;
+
+use crate::access::Authenticator;
+use crate::peer::{self, Question, Reply};
+pub use peer_server::PeerServer;
+
+/// How long a member may take to report its client endpoint.
+const ENDPOINT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// This member's view of its group.
+pub struct Cluster {
+    replica: Replica<KvState>,
+    authenticator: Authenticator,
+    client_port: u16,
+    is_edge_cache: bool,
+}
+
+/// Where a member serves clients.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientEndpoint {
+    /// The member's own port, which it serves whether or not it is the leader.
+    pub port: u16,
+    /// Whether clients must use TLS.
+    pub tls: bool,
+}
+
+impl Cluster {
+    pub(crate) const fn new(
+        replica: Replica<KvState>,
+        authenticator: Authenticator,
+        client_port: u16,
+        is_edge_cache: bool,
+    ) -> Self {
+        Self {
+            replica,
+            authenticator,
+            client_port,
+            is_edge_cache,
+        }
+    }
+
+    /// This member's replica, for IDs, terms and membership.
+    #[must_use]
+    pub const fn replica(&self) -> &Replica<KvState> {
+        &self.replica
+    }
+
+    /// Whether this process is an edge cache and not a member.
+    #[must_use]
+    pub const fn is_edge_cache(&self) -> bool {
+        self.is_edge_cache
+    }
+
+    /// This member's client endpoint.
+    #[must_use]
+    pub fn own_endpoint(&self) -> ClientEndpoint {
+        ClientEndpoint {
+            port: self.client_port,
+            tls: self.authenticator.tls().is_some(),
+        }
+    }
+
+    /// The client endpoint of a member; `None` if that member is unreachable.
+    pub async fn endpoint(&self, member: &Peer) -> Option<ClientEndpoint> {
+        if member.id == self.replica.id() {
+            return Some(self.own_endpoint());
+        }
+        let response = async {
+            let request = peer::encode(&Question::About);
+            let mut parts = self.replica.ask(member.id, request).await.ok()?;
+            peer::decode(&parts.next().await?.ok()?).ok()
+        };
+        match timeout(ENDPOINT_TIMEOUT, response).await {
+            Ok(Some(Reply::About { port, tls })) => Some(ClientEndpoint { port, tls }),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Serves the peer requests that have a single response. The crate `kv-cache` serves the streamed ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kv_store::{Change, Command, KvState, Outcome, Request};
+use replication::AskError;
+
+use crate::access::Authenticator;
+use crate::bus::local::LocalBus;
+use crate::consensus::leader::{CONFIRMED_AGE_MAX, LeaderClient, NoOutcome};
+use crate::peer::{self, NotOrdered, Question, Reply};
+
+/// Serves read-index requests, forwarded proposals, bus messages and the merges of edge caches.
+#[derive(Clone)]
+pub struct PeerServer {
+    leader: Arc<LeaderClient>,
+    bus: Arc<LocalBus>,
+    authenticator: Authenticator,
+}
+
+impl PeerServer {
+    pub(crate) const fn new(
+        leader: Arc<LeaderClient>,
+        bus: Arc<LocalBus>,
+        authenticator: Authenticator,
+    ) -> Self {
+        Self {
+            leader,
+            bus,
+            authenticator,
+        }
+    }
+
+    /// The connections to the other members, on which the service registers its handlers.
+    #[must_use]
+    pub fn connections(&self) -> &front::Peers<KvState> {
+        &self.leader.peers
+    }
+
+    /// Serves an encoded request, and returns the encoded response.
+    ///
+    /// # Errors
+    /// When the request cannot be decoded, has a streamed response, or finds no memory.
+    pub async fn serve(&self, question: &[u8]) -> Result<Bytes, AskError> {
+        let (question, gathers_reads) =
+            peer::decode_question(question).map_err(|error| AskError(format!("no question: {error}")))?;
+        let reply = match question {
+            Question::ReadIndex => index_reply(self.leader.index_here(Duration::ZERO).await),
+            Question::Confirm => index_reply(self.leader.index_here(CONFIRMED_AGE_MAX).await),
+            Question::Bus(question) => {
+                let delivered = self.bus.answer(question).await;
+                Reply::Delivered(delivered.map_err(|busy| AskError(busy.to_string()))?)
+            }
+            Question::Order { confirmed, command } => {
+                let is_led = match confirmed {
+                    true => self.leader.confirm_here().await.map_err(NoOutcome::NotOrdered),
+                    false => Ok(()),
+                };
+                order_reply(match is_led {
+                    Ok(()) if gathers_reads => self.leader.order_here(command).await,
+                    Ok(()) => self.leader.order_for_older_member(command).await,
+                    Err(reason) => Err(reason),
+                })
+            }
+            Question::Merge {
+                member,
+                mut remembered,
+            } => {
+                self.authenticator.void_forbidden(member, &mut remembered);
+                let merge = Request {
+                    session: 0,
+                    seq: 0,
+                    floor: 0,
+                    change: Change::merge(member, remembered),
+                };
+                order_reply(self.leader.order(Command::Batch(vec![merge]), false).await)
+            }
+            Question::Follow(_) | Question::Perform(_) | Question::About | Question::Tokens { .. } => {
+                return Err(AskError("no question: it is answered in parts".to_owned()));
+            }
+        };
+        Ok(peer::encode(&reply))
+    }
+}
+
+fn order_reply(ordered: Result<Vec<Outcome>, NoOutcome>) -> Reply {
+    match ordered {
+        Ok(outcomes) => Reply::Ordered(outcomes),
+        Err(NoOutcome::NotOrdered(why)) => Reply::NotOrdered(why),
+        Err(_) => Reply::InDoubt,
+    }
+}
+
+fn index_reply(index: Result<u64, NotOrdered>) -> Reply {
+    match index {
+        Ok(index) => Reply::Index(index),
+        Err(why) => Reply::NotOrdered(why),
+    }
+}

@@ -1,0 +1,7 @@
+//! Gets commands into the Raft log and their outcomes back, on the leader and on followers alike.
+
+pub(crate) mod batcher;
+pub(crate) mod leader;
+pub(crate) mod numbers;
+pub(crate) mod outcomes;
+pub(crate) mod session;

@@ -1,0 +1,307 @@
+//! The batcher: it sends proposals to the leader, many in one log entry. Those that wait while others are under
+//! way go together.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use kv_store::{Caller, Change, Command, Outcome, Owner, Remembered, Request};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::TaskTracker;
+
+use super::leader::{LeaderClient, NoOutcome};
+use super::numbers::Numbers;
+use crate::deadline::{Deadline, reached};
+
+/// Proposals that wait in the queue; further callers wait until there is room.
+const QUEUE_MAX: usize = 4096;
+/// Requests in one log entry.
+const BATCH_REQUESTS_MAX: usize = 1024;
+/// Bytes of keys and values in one log entry, beyond which no further request is added.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Log entries under way at a time. With more of them, each would hold fewer requests, and every entry has a
+/// cost of its own.
+const UNDER_WAY_MAX: usize = 3;
+
+/// A request for the leader, with the way back for its outcome.
+pub(crate) struct Proposal {
+    session: u64,
+    seq: u64,
+    /// The lowest number that a client still waits for in its own session; none for a request in this
+    /// member's session.
+    floor: Option<u64>,
+    owner: Owner,
+    change: Change,
+    /// Whether a quorum must confirm the leader before the request is handed over, so that it does not get
+    /// into doubt.
+    confirmed: bool,
+    is_taken: Arc<AtomicBool>,
+    outcome: oneshot::Sender<Result<Outcome, NoOutcome>>,
+}
+
+/// The caller's end of a [`Proposal`]. Dropping it takes the request back, if that is still in the queue.
+pub(crate) struct PendingRequest {
+    is_taken: Arc<AtomicBool>,
+    outcome: oneshot::Receiver<Result<Outcome, NoOutcome>>,
+}
+
+impl Proposal {
+    /// A request that its caller has numbered; `floor` is none for a request in this member's session.
+    pub(crate) fn numbered(
+        (session, seq): (u64, u64),
+        floor: Option<u64>,
+        owner: Owner,
+        change: Change,
+        confirmed: bool,
+    ) -> (Self, PendingRequest) {
+        let is_taken = Arc::new(AtomicBool::new(false));
+        let (sender, outcome) = oneshot::channel();
+        let proposal = Self {
+            session,
+            seq,
+            floor,
+            owner,
+            change,
+            confirmed,
+            is_taken: is_taken.clone(),
+            outcome: sender,
+        };
+        (proposal, PendingRequest { is_taken, outcome })
+    }
+}
+
+impl PendingRequest {
+    /// Waits for the outcome of the request.
+    async fn outcome(&mut self) -> Result<Outcome, NoOutcome> {
+        (&mut self.outcome).await.unwrap_or(Err(NoOutcome::InDoubt))
+    }
+
+    /// Waits for the outcome until the deadline. Then the request is taken back; if it was handed to the leader
+    /// already, this waits until the answer is `unknown`.
+    pub(crate) async fn outcome_by(&mut self, deadline: Deadline) -> Result<Outcome, NoOutcome> {
+        if !deadline.is_over() {
+            tokio::select! {
+                biased;
+                outcome = self.outcome() => return outcome,
+                () = reached(deadline.at) => {}
+            }
+            if !self.is_taken.swap(true, Ordering::AcqRel) {
+                return Err(NoOutcome::TakenBack);
+            }
+        }
+        tokio::select! {
+            biased;
+            outcome = self.outcome() => outcome,
+            () = reached(deadline.unknown_at) => Err(NoOutcome::Late),
+        }
+    }
+}
+
+/// The handle of the batcher's task, which runs until all clones are dropped.
+#[derive(Clone)]
+pub(crate) struct Batcher(mpsc::Sender<Proposal>);
+
+impl Batcher {
+    pub(crate) fn start(leader: Arc<LeaderClient>, numbers: Arc<Numbers>, tasks: &TaskTracker) -> Self {
+        let (sender, proposals) = mpsc::channel(QUEUE_MAX);
+        let queue = Queue {
+            proposals,
+            next: None,
+        };
+        tasks.spawn(run(queue, leader, numbers));
+        Self(sender)
+    }
+
+    /// Queues a proposal; waits while the queue is full.
+    pub(crate) async fn enqueue(&self, proposal: Proposal) {
+        // This fails only at shutdown. The caller then gets no outcome.
+        self.0.send(proposal).await.ok();
+    }
+
+    /// Proposes a request once, and waits for its outcome without a timeout.
+    pub(crate) async fn propose(
+        &self,
+        (proposal, mut pending): (Proposal, PendingRequest),
+    ) -> Result<Outcome, NoOutcome> {
+        self.enqueue(proposal).await;
+        pending.outcome().await
+    }
+
+    /// Proposes a change of this member itself. It has no request ID, so it is applied each time it is committed.
+    pub(crate) async fn propose_internal(&self, change: Change) -> Result<Outcome, NoOutcome> {
+        self.propose(Proposal::numbered((0, 0), None, Owner::NOBODY, change, false))
+            .await
+    }
+}
+
+async fn run(mut queue: Queue, leader: Arc<LeaderClient>, numbers: Arc<Numbers>) {
+    let mut under_way = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            // A new batch is sent before the next one is gathered.
+            biased;
+            Some(_) = under_way.next() => {}
+            batch = queue.next_batch(), if under_way.len() < UNDER_WAY_MAX => match batch {
+                Some(batch) if batch.requests.is_empty() => {}
+                // A panic ends this batch and not the batcher: its callers are told that they are in doubt.
+                Some(batch) => {
+                    under_way.push(AssertUnwindSafe(batch.send(&leader, numbers.floor())).catch_unwind());
+                }
+                None => break,
+            },
+        }
+    }
+    while under_way.next().await.is_some() {}
+}
+
+/// The proposals that wait.
+struct Queue {
+    proposals: mpsc::Receiver<Proposal>,
+    /// A proposal that did not fit into the batch before.
+    next: Option<Proposal>,
+}
+
+impl Queue {
+    /// Waits for a proposal, and adds those that wait behind it; none once nobody can propose any more. May be
+    /// cancelled: nothing is lost.
+    async fn next_batch(&mut self) -> Option<Batch> {
+        let first = match self.next.take() {
+            Some(proposal) => proposal,
+            None => self.proposals.recv().await?,
+        };
+        let mut batch = Batch::default();
+        batch.add(first);
+        while batch.has_room() {
+            match self.proposals.try_recv() {
+                // Requests with and without `confirmed` go into separate entries: those without it may wait
+                // for long, and must not hold up the others.
+                Ok(proposal) if proposal.confirmed != batch.confirmed => {
+                    self.next = Some(proposal);
+                    break;
+                }
+                Ok(proposal) => batch.add(proposal),
+                Err(_) => break,
+            }
+        }
+        Some(batch)
+    }
+}
+
+/// The requests of one log entry.
+#[derive(Default)]
+struct Batch {
+    requests: Vec<Request>,
+    /// For each request, whether it is in this member's own session: then `send` sets its floor.
+    own: Vec<bool>,
+    outcomes: Vec<oneshot::Sender<Result<Outcome, NoOutcome>>>,
+    bytes: usize,
+    confirmed: bool,
+}
+
+impl Batch {
+    fn has_room(&self) -> bool {
+        self.requests.len() < BATCH_REQUESTS_MAX && self.bytes < BATCH_BYTES_MAX
+    }
+
+    /// Adds a request, unless it was taken back, or its client has left and nobody waits for the outcome.
+    fn add(&mut self, proposal: Proposal) {
+        if self.requests.is_empty() {
+            self.confirmed = proposal.confirmed;
+        }
+        if proposal.is_taken.swap(true, Ordering::AcqRel) || proposal.outcome.is_closed() {
+            return;
+        }
+        self.bytes += size(&proposal.change);
+        self.own.push(proposal.floor.is_none());
+        let caller = Caller {
+            owner: proposal.owner,
+            has_numbered: proposal.floor.is_some(),
+        };
+        self.requests.push(Request {
+            session: proposal.session,
+            seq: proposal.seq,
+            floor: proposal.floor.unwrap_or_default(),
+            change: proposal.change.asked_by(caller),
+        });
+        self.outcomes.push(proposal.outcome);
+    }
+
+    /// Drops the requests whose clients have left: these must not take place any more.
+    fn leave_out_the_abandoned(&mut self) {
+        let is_awaited: Vec<bool> = self.outcomes.iter().map(|outcome| !outcome.is_closed()).collect();
+        let mut awaited = is_awaited.iter();
+        self.requests.retain(|_| awaited.next() == Some(&true));
+        let mut awaited = is_awaited.iter();
+        self.outcomes.retain(|_| awaited.next() == Some(&true));
+    }
+
+    /// Has the leader order the requests, and tells their callers the outcomes.
+    async fn send(mut self, leader: &LeaderClient, (session, floor): (u64, u64)) {
+        for (request, own) in self.requests.iter_mut().zip(&self.own) {
+            if *own && request.session == session {
+                request.floor = floor;
+            }
+        }
+        let is_led = match self.confirmed {
+            true => leader.confirm().await.map_err(NoOutcome::NotOrdered),
+            false => Ok(()),
+        };
+        // The confirmation may have taken as long as clients wait.
+        self.leave_out_the_abandoned();
+        let ordered = match is_led {
+            Ok(()) if self.requests.is_empty() => return,
+            Ok(()) => leader.order(Command::Batch(self.requests), self.confirmed).await,
+            Err(reason) => Err(reason),
+        };
+        match ordered {
+            Ok(outcomes) => {
+                for (caller, outcome) in self.outcomes.into_iter().zip(outcomes) {
+                    // Fails when the client has gone.
+                    caller.send(Ok(outcome)).ok();
+                }
+            }
+            Err(reason) => {
+                for caller in self.outcomes {
+                    caller.send(Err(reason.clone())).ok();
+                }
+            }
+        }
+    }
+}
+
+/// The bytes of a change's keys and values.
+fn size(change: &Change) -> usize {
+    match change {
+        Change::Set { key, value } => key.len() + value.as_ref().len(),
+        Change::Delete { key } => key.len(),
+        Change::Swap { key, old, new } => key.len() + old.as_ref().len() + new.as_ref().len(),
+        Change::SetFor { key, value, .. } => key.len() + value.as_ref().len(),
+        Change::SwapFor { key, old, new, .. } => key.len() + old.as_ref().len() + new.as_ref().len(),
+        Change::Append { journal, value } => journal.len() + value.as_ref().len(),
+        Change::RemoveJournal { journal } => journal.len(),
+        Change::Transact(transaction) => transaction.bytes(),
+        Change::Txn(txn) => txn.bytes(),
+        Change::Open { .. }
+        | Change::Cancel
+        | Change::Grant { .. }
+        | Change::KeepAlive { .. }
+        | Change::Revoke { .. }
+        | Change::Expire
+        | Change::KeepPast { .. }
+        | Change::GrantAs { .. }
+        | Change::Compact { .. }
+        // A cache does not batch what it takes in.
+        | Change::Mirror(_) => 0,
+        Change::Merge { remembered, .. } => remembered.iter().map(size_of_one).sum(),
+        Change::MergeFor { remembered, .. } => remembered.iter().map(|(_, one)| size_of_one(one)).sum(),
+        Change::By { change, .. } => size(change),
+        Change::Guarded { writable, change } => size(change) + writable.iter().map(|prefix| prefix.len()).sum::<usize>(),
+        Change::Extract { server, digests } => server.len() + digests.as_ref().len(),
+    }
+}
+
+fn size_of_one(one: &Remembered) -> usize {
+    one.key.len() + one.value.as_ref().map_or(0, |value| value.as_ref().len())
+}

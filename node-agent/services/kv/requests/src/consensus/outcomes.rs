@@ -1,0 +1,121 @@
+//! Large outcomes, which this member takes from its own state machine instead of the leader's response. They share their
+//! values with the store, and never travel between members. `state/reads.rs` is the other end.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kv_store::{Audience, KvState, Outcome, RequestId};
+use replication::Replica;
+
+use crate::deadline::{Deadline, now, reached};
+
+/// How long a member may take to apply an entry that was committed at or after the client's deadline.
+const APPLY_WAIT_MIN: Duration = Duration::from_secs(1);
+
+/// The requests whose outcomes this member waits for.
+#[derive(Debug, Default)]
+pub(crate) struct Outcomes {
+    /// The number tells apart two copies of a request that a client has sent to this member.
+    slots: Mutex<BTreeMap<(RequestId, u64), Slot>>,
+    next: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Slot {
+    /// Bytes that this and other slots may still take together; none for no limit.
+    bytes_left: Option<Arc<AtomicUsize>>,
+    /// The latest outcome, with the index of its log entry.
+    outcome: Option<(u64, Outcome)>,
+}
+
+/// Waits for the outcome of one request until it is dropped.
+pub(crate) struct Expected<'a> {
+    outcomes: &'a Outcomes,
+    key: (RequestId, u64),
+}
+
+impl Outcomes {
+    /// Has the state machine gather what a request reads. Call it before the request is proposed.
+    pub(crate) fn expect<'a>(
+        self: &'a Arc<Self>,
+        replica: &Replica<KvState>,
+        request: RequestId,
+        bytes_left: Option<Arc<AtomicUsize>>,
+    ) -> Expected<'a> {
+        replica.local(|state| state.attach(self));
+        let key = (request, self.next.fetch_add(1, Ordering::Relaxed));
+        let outcome = None;
+        self.slots().insert(key, Slot { bytes_left, outcome });
+        Expected { outcomes: self, key }
+    }
+
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<(RequestId, u64), Slot>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot {
+    fn bytes_wanted(&self) -> usize {
+        let left = self.bytes_left.as_ref();
+        left.map_or(usize::MAX, |left| left.load(Ordering::Relaxed))
+    }
+}
+
+impl Audience for Outcomes {
+    fn bytes_wanted(&self, request: RequestId) -> usize {
+        let slots = self.slots();
+        let waiting = slots.range((request, 0)..=(request, u64::MAX));
+        waiting.map(|(_, slot)| slot.bytes_wanted()).max().unwrap_or(0)
+    }
+
+    fn deliver(&self, request: RequestId, index: u64, outcome: &Outcome) {
+        let bytes = outcome.bytes_read();
+        for (_, slot) in self.slots().range_mut((request, 0)..=(request, u64::MAX)) {
+            if bytes > slot.bytes_wanted() {
+                continue;
+            }
+            if let Some(left) = &slot.bytes_left {
+                left.fetch_sub(bytes, Ordering::Relaxed);
+            }
+            slot.outcome = Some((index, outcome.clone()));
+        }
+    }
+}
+
+impl Expected<'_> {
+    /// The outcome of the log entry at `index`, if this member has applied that entry and gathered it.
+    pub(crate) fn take(&self, index: u64) -> Option<Outcome> {
+        let mut slots = self.outcomes.slots();
+        let outcome = &mut slots.get_mut(&self.key)?.outcome;
+        // An earlier copy that changed nothing is not remembered by its session, so this one may have done something else.
+        let (_, outcome) = outcome.take_if(|(at, _)| *at >= index)?;
+        Some(outcome)
+    }
+
+    /// As [`Expected::take`], once this member has applied the entry. None if the deadline comes first, if a snapshot took the
+    /// entry's place, or if the request read more than a transaction may.
+    pub(crate) async fn applied(
+        &self,
+        replica: &Replica<KvState>,
+        index: u64,
+        deadline: Deadline,
+    ) -> Option<Outcome> {
+        if let Some(outcome) = self.take(index) {
+            return Some(outcome);
+        }
+        tokio::select! {
+            biased;
+            () = replica.applied_to(index) => {}
+            () = reached(deadline.at.map(|at| at.max(now() + APPLY_WAIT_MIN))) => {}
+        }
+        self.take(index)
+    }
+}
+
+impl Drop for Expected<'_> {
+    fn drop(&mut self) {
+        self.outcomes.slots().remove(&self.key);
+    }
+}

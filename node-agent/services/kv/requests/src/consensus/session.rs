@@ -1,0 +1,156 @@
+//! This member's own session. It gives a request ID to each write that arrives without one, so that the member can
+//! retry the write without applying it twice.
+
+use std::sync::Arc;
+
+use kv_api::Ticket;
+use kv_store::{Change, KvState, Outcome, Owner, RequestId};
+use replication::Replica;
+use tokio::sync::{Notify, watch};
+
+use super::batcher::{Batcher, PendingRequest, Proposal};
+use super::leader::wait_before_retry;
+use super::numbers::{Number, Numbers};
+use crate::Requester;
+use crate::deadline::{Deadline, reached};
+
+/// The session and sequence number that identify a write.
+#[derive(Debug)]
+pub(crate) enum Identity {
+    /// This member assigned the ID, in its own session.
+    Own(Number),
+    /// The client assigned the ID.
+    Client {
+        session: u64,
+        seq: u64,
+        /// The lowest sequence number in this session whose response the client still awaits.
+        floor: u64,
+        /// Whether the client promises that it has not sent the request before, to any member.
+        first: bool,
+        owner: Owner,
+    },
+}
+
+impl Identity {
+    /// The ID that the client gave its request; `None` if it gave none.
+    pub(crate) fn of_client(requester: Requester<'_>) -> Option<Self> {
+        requester.terms.request.map(|ticket| Self::Client {
+            session: ticket.session,
+            seq: ticket.seq,
+            floor: requester.terms.floor,
+            first: requester.terms.first,
+            owner: requester.owner(),
+        })
+    }
+
+    pub(crate) const fn ids(&self) -> (u64, u64) {
+        match self {
+            Self::Own(number) => (number.session, number.seq),
+            Self::Client { session, seq, .. } => (*session, *seq),
+        }
+    }
+
+    pub(crate) const fn ticket(&self) -> Ticket {
+        let (session, seq) = self.ids();
+        Ticket { session, seq }
+    }
+
+    pub(crate) const fn owner(&self) -> Owner {
+        match self {
+            Self::Own(number) => number.owner,
+            Self::Client { owner, .. } => *owner,
+        }
+    }
+
+    pub(crate) fn request(&self) -> RequestId {
+        let ((session, seq), owner) = (self.ids(), self.owner());
+        RequestId { session, seq, owner }
+    }
+
+    /// Builds a proposal under this ID.
+    pub(crate) fn proposal(&self, change: Change, confirmed: bool) -> (Proposal, PendingRequest) {
+        let floor = match self {
+            Self::Own(_) => None,
+            Self::Client { floor, .. } => Some(*floor),
+        };
+        Proposal::numbered(self.ids(), floor, self.owner(), change, confirmed)
+    }
+}
+
+/// Keeps this member's session open, and assigns request IDs in it.
+pub(crate) struct MemberSession {
+    replica: Replica<KvState>,
+    batcher: Batcher,
+    numbers: Arc<Numbers>,
+    /// Publishes the session's ID each time one is opened.
+    opened: watch::Sender<u64>,
+    /// Notified when the group has expired the session.
+    lost: Notify,
+}
+
+impl MemberSession {
+    pub(crate) fn new(replica: Replica<KvState>, batcher: Batcher, numbers: Arc<Numbers>) -> Self {
+        Self {
+            replica,
+            batcher,
+            numbers,
+            opened: watch::channel(0).0,
+            lost: Notify::new(),
+        }
+    }
+
+    /// The client's request ID, or else a new one in this member's session. Returns `None` if no session is open by the
+    /// deadline.
+    pub(crate) async fn identity(&self, requester: Requester<'_>, deadline: Deadline) -> Option<Identity> {
+        match Identity::of_client(requester) {
+            Some(identity) => Some(identity),
+            None => self.number(requester.owner(), deadline).await.map(Identity::Own),
+        }
+    }
+
+    async fn number(&self, owner: Owner, deadline: Deadline) -> Option<Number> {
+        loop {
+            if let Some(number) = self.numbers.next(owner) {
+                return Some(number);
+            }
+            let mut opened = self.opened.subscribe();
+            // A session may have been opened before the subscription began.
+            if self.numbers.session() != 0 {
+                continue;
+            }
+            tokio::select! {
+                _ = opened.changed() => {}
+                () = reached(deadline.at) => return None,
+            }
+        }
+    }
+
+    /// Opens the session, and a new one whenever the group has expired it. Never returns.
+    pub(crate) async fn keep_open(&self) {
+        loop {
+            let member = self.replica.id();
+            if member != 0 && self.numbers.session() == 0 {
+                let open = Change::Open { member: Some(member) };
+                if let Ok(Outcome::Opened { session }) = self.batcher.propose_internal(open).await {
+                    self.numbers.begin(session);
+                    self.opened.send_replace(session);
+                    continue;
+                }
+                wait_before_retry(&self.replica, None).await;
+            } else if member == 0 {
+                // This member has not joined its group yet. Joining changes the leadership, which ends the wait.
+                wait_before_retry(&self.replica, None).await;
+            } else {
+                self.lost.notified().await;
+                self.numbers.begin(0);
+            }
+        }
+    }
+
+    /// Requests a new session, unless `session` has been replaced already.
+    pub(crate) fn report_lost(&self, session: u64) {
+        if self.numbers.session() == session {
+            self.lost.notify_one();
+        }
+    }
+}

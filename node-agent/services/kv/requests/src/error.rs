@@ -1,0 +1,84 @@
+//! Why a request failed. Each front end maps these errors to its own status codes.
+
+use kv_api::{Refusal, Ticket};
+use kv_store::etcd::Declined;
+
+use crate::budget::Busy;
+use crate::peer::NotOrdered;
+
+/// Why a request failed. Unless a variant says otherwise, nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RequestError {
+    /// The client's token is unknown (401) or lacks the right (403).
+    #[error(transparent)]
+    Denied(Refusal),
+    /// A put names no key.
+    #[error("the key is empty")]
+    EmptyKey,
+    /// A key or value exceeds its size limit.
+    #[error("a key or value is larger than {bytes_max} bytes")]
+    TooLarge {
+        /// The limit that was exceeded.
+        bytes_max: usize,
+    },
+    /// A transaction would read more than [`kv_store::KvState::pairs_max`] allows.
+    #[error(
+        "the transaction would read 250,000 keys more than the store holds: nothing was done; split it, or give its ranges a limit"
+    )]
+    ReadsTooMuch,
+    /// No memory for the response became available in time.
+    #[error(transparent)]
+    Busy(#[from] Busy),
+    /// The deadline passed without a quorum. A write was not applied and never will be.
+    #[error("no quorum responded before the deadline")]
+    Timeout,
+    /// The deadline passed before this member had replayed its log after a restart.
+    #[error("this member does not know yet what it knew before it was started")]
+    Recovering,
+    /// The write may still be applied. The client can look its outcome up by this ticket.
+    #[error("the outcome of the request is not known yet")]
+    Unknown(Ticket),
+    /// No quorum confirmed in time who owns a lease, and an earlier attempt of this request may have been applied.
+    #[error("no quorum says whose the lease is: try again")]
+    LeaseOwnerUnknown,
+    /// The write would exceed the storage quota.
+    #[error("{0}")]
+    QuotaExceeded(String),
+    /// The write would exceed the quota, and an earlier attempt of this request may have been applied.
+    #[error(
+        "there is no room, and no quorum said in time whether the request was carried out before: ask again"
+    )]
+    QuotaInDoubt,
+    /// No quorum committed a cancellation in time. It may still be committed.
+    #[error("no quorum settled the request in time: it is as it was, or cancelled; ask again")]
+    CancelInDoubt,
+    /// The leader refused the proposal, and a retry would not help.
+    #[error(transparent)]
+    NotOrdered(NotOrdered),
+    /// The store holds its maximum number of leases, journals or logs.
+    #[error("{0}")]
+    LimitReached(String),
+    /// The lease does not exist or has expired.
+    #[error("there is no such lease (any more): nothing was done")]
+    NoLease,
+    /// The store declined the request.
+    #[error("{0}")]
+    Declined(Declined),
+    /// The client's session does not exist, has expired, or belongs to another token.
+    #[error("there is no session {} (any more), or another token opened it: nothing was done", .0.session)]
+    NoSession(Ticket),
+    /// The request was applied earlier, and the group no longer keeps its outcome.
+    #[error("request {} of session {} was answered long ago, and its answer is forgotten", .0.seq, .0.session)]
+    Forgotten(Ticket),
+    /// An offline write needs a node ID, which this member does not have yet.
+    #[error("this member has not joined its group yet: it can remember nothing")]
+    NotJoined,
+    /// The outbox is full or its file cannot be written.
+    #[error("{reason}")]
+    Outbox {
+        /// What is wrong with the outbox.
+        reason: String,
+        /// Whether the write was then proposed to a quorum instead, and timed out.
+        timed_out: bool,
+    },
+}

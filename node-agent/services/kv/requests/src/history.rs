@@ -1,0 +1,203 @@
+//! The past: old revisions stay readable from the moment on that a client uses etcd's API.
+//!
+//! Members of versions that cannot read them would not understand the log any more. So each is asked before.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use kv_store::{Change, KvState};
+use replication::{Leadership, NodeId, Replica};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::RequestError;
+use crate::consensus::batcher::Batcher;
+use crate::consensus::leader::wait_before_retry;
+use crate::deadline::{Deadline, now, reached};
+use crate::peer::{self, Question};
+use crate::reads::ReadBarrier;
+
+/// The past may take this part of the quota, besides it.
+const QUOTA_PART: u64 = 4;
+/// A store with a small quota keeps so many bytes of its past all the same.
+const BYTES_MIN: u64 = 1 << 20;
+/// How long revisions stay readable that no client compacts.
+const KEPT_FOR: Duration = Duration::from_secs(3600);
+/// How many times a member notes its revision within that time, to know later how old it is.
+const NOTES: u32 = 60;
+/// How long a member may take to say what it understands.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long the first serializable read waits for the history to be enabled: longer than an fsync on a slow disk.
+const ENABLE_WAIT: Duration = Duration::from_millis(500);
+
+/// Why old revisions are not kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistoryError {
+    /// The member of this name does not understand it: its version is too old.
+    Outdated(String),
+    /// No quorum agreed in time.
+    Late,
+}
+
+/// How much of its past a group keeps if no client compacts it.
+#[derive(Debug, Clone, Copy)]
+pub struct Retention {
+    /// Bytes that old revisions may take.
+    pub bytes_max: u64,
+    /// How long a revision stays readable after the next one was written.
+    pub kept_for: Duration,
+}
+
+impl Retention {
+    /// The default retention for a store with this quota.
+    #[must_use]
+    pub fn of_quota(quota_bytes: u64) -> Self {
+        Self {
+            bytes_max: BYTES_MIN.max(quota_bytes / QUOTA_PART),
+            kept_for: KEPT_FOR,
+        }
+    }
+}
+
+fn is_kept(state: &KvState) -> bool {
+    state.past_bytes_max().is_some()
+}
+
+/// Enables and trims the MVCC history.
+pub struct History {
+    replica: Replica<KvState>,
+    barrier: Arc<ReadBarrier>,
+    batcher: Batcher,
+    retention: Retention,
+}
+
+impl History {
+    pub(crate) fn new(barrier: Arc<ReadBarrier>, batcher: Batcher, retention: Retention) -> Self {
+        Self {
+            replica: barrier.replica.clone(),
+            barrier,
+            batcher,
+            retention,
+        }
+    }
+
+    /// Prepares a serializable read: waits until this member has replayed its log, and tries briefly to enable the history,
+    /// because the client may next watch from the revision that it reads. Without a quorum the read is served anyway.
+    ///
+    /// # Errors
+    /// When this member has not replayed its log by the deadline.
+    pub async fn prepare_local_read(&self, deadline: Deadline, doubt: Duration) -> Result<(), RequestError> {
+        if !self.barrier.recovered(deadline).await {
+            return Err(RequestError::Recovering);
+        }
+        if !self.is_enabled() && self.replica.is_current() {
+            self.enable(Deadline::new(ENABLE_WAIT, doubt)).await.ok();
+        }
+        Ok(())
+    }
+
+    /// Whether old revisions are kept, as far as this member knows.
+    fn is_enabled(&self) -> bool {
+        self.replica.local(is_kept)
+    }
+
+    /// Makes sure that old revisions are kept from now on.
+    pub async fn enable(&self, deadline: Deadline) -> Result<(), HistoryError> {
+        if self.is_enabled() {
+            return Ok(());
+        }
+        // Boxed, or every request would carry room for what only the first one does.
+        Box::pin(self.propose_enabling(deadline)).await
+    }
+
+    async fn propose_enabling(&self, deadline: Deadline) -> Result<(), HistoryError> {
+        while !self.is_enabled() {
+            // Another member may have seen to it already.
+            match self.barrier.linearizable(deadline, is_kept).await {
+                None => return Err(HistoryError::Late),
+                Some(true) => break,
+                Some(false) => {}
+            }
+            if self.quorum_supports_it().await? {
+                let bytes_max = self.retention.bytes_max;
+
+                tokio::select! {
+                    _ = self.batcher.propose_internal(Change::KeepPast { bytes_max }) => {}
+                    () = reached(deadline.at) => return Err(HistoryError::Late),
+                }
+            } else {
+                wait_before_retry(&self.replica, deadline.at).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a majority says that it can keep the past. A member that cannot is an error; one that is away is not: it is
+    /// replaced by the version that the others have.
+    async fn quorum_supports_it(&self) -> Result<bool, HistoryError> {
+        let asked = self.replica.peers().into_iter().map(|peer| async move {
+            let question = peer::encode(&Question::About);
+            let answer = async {
+                self.replica
+                    .ask(peer.id, question)
+                    .await?
+                    .next()
+                    .await
+                    .transpose()
+            };
+            match timeout(ANSWER_WITHIN, answer).await {
+                Ok(Ok(Some(_))) => Ok(Some(peer.id)),
+                // What members say to a question that they cannot read.
+                Ok(Err(error)) if error.0.contains("no question: ") => Err(HistoryError::Outdated(peer.name)),
+                _ => Ok(None),
+            }
+        });
+        let mut understand: BTreeSet<NodeId> = BTreeSet::from([self.replica.id()]);
+        for answer in join_all(asked).await {
+            understand.extend(answer?);
+        }
+        Ok(self.replica.is_quorum(&understand))
+    }
+
+    /// While this member leads: forgets revisions that are too old, and keeps to the present quota. Never ends.
+    ///
+    /// Followers note their revisions, too. Otherwise none would get old in a group whose leader changes often.
+    pub(crate) async fn compact_periodically(&self) {
+        let Retention { bytes_max, kept_for } = self.retention;
+        let mut leadership = self.replica.leadership();
+        let mut noted: VecDeque<(Instant, u64)> = VecDeque::new();
+        let (mut old, mut note_at) = (0, now());
+        loop {
+            let read = |state: &KvState| (state.past_bytes_max(), state.readable_from(), state.revision());
+            let (kept, readable_from, revision) = self.replica.local(read);
+            if now() >= note_at {
+                noted.push_back((now(), revision));
+                note_at = now() + kept_for / NOTES;
+            }
+            while let Some((_, revision)) = noted.pop_front_if(|(at, _)| at.elapsed() > kept_for) {
+                old = revision;
+            }
+            let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
+            // What is not ordered is tried again at the next look.
+            if leads && kept.is_some_and(|kept| kept != bytes_max) {
+                self.batcher
+                    .propose_internal(Change::KeepPast { bytes_max })
+                    .await
+                    .ok();
+            }
+            if leads && kept.is_some() && old > readable_from {
+                self.batcher
+                    .propose_internal(Change::Compact { revision: old })
+                    .await
+                    .ok();
+            }
+            tokio::select! {
+                Ok(()) = leadership.changed() => {}
+                () = sleep_until(note_at) => {}
+            }
+        }
+    }
+}

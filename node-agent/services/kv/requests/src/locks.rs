@@ -1,0 +1,439 @@
+//! Locks and elections, compatible with etcd's: contenders queue as keys with a common prefix, and the key with the
+//! lowest creation revision holds the lock or is the election's leader.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use kv_api::{KEY_BYTES_MAX, Refusal, Terms};
+use kv_store::etcd::{
+    Compare, Delete, Field, Order, Pair, Put, Range, Relation, Span, Step, StepDone, Target, Txn, TxnDone,
+};
+use kv_store::{Change, Key, KvState, Outcome, Value};
+use replication::{Replica, Shutdown};
+use tokio::runtime::Handle;
+use tokio_util::task::TaskTracker;
+
+use crate::access::{Authenticator, Grant, Level, ended_by};
+use crate::deadline::Deadline;
+use crate::reads::{Fetched, ReadBarrier};
+use crate::writes::Writes;
+use crate::{Limits, RequestError, Requester};
+
+/// TTL of the lease that is granted to a contender without one, as in etcd.
+const DEFAULT_LEASE_MS: u64 = 60_000;
+/// Maximum length of a lock's name. Its keys add a slash and the lease ID in up to 16 hex digits.
+const NAME_BYTES_MAX: usize = KEY_BYTES_MAX - 17;
+/// Timeout for removing the key of a contender that has disconnected.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Serves locks and elections.
+pub struct Locks {
+    replica: Replica<KvState>,
+    barrier: Arc<ReadBarrier>,
+    writes: Arc<Writes>,
+    authenticator: Authenticator,
+    limits: Limits,
+    tasks: TaskTracker,
+    /// The service's runtime, for cleanups that start in a destructor.
+    runtime: Handle,
+}
+
+/// A contender's key in a lock's queue.
+#[derive(Debug, Clone)]
+pub struct Contender {
+    /// The key, `NAME/LEASE`.
+    pub key: Key,
+    /// The key's creation revision, which is its position in the queue.
+    pub created: u64,
+    /// The lease to which the key is attached.
+    pub lease: u64,
+}
+
+/// Why a lock operation failed.
+#[derive(Debug, thiserror::Error)]
+pub enum LockError {
+    /// A read or write failed.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The contender's key was deleted, usually with its lease, before it reached the head of the queue.
+    #[error("the contender's lease has expired")]
+    LeaseExpired,
+    /// The contender's key no longer exists.
+    #[error("the contender does not hold the lock")]
+    NotHolder,
+    /// This member is shutting down.
+    #[error("this member is stopping")]
+    Stopping,
+    /// The store returned an outcome that the change cannot have. This is a bug.
+    #[error("internal error: unexpected outcome {0:?}")]
+    Unexpected(Box<Outcome>),
+}
+
+/// Removes a contender from the queue if its client disconnects while waiting.
+struct QueueGuard<'a> {
+    locks: &'a Arc<Locks>,
+    contender: Option<&'a Contender>,
+}
+
+impl Drop for QueueGuard<'_> {
+    fn drop(&mut self) {
+        let Some(contender) = self.contender.cloned() else {
+            return;
+        };
+        let locks = self.locks.clone();
+        let cleanup = async move {
+            let (terms, grant) = (Terms::default(), Grant::EVERYTHING);
+            let member = Requester {
+                terms: &terms,
+                grant: &grant,
+                deadline: Deadline::new(CLEANUP_TIMEOUT, locks.limits.doubt),
+                awaits_apply: false,
+            };
+            // If this fails, the key is removed when its lease expires.
+            locks.resign(&contender, member).await.ok();
+        };
+        self.locks.tasks.spawn_on(cleanup, &self.locks.runtime);
+    }
+}
+
+impl Locks {
+    pub(crate) fn new(
+        barrier: Arc<ReadBarrier>,
+        writes: Arc<Writes>,
+        authenticator: Authenticator,
+        limits: Limits,
+        tasks: TaskTracker,
+    ) -> Self {
+        Self {
+            replica: barrier.replica.clone(),
+            barrier,
+            writes,
+            authenticator,
+            limits,
+            tasks,
+            runtime: Handle::current(),
+        }
+    }
+
+    /// Joins the queue of the lock `name`, and waits until all earlier contenders have left. Returns the contender and the
+    /// store's revision. A `lease` of 0 grants a new one.
+    ///
+    /// The deadline limits only the join. Dropping the future leaves the queue.
+    ///
+    /// # Errors
+    /// When the join fails, the lease expires, the client loses its rights, or this member stops.
+    pub async fn acquire(
+        self: &Arc<Self>,
+        name: &[u8],
+        (lease, value): (u64, Value),
+        requester: Requester<'_>,
+        until: &Shutdown,
+    ) -> Result<(Contender, u64), LockError> {
+        let prefix = queue_prefix(name)?;
+        let may_write = may_use(Level::Write, &prefix);
+        may_write(requester.grant).map_err(RequestError::Denied)?;
+        let lease = match lease {
+            0 => self.grant_lease(requester).await?,
+            lease => lease,
+        };
+        let contender = self.join(&prefix, lease, value, requester).await?;
+        let mut guard = QueueGuard {
+            locks: self,
+            contender: Some(&contender),
+        };
+        let earlier = last_before(&prefix, contender.created);
+        let mut revoked = pin!(self.authenticator.withdrawn(requester.grant, may_write));
+        let mut applied = self.replica.applied();
+        applied.mark_changed();
+        // Every waiter wakes on every change of the store, so it searches the queue only when its predecessor is gone.
+        let mut predecessor: Option<Pair> = None;
+        let acquired = loop {
+            tokio::select! {
+                biased;
+                refusal = &mut revoked => return Err(RequestError::Denied(refusal).into()),
+                () = until.requested() => return Err(LockError::Stopping),
+                changed = applied.changed() => changed.map_err(|_| LockError::Stopping)?,
+            }
+            let decided = self.replica.local(|state| {
+                let exists =
+                    |key: &Key, created| state.record(key).is_some_and(|record| record.created == created);
+                if !predecessor
+                    .as_ref()
+                    .is_some_and(|pair| exists(&pair.key, pair.record.created))
+                {
+                    // A read at the current revision cannot fail.
+                    predecessor = state.find(&earlier).unwrap_or_default().pairs.pop();
+                }
+                if state.revision() < contender.created {
+                    // This member has not applied the join yet.
+                    None
+                } else if exists(&contender.key, contender.created) {
+                    predecessor.is_none().then(|| Ok(state.revision()))
+                } else {
+                    Some(Err(LockError::LeaseExpired))
+                }
+            });
+            if let Some(acquired) = decided {
+                break acquired;
+            }
+        };
+        guard.contender = None;
+        Ok((contender.clone(), acquired?))
+    }
+
+    /// Deletes a contender's key, whichever client created it. Returns the store's revision.
+    ///
+    /// # Errors
+    /// Those of [`Writes::submit`].
+    pub async fn release(&self, key: Key, requester: Requester<'_>) -> Result<u64, LockError> {
+        let txn = Txn {
+            then: vec![delete(key)],
+            ..Txn::default()
+        };
+        Ok(self.transact(txn, requester).await?.1)
+    }
+
+    /// Deletes a contender's key, unless it has been created again since. Returns the store's revision.
+    ///
+    /// # Errors
+    /// Those of [`Writes::submit`].
+    pub async fn resign(&self, contender: &Contender, requester: Requester<'_>) -> Result<u64, LockError> {
+        let txn = contender.if_queued(delete(contender.key.clone()));
+        Ok(self.transact(txn, requester).await?.1)
+    }
+
+    /// Replaces a contender's value without changing its position. Returns the store's revision.
+    ///
+    /// # Errors
+    /// Those of [`Writes::submit`], and when the contender's key no longer exists.
+    pub async fn proclaim(
+        &self,
+        contender: &Contender,
+        value: Value,
+        requester: Requester<'_>,
+    ) -> Result<u64, LockError> {
+        let txn = contender.if_queued(put(contender.key.clone(), value, contender.lease));
+        let (done, revision) = self.transact(txn, requester).await?;
+        done.holds.then_some(revision).ok_or(LockError::NotHolder)
+    }
+
+    /// The key that holds the lock `name`; the value is `None` if the queue is empty.
+    ///
+    /// # Errors
+    /// When the name is invalid, the client may not read the queue, or the deadline passes.
+    pub async fn holder(
+        &self,
+        name: &[u8],
+        requester: Requester<'_>,
+    ) -> Result<Fetched<Option<Pair>>, RequestError> {
+        let prefix = queue_prefix(name)?;
+        may_use(Level::Read, &prefix)(requester.grant).map_err(RequestError::Denied)?;
+        let memory = |holder: &Option<Pair>| holder.as_ref().map_or(0, Pair::memory);
+        self.barrier
+            .fetch(requester.deadline, |state| first(state, &prefix), memory)
+            .await
+    }
+
+    /// Streams the holder of the lock `name` each time it or its value changes. The stream ends with an error when the
+    /// client loses its rights.
+    ///
+    /// # Errors
+    /// Those of [`Locks::holder`].
+    pub async fn observe(
+        self: &Arc<Self>,
+        name: &[u8],
+        requester: Requester<'_>,
+        until: Shutdown,
+    ) -> Result<BoxStream<'static, Result<Fetched<Pair>, RequestError>>, RequestError> {
+        let prefix = queue_prefix(name)?;
+        let may_read = may_use(Level::Read, &prefix);
+        may_read(requester.grant).map_err(RequestError::Denied)?;
+        // The first item must reflect every write acknowledged before this call.
+        self.barrier.current(requester.deadline, |_| ()).await?;
+        let mut applied = self.replica.applied();
+        applied.mark_changed();
+        let observer = Observer {
+            locks: self.clone(),
+            prefix,
+            applied,
+            last_modified: 0,
+            until,
+        };
+        let holders = stream::unfold(observer, |mut observer| async move {
+            let holder = observer.next().await?;
+            Some((Ok(holder), observer))
+        });
+        let (authenticator, grant) = (self.authenticator.clone(), requester.grant.clone());
+        Ok(ended_by(holders.boxed(), async move {
+            Err(RequestError::Denied(
+                authenticator.withdrawn(&grant, may_read).await,
+            ))
+        }))
+    }
+
+    async fn grant_lease(&self, requester: Requester<'_>) -> Result<u64, LockError> {
+        let grant = Change::Grant {
+            ttl_ms: DEFAULT_LEASE_MS,
+        };
+        match self.writes.submit(&grant, requester).await? {
+            Outcome::Leased { lease, .. } => Ok(lease),
+            other => Err(LockError::Unexpected(Box::new(other))),
+        }
+    }
+
+    /// Creates the key `NAME/LEASE`. If the same client has created it before, keeps its position and updates its value.
+    async fn join(
+        &self,
+        prefix: &[u8],
+        lease: u64,
+        value: Value,
+        requester: Requester<'_>,
+    ) -> Result<Contender, LockError> {
+        let key = Key::from(&[prefix, format!("{lease:x}").as_bytes()].concat()[..]);
+        let compare = |relation, target| {
+            vec![Compare {
+                span: Span::one(key.clone()),
+                relation,
+                target,
+            }]
+        };
+        let put = put(key.clone(), value.clone(), lease);
+        let update = Txn {
+            compare: compare(Relation::NotEqual, Target::Value(value)),
+            then: vec![put.clone()],
+            otherwise: Vec::new(),
+        };
+        let txn = Txn {
+            compare: compare(Relation::Equal, Target::Created(0)),
+            then: vec![put],
+            otherwise: vec![
+                Step::Range(Range::now(Span::one(key.clone()))),
+                Step::Txn(Box::new(update)),
+            ],
+        };
+        let (done, revision) = self.transact(txn, requester).await?;
+        let created = match done.steps.into_iter().next() {
+            Some(StepDone::Range(found)) => found.pairs.first().map_or(revision, |pair| pair.record.created),
+            _ => revision,
+        };
+        Ok(Contender { key, created, lease })
+    }
+
+    async fn transact(&self, txn: Txn, requester: Requester<'_>) -> Result<(TxnDone, u64), LockError> {
+        match self.writes.submit(&Change::Txn(Box::new(txn)), requester).await? {
+            Outcome::Txn { done, revision } => Ok((done, revision)),
+            other => Err(LockError::Unexpected(Box::new(other))),
+        }
+    }
+}
+
+/// The state of one stream of [`Locks::observe`].
+struct Observer {
+    locks: Arc<Locks>,
+    prefix: Vec<u8>,
+    applied: tokio::sync::watch::Receiver<u64>,
+    /// Modification revision of the holder that was sent last.
+    last_modified: u64,
+    until: Shutdown,
+}
+
+impl Observer {
+    async fn next(&mut self) -> Option<Fetched<Pair>> {
+        loop {
+            tokio::select! {
+                changed = self.applied.changed() => changed.ok()?,
+                () = self.until.requested() => return None,
+            }
+            let read = |state: &KvState| (first(state, &self.prefix), state.revision());
+            let (holder, revision) = self.locks.replica.local(read);
+            if let Some(holder) = holder.filter(|holder| holder.record.modified != self.last_modified) {
+                self.last_modified = holder.record.modified;
+                let room = self.locks.limits.responses.take(holder.memory()).await;
+                return Some(Fetched {
+                    value: holder,
+                    revision,
+                    room,
+                });
+            }
+        }
+    }
+}
+
+impl Contender {
+    /// A transaction that runs `step` only if the contender's key has not been deleted since it was created.
+    fn if_queued(&self, step: Step) -> Txn {
+        let is_queued = Compare {
+            span: Span::one(self.key.clone()),
+            relation: Relation::Equal,
+            target: Target::Created(self.created),
+        };
+        Txn {
+            compare: vec![is_queued],
+            then: vec![step],
+            otherwise: Vec::new(),
+        }
+    }
+}
+
+const fn put(key: Key, value: Value, lease: u64) -> Step {
+    Step::Put(Put {
+        key,
+        value: Some(value),
+        lease: Some(lease),
+        previous: false,
+    })
+}
+
+fn delete(key: Key) -> Step {
+    Step::Delete(Delete {
+        span: Span::one(key),
+        previous: false,
+    })
+}
+
+/// The common prefix of a lock's keys: `NAME/`.
+fn queue_prefix(name: &[u8]) -> Result<Vec<u8>, RequestError> {
+    match name.len() {
+        0 => Err(RequestError::EmptyKey),
+        1..=NAME_BYTES_MAX => Ok([name, b"/"].concat()),
+        _ => Err(RequestError::TooLarge {
+            bytes_max: NAME_BYTES_MAX,
+        }),
+    }
+}
+
+/// Builds the check that a grant covers all keys with a prefix.
+fn may_use(level: Level, prefix: &[u8]) -> impl Fn(&Grant) -> Result<(), Refusal> + use<> {
+    let span = Span::of_prefix(prefix);
+    move |grant| grant.check_span(level, &span)
+}
+
+/// The query for the newest key with a prefix that was created before the revision `created`.
+fn last_before(prefix: &[u8], created: u64) -> Range {
+    Range {
+        created: (0, created - 1),
+        order: Some(Order {
+            by: Field::Created,
+            falls: true,
+        }),
+        limit: 1,
+        keys_only: true,
+        ..Range::now(Span::of_prefix(prefix))
+    }
+}
+
+/// The oldest key with a prefix.
+fn first(state: &KvState, prefix: &[u8]) -> Option<Pair> {
+    let range = Range {
+        order: Some(Order {
+            by: Field::Created,
+            falls: false,
+        }),
+        limit: 1,
+        ..Range::now(Span::of_prefix(prefix))
+    };
+    state.find(&range).ok()?.pairs.pop()
+}

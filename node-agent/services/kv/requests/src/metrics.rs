@@ -1,0 +1,236 @@
+//! The Prometheus metrics of the service.
+
+use std::time::Duration;
+
+use kv_api::{Answer, Operation};
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+
+use crate::access::Authenticator;
+use crate::status::StatusHandle;
+
+/// The service's counters. Clones share them.
+#[derive(Clone)]
+pub struct Metrics {
+    requests: IntCounterVec,
+    seconds: HistogramVec,
+    pub(crate) bodies: BudgetMetrics,
+    /// The metrics of the response budget.
+    pub responses: BudgetMetrics,
+}
+
+/// The metrics of one memory budget.
+#[derive(Clone)]
+pub struct BudgetMetrics {
+    pub(crate) bytes: IntGauge,
+    pub(crate) bytes_max: IntGauge,
+    pub(crate) waiting: IntGauge,
+    pub(crate) refused: IntCounter,
+    pub(crate) evicted: IntCounter,
+}
+
+impl BudgetMetrics {
+    fn register(registry: &Registry, budget: &str) -> Result<Self, prometheus::Error> {
+        let opts = |name: &str, help: &str| {
+            Opts::new(format!("quorate_kv_budget_{name}"), help).const_label("budget", budget)
+        };
+        let gauge = |name: &str, help: &str| {
+            let gauge = IntGauge::with_opts(opts(name, help))?;
+            registry.register(Box::new(gauge.clone())).map(|()| gauge)
+        };
+        let counter = |name: &str, help: &str| {
+            let counter = IntCounter::with_opts(opts(name, help))?;
+            registry.register(Box::new(counter.clone())).map(|()| counter)
+        };
+        Ok(Self {
+            bytes: gauge("bytes", "Bytes of the memory budget that are taken.")?,
+            bytes_max: gauge("bytes_max", "Size of the memory budget, in bytes.")?,
+            waiting: gauge(
+                "waiting",
+                "Requests and streams that wait for room in the memory budget.",
+            )?,
+            refused: counter(
+                "refused_total",
+                "Requests that were refused for lack of room in the memory budget.",
+            )?,
+            evicted: counter(
+                "evicted_total",
+                "Slow transfers that were ended because other requests needed their room.",
+            )?,
+        })
+    }
+}
+
+impl std::fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Metrics")
+    }
+}
+
+impl Metrics {
+    /// Registers the counters, and gauges of what the member remembers.
+    ///
+    /// # Errors
+    /// When they are registered already.
+    pub fn register(registry: &Registry, status: StatusHandle) -> Result<Self, prometheus::Error> {
+        let requests = Opts::new(
+            "quorate_kv_requests_total",
+            "Requests that were answered, by operation and by what came of them.",
+        );
+        let seconds = HistogramOpts::new(
+            "quorate_kv_request_seconds",
+            "From a request's head to its answer, by operation, in seconds.",
+        )
+        .buckets(prometheus::exponential_buckets(0.000_1, 2.0, 18)?);
+        let metrics = Self {
+            requests: IntCounterVec::new(requests, &["operation", "outcome"])?,
+            seconds: HistogramVec::new(seconds, &["operation"])?,
+            bodies: BudgetMetrics::register(registry, "requests")?,
+            responses: BudgetMetrics::register(registry, "responses")?,
+        };
+        // The usual series begin with 0. If a series began with its first event, it would show no increase,
+        // and alerts would miss that event.
+        for operation in OPERATIONS {
+            for outcome in ["ok", "timeout", "unknown"] {
+                metrics.requests.with_label_values(&[operation, outcome]);
+            }
+        }
+        registry.register(Box::new(metrics.requests.clone()))?;
+        registry.register(Box::new(metrics.seconds.clone()))?;
+        registry.register(Box::new(StatusGauges::new(status)?))?;
+        Ok(metrics)
+    }
+
+    /// Counts a request by its operation and outcome.
+    pub fn record(&self, operation: &str, outcome: &str, took: Duration) {
+        debug_assert!(
+            operation == REFUSED || OPERATIONS.contains(&operation),
+            "{operation} is missing in OPERATIONS"
+        );
+        self.requests.with_label_values(&[operation, outcome]).inc();
+        self.seconds
+            .with_label_values(&[operation])
+            .observe(took.as_secs_f64());
+    }
+}
+
+/// The labels of operations.
+const OPERATIONS: [&str; 20] = [
+    "get",
+    "set",
+    "delete",
+    "swap",
+    "session",
+    "outcome",
+    "cancel",
+    "outbox",
+    "extract",
+    "range",
+    "watch",
+    "publish",
+    "send",
+    "subscribe",
+    "reply",
+    "journal",
+    "txn",
+    "lease",
+    // Of etcd's API alone.
+    "lock",
+    "maintenance",
+];
+
+/// The label for requests that were refused because of their head.
+pub const REFUSED: &str = "none";
+
+/// The label of an operation.
+pub const fn operation(operation: &Operation) -> &'static str {
+    match operation {
+        Operation::Get { .. } => "get",
+        Operation::Set { .. } => "set",
+        Operation::Delete { .. } | Operation::DeleteRange { .. } => "delete",
+        Operation::Swap { .. } => "swap",
+        Operation::OpenSession => "session",
+        Operation::Outcome { .. } => "outcome",
+        Operation::Cancel { .. } => "cancel",
+        Operation::Outbox => "outbox",
+        Operation::Extract { .. } => "extract",
+        Operation::Range { .. } => "range",
+        Operation::Watch { .. } => "watch",
+        Operation::Publish { .. } => "publish",
+        Operation::Send { .. } => "send",
+        Operation::Subscribe { .. } => "subscribe",
+        Operation::Reply { .. } => "reply",
+        Operation::Append { .. } | Operation::Entries { .. } | Operation::RemoveJournal { .. } => "journal",
+        Operation::Transact(_) => "txn",
+        Operation::GrantLease { .. }
+        | Operation::Lease { .. }
+        | Operation::KeepAlive { .. }
+        | Operation::Revoke { .. } => "lease",
+    }
+}
+
+/// The label of an answer's outcome.
+pub const fn outcome(answer: &Answer) -> &'static str {
+    match answer {
+        Answer { error: Some(_), .. } => "refused",
+        Answer { remembered: true, .. } => "remembered",
+        Answer { unknown: true, .. } => "unknown",
+        Answer { timeout: true, .. } => "timeout",
+        Answer { valid: true, .. } => "ok",
+        _ => "not_valid",
+    }
+}
+
+/// Gauges of the outbox and of the access files. They are read whenever Prometheus asks.
+struct StatusGauges {
+    status: StatusHandle,
+    pending: IntGauge,
+    pending_bytes: IntGauge,
+    access_alarm: IntGauge,
+}
+
+impl StatusGauges {
+    fn new(status: StatusHandle) -> Result<Self, prometheus::Error> {
+        let gauge = |name: &str, help: &str| IntGauge::new(format!("quorate_kv_{name}"), help);
+        Ok(Self {
+            status,
+            pending: gauge(
+                "outbox_pending",
+                "Writes that this member remembers and no quorum has stored yet.",
+            )?,
+            pending_bytes: gauge("outbox_bytes", "Bytes of those writes.")?,
+            access_alarm: gauge(
+                "access_alarm",
+                "1 while a changed tokens file or certificate cannot be used, or an edge cache lacks its group's tokens.",
+            )?,
+        })
+    }
+
+    fn all(&self) -> [&IntGauge; 3] {
+        [&self.pending, &self.pending_bytes, &self.access_alarm]
+    }
+}
+
+fn number(value: usize) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
+}
+
+impl Collector for StatusGauges {
+    fn desc(&self) -> Vec<&Desc> {
+        self.all().into_iter().flat_map(Collector::desc).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let (pending, pending_bytes, _) = self.status.outbox();
+        self.pending.set(number(pending));
+        self.pending_bytes.set(number(pending_bytes));
+        self.access_alarm.set(i64::from(
+            self.status
+                .authenticator()
+                .and_then(Authenticator::alarm)
+                .is_some(),
+        ));
+        self.all().into_iter().flat_map(Collector::collect).collect()
+    }
+}

@@ -1,0 +1,205 @@
+//! The outbox's file.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::path::{Path, PathBuf};
+
+use base::atomic::{self, FileMode, Fsync, StagedFile};
+use base::is_disk_full;
+use tracing::error;
+
+use super::log::{self, Recovered, Stored};
+use super::queue;
+
+/// A longer file is begun anew, with the remembered writes alone.
+const FILE_BYTES_MAX: u64 = 3 * queue::BYTES_MAX as u64;
+
+/// The file, open for appending.
+pub(super) struct Disk {
+    path: PathBuf,
+    file: File,
+    length: u64,
+    /// The file is empty, torn or damaged, and the disk had no room to replace it. Nothing may be appended.
+    needs_rewrite: bool,
+}
+
+/// A write to the file that failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Broken {
+    /// The file is as it was before.
+    #[error("{0}")]
+    Once(io::Error),
+    /// What is on the disk is not known.
+    #[error("{0}")]
+    ForGood(io::Error),
+}
+
+impl Disk {
+    /// Opens the file and reads what it holds; a damaged one is kept aside.
+    pub(super) fn open(path: &Path) -> io::Result<(Self, Recovered)> {
+        let mut options = OpenOptions::new();
+        let mut file = options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let recovered = log::recover(&bytes);
+        let mut disk = Self {
+            path: path.to_owned(),
+            file,
+            length: bytes.len() as u64,
+            needs_rewrite: recovered.good_bytes < bytes.len() || bytes.is_empty(),
+        };
+        if recovered.is_damaged {
+            let aside = path.with_extension("damaged");
+            error!(aside = %aside.display(), "the outbox is damaged: what could be read is used, the file is kept aside");
+            match fs::write(&aside, &bytes) {
+                // A second name needs no space, and a damaged file is only ever replaced by a rename.
+                Err(error) if is_disk_full(&error) => {
+                    fs::remove_file(&aside).ok();
+                    fs::hard_link(path, &aside).ok();
+                }
+                written => written?,
+            }
+        }
+        if disk.needs_rewrite {
+            let writes = recovered.writes.iter().cloned().map(Stored::from);
+            let all: Vec<_> = std::iter::once(Stored::Last(recovered.last))
+                .chain(writes)
+                .collect();
+            match disk.begin(&all) {
+                Ok(()) => {}
+                Err(Broken::Once(error)) if is_disk_full(&error) => {}
+                Err(Broken::Once(error) | Broken::ForGood(error)) => return Err(error),
+            }
+        }
+        Ok((disk, recovered))
+    }
+
+    /// Whether it is time to begin the file anew.
+    pub(super) fn wants_rewrite(&self) -> bool {
+        self.needs_rewrite || self.length > FILE_BYTES_MAX
+    }
+
+    /// Begins the file anew: writes it beside the old one, syncs it, renames it, and syncs the directory.
+    pub(super) fn begin(&mut self, records: &[Stored]) -> Result<(), Broken> {
+        let bytes = log::encode(records, true);
+        let replace = || {
+            let (staged, mut file) = StagedFile::create(self.path.with_extension("new"), FileMode::Default)?;
+            file.write_all(&bytes)?;
+            file.sync_all()?;
+            staged.commit(&self.path, Fsync::No)?;
+            Ok(file)
+        };
+        let file = replace().map_err(Broken::Once)?;
+        atomic::sync_parent(&self.path, Fsync::Yes).map_err(Broken::ForGood)?;
+        self.file = file;
+        self.needs_rewrite = false;
+        self.length = bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Appends records; they are on the disk when this returns.
+    pub(super) fn append(&mut self, records: &[Stored]) -> Result<(), Broken> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        if self.needs_rewrite {
+            return Err(Broken::Once(io::ErrorKind::StorageFull.into()));
+        }
+        let bytes = log::encode(records, false);
+        let at_end = self.file.seek(SeekFrom::Start(self.length));
+        if let Err(error) = at_end.and_then(|_| self.file.write_all(&bytes)) {
+            self.file.set_len(self.length).map_err(Broken::ForGood)?;
+            return Err(Broken::Once(error));
+        }
+        // A failed sync cannot be tried again: the kernel reports only once that it failed to write pages.
+        self.file.sync_data().map_err(Broken::ForGood)?;
+        self.length += bytes.len() as u64;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kv_store::{Owner, Policy, Remembered};
+
+    #[test]
+    fn torn_file_opens_on_a_full_disk_and_is_rewritten_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("outbox");
+        let torn = [log::encode(&[Stored::Last(7)], true), vec![9, 0, 0]].concat();
+        fs::write(&path, torn).unwrap();
+        std::os::unix::fs::symlink("/dev/full", path.with_extension("new")).unwrap();
+        let (mut disk, recovered) = Disk::open(&path).unwrap();
+        assert_eq!(recovered.last, 7);
+        assert!(disk.wants_rewrite() && disk.append(&[Stored::Last(8)]).is_err());
+        assert!(!path.with_extension("new").exists());
+        disk.begin(&[Stored::Last(8)]).unwrap();
+        disk.append(&[Stored::Last(9)]).unwrap();
+        assert_eq!(Disk::open(&path).unwrap().1.last, 9);
+    }
+
+    #[test]
+    fn records_are_found_again_and_a_torn_tail_is_cut() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("outbox");
+        let (mut disk, recovered) = Disk::open(&path).unwrap();
+        assert_eq!(recovered, Recovered::default());
+        disk.append(&[Stored::Last(7)]).unwrap();
+        let whole = fs::read(&path).unwrap();
+        let mut file = OpenOptions::new().append(true).open(&path).unwrap();
+        file.write_all(&[9, 0, 0, 0, 1, 2]).unwrap();
+        let (mut disk, recovered) = Disk::open(&path).unwrap();
+        assert_eq!((recovered.last, recovered.is_damaged), (7, false));
+        disk.append(&[Stored::Last(8)]).unwrap();
+        let (_, recovered) = Disk::open(&path).unwrap();
+        assert_eq!((recovered.last, recovered.is_damaged), (8, false));
+        assert!(fs::read(&path).unwrap().len() < 2 * whole.len());
+    }
+
+    #[test]
+    fn a_torn_tail_takes_no_write_from_its_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("outbox");
+        let write = Remembered {
+            number: 1,
+            session: 2,
+            seq: 3,
+            key: "k".into(),
+            value: None,
+            base: 0,
+            after: 0,
+            unix_ms: 4,
+            policy: Policy::Arrival,
+        };
+        let stored = [Stored::WriteFor(5, write, Owner::of("app"))];
+        Disk::open(&path).unwrap().0.append(&stored).unwrap();
+        let mut file = OpenOptions::new().append(true).open(&path).unwrap();
+        file.write_all(&[9, 0, 0, 0, 1, 2]).unwrap();
+        let (_, torn) = Disk::open(&path).unwrap();
+        let (_, begun_anew) = Disk::open(&path).unwrap();
+        assert_eq!(torn.writes[0].owner, Owner::of("app"));
+        assert_eq!(begun_anew.writes, torn.writes);
+    }
+
+    #[test]
+    fn damage_is_told_and_the_file_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("outbox");
+        let (mut disk, _) = Disk::open(&path).unwrap();
+        disk.append(&[Stored::Last(7)]).unwrap();
+        disk.append(&[Stored::Last(8)]).unwrap();
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[8 + 8 + 8] ^= 1;
+        fs::write(&path, &bytes).unwrap();
+        let (_, recovered) = Disk::open(&path).unwrap();
+        assert!(recovered.is_damaged);
+        assert_eq!(recovered.last, 8);
+        assert_eq!(fs::read(path.with_extension("damaged")).unwrap(), bytes);
+    }
+}

@@ -1,0 +1,88 @@
+//! What an edge cache knows of its group's tokens. A format between members and edge caches, and on the disk of an edge
+//! cache: variants are only appended.
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::{decode, encode};
+use crate::access::TokenTable;
+
+/// The first bytes of the file. A CRC-32C of the rest follows.
+const MAGIC: &[u8] = b"QRKVTOK1";
+
+/// Whether a group asks for tokens, and for which.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupTokens {
+    /// It has no tokens file.
+    Open,
+    /// It asks for tokens, but its members are too old to list them.
+    Unlisted,
+    /// The group requires one of these tokens.
+    Listed(TokenTable),
+}
+
+/// What an edge cache has learned from a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokensCopy {
+    /// The group's tokens.
+    pub tokens: GroupTokens,
+    /// Whether all members take digests for tokens, and check the owners of offline writes.
+    pub is_upgraded: bool,
+}
+
+impl TokensCopy {
+    /// Equal for equal copies, so that an unchanged one need not cross the WAN link.
+    pub fn fingerprint(&self) -> [u8; 32] {
+        Sha256::digest(encode(self)).into()
+    }
+
+    /// The contents of the file in which an edge cache stores the copy.
+    pub fn to_file(&self) -> Vec<u8> {
+        let body = encode(self);
+        [MAGIC, &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
+    }
+
+    /// The inverse of [`TokensCopy::to_file`]; none for damaged bytes.
+    pub fn of_file(bytes: &[u8]) -> Option<Self> {
+        let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+        decode(body)
+            .ok()
+            .filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*sum))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::Tokens;
+    use crate::peer::Question;
+
+    #[test]
+    fn golden_bytes_have_no_token_and_any_damage_is_noticed() {
+        let file =
+            br#"{"tokens":[{"name":"app","token":"app-0123456789abcdef","access":"write","prefix":"a/"}]}"#;
+        let copy = TokensCopy {
+            tokens: GroupTokens::Listed(Tokens::parse(file).unwrap().table().clone()),
+            is_upgraded: true,
+        };
+        let bytes = copy.to_file();
+        let hex: String = bytes[MAGIC.len() + 4..]
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        let digest = "941a9ec317c38af85cb5a9beb3302bae773f1571d9310666cd173e3eb4fa4d7c";
+        assert_eq!(hex, format!("020103617070{digest}0102612fcb8e9df2cadbb3b9a10101"));
+        assert_eq!(TokensCopy::of_file(&bytes), Some(copy));
+        for place in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[place] ^= 2;
+            assert_eq!(TokensCopy::of_file(&damaged), None);
+            assert_eq!(TokensCopy::of_file(&bytes[..place]), None);
+        }
+        let (group, known, wait) = (7, None, true);
+        assert_eq!(
+            &encode(&Question::Tokens { group, known, wait })[..],
+            b"\x08\x07\0\x01"
+        );
+    }
+}

@@ -1,0 +1,241 @@
+//! Reads of keys and journals, on any member. They are linearizable unless the client asks for a local read.
+
+pub(crate) mod barrier;
+mod journal;
+mod overlay;
+
+use std::sync::Arc;
+
+use base::blocking;
+use kv_api::{Answer, Refusal, Row};
+use kv_store::KvState;
+use kv_store::etcd::{Declined, Found, Range, Txn, TxnDone};
+use replication::Replica;
+use tokio::sync::Semaphore;
+
+use crate::access::Level;
+use crate::deadline::Deadline;
+use crate::outbox::Outbox;
+use crate::outbox::queue::Shown;
+use crate::rows::{self, found, timeout};
+use crate::{RequestError, Requester};
+pub use barrier::{Fetched, ReadBarrier};
+
+/// A page of keys ends once its keys and values reach this size.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Serves reads.
+pub struct Reads {
+    replica: Replica<KvState>,
+    barrier: Arc<ReadBarrier>,
+    outbox: Outbox,
+    /// Allows one hash of the store at a time: each needs memory for a list of all keys.
+    hashing: Arc<Semaphore>,
+}
+
+/// A checksum of all keys.
+#[derive(Debug, Clone, Copy)]
+pub struct StoreHash {
+    /// The checksum.
+    pub hash: u32,
+    /// The store's current revision.
+    pub revision: u64,
+    /// The revision to which clients have compacted the store; 0 if none has.
+    pub compacted: u64,
+}
+
+impl Reads {
+    pub(crate) fn new(barrier: Arc<ReadBarrier>, outbox: Outbox) -> Self {
+        Self {
+            replica: barrier.replica.clone(),
+            barrier,
+            outbox,
+            hashing: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// The barrier, for reads that have no method here. It checks no rights.
+    #[must_use]
+    pub fn barrier(&self) -> &ReadBarrier {
+        &self.barrier
+    }
+
+    /// Reads one key. The caller has checked the client's rights.
+    pub async fn get(&self, key: &str, requester: Requester<'_>) -> Answer {
+        let deadline = requester.deadline;
+        if requester.terms.local {
+            return self.get_local(key, deadline).await;
+        }
+        let read = |state: &KvState| (state.get(key).cloned(), state.ends(key));
+        match self.barrier.unexpired(deadline, read).await {
+            Some(item) => found(item.as_ref()),
+            None => timeout(),
+        }
+    }
+
+    /// The newest value that this member knows, including queued offline writes.
+    async fn get_local(&self, key: &str, deadline: Deadline) -> Answer {
+        if !self.barrier.recovered(deadline).await {
+            return timeout();
+        }
+        match self.outbox.shows(key) {
+            (Some(Shown(item)), _) => Answer {
+                revision: None,
+                remembered: true,
+                ..found(item.as_ref())
+            },
+            (None, item) => {
+                let replica = &self.replica;
+                let (ends, revision) = replica.local(|state| (state.ends(key), state.revision()));
+                self.barrier
+                    .make_durable(item.as_ref().map_or(revision, |item| item.revision))
+                    .await;
+                found(
+                    item.as_ref()
+                        .filter(|_| ends.is_none_or(|ends| ends > replica.unix_ms())),
+                )
+            }
+        }
+    }
+
+    /// Lists up to `limit` keys with a prefix that sort after `after`. The caller has checked the client's rights.
+    pub async fn list(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        requester: Requester<'_>,
+    ) -> Answer {
+        if requester.terms.local {
+            if !self.barrier.recovered(requester.deadline).await {
+                return timeout();
+            }
+            let (rows, revision) = overlay::list(&self.replica, &self.outbox, (prefix, after), limit);
+            let page = page(rows.into_values(), limit, revision);
+            self.barrier.make_durable(revision).await;
+            return page;
+        }
+        let read = |state: &KvState| {
+            let items = state
+                .range(prefix, after)
+                .map(|(key, item)| rows::item(key, item));
+            let page = page(items, limit, state.revision());
+            let keys = page.items.iter().flatten().filter_map(|row| row.key.as_deref());
+            let expires = keys.filter_map(|key| state.ends(key)).min();
+            (page, expires)
+        };
+        self.barrier
+            .unexpired(requester.deadline, read)
+            .await
+            .unwrap_or_else(timeout)
+    }
+
+    /// Reads up to `limit` entries of a journal, starting at index `from`. The caller has checked the client's rights.
+    ///
+    /// # Errors
+    /// When the journal no longer has the entry `from`.
+    pub async fn entries(
+        &self,
+        journal: &str,
+        from: Option<u64>,
+        limit: usize,
+        requester: Requester<'_>,
+    ) -> Result<Answer, Refusal> {
+        let read = |state: &KvState| journal::page(state, journal, from, limit);
+        let read = if requester.terms.local {
+            match self.barrier.recovered(requester.deadline).await {
+                true => Some(self.replica.local(read)),
+                false => None,
+            }
+        } else {
+            self.barrier.linearizable(requester.deadline, read).await
+        };
+        read.unwrap_or_else(|| Ok(timeout()))
+    }
+
+    /// Reads a key range, at the current or an older revision.
+    ///
+    /// # Errors
+    /// When the client may not read the range, the revision is not available, or the deadline passes.
+    pub async fn range(
+        &self,
+        range: &Range,
+        requester: Requester<'_>,
+    ) -> Result<Fetched<Found>, RequestError> {
+        requester
+            .grant
+            .check_span(Level::Read, &range.span)
+            .map_err(RequestError::Denied)?;
+        let memory = |found: &Result<Found, Declined>| found.as_ref().map_or(0, Found::memory);
+        let fetched = if requester.terms.local {
+            let read = || overlay::range(&self.replica, &self.outbox, range);
+            self.barrier.fetch_local(requester.deadline, read, memory).await?
+        } else {
+            self.barrier
+                .fetch(requester.deadline, |state| state.find(range), memory)
+                .await?
+        };
+        fetched.transpose().map_err(RequestError::Declined)
+    }
+
+    /// Evaluates a transaction that only reads.
+    ///
+    /// # Errors
+    /// Those of [`Reads::range`], and when the transaction reads too much.
+    pub async fn txn(&self, txn: &Txn, requester: Requester<'_>) -> Result<Fetched<TxnDone>, RequestError> {
+        requester.grant.check_txn(txn).map_err(RequestError::Denied)?;
+        let read = |state: &KvState| {
+            state.response_bytes(txn).ok_or(RequestError::ReadsTooMuch)?;
+            state.answer_txn(txn).map_err(RequestError::Declined)
+        };
+        let memory = |done: &Result<TxnDone, RequestError>| done.as_ref().map_or(0, TxnDone::memory);
+        let fetched = if requester.terms.local {
+            let read = || self.replica.local(|state| (read(state), state.revision()));
+            self.barrier.fetch_local(requester.deadline, read, memory).await?
+        } else {
+            self.barrier.fetch(requester.deadline, read, memory).await?
+        };
+        fetched.transpose()
+    }
+
+    /// Hashes all keys of this member at a revision; 0 means the current one. Gigabytes take seconds, so the work holds
+    /// neither the state's lock nor the service's thread.
+    ///
+    /// # Errors
+    /// The outer error says that the hashing thread failed, the inner one that the revision is not available.
+    pub async fn hash(&self, at: u64) -> std::io::Result<Result<StoreHash, Declined>> {
+        let permit = self.hashing.clone().acquire_owned().await;
+        let read = |state: &KvState| (state.everything(at), state.revision(), state.compacted());
+        let (all, revision, compacted) = self.replica.local(read);
+        blocking(move || {
+            // The work continues if the client disconnects, so it owns the permit.
+            let _permit = permit;
+            all.map(|all| StoreHash {
+                hash: all.hash(),
+                revision,
+                compacted,
+            })
+        })
+        .await
+    }
+}
+
+/// A response with as many rows as `limit` and [`PAGE_BYTES_MAX`] allow.
+fn page(rows: impl Iterator<Item = Row>, limit: usize, revision: u64) -> Answer {
+    let (mut items, mut bytes, mut is_cut) = (Vec::new(), 0, false);
+    for row in rows {
+        if items.len() == limit || bytes >= PAGE_BYTES_MAX {
+            is_cut = true;
+            break;
+        }
+        bytes += row.value.len() + row.key.as_ref().map_or(0, |key| key.len());
+        items.push(row);
+    }
+    Answer {
+        valid: true,
+        revision: Some(revision),
+        items: Some(items),
+        more: is_cut,
+        ..Answer::default()
+    }
+}

@@ -1,0 +1,35 @@
+//! The client on whose behalf a request runs.
+
+use kv_api::Terms;
+use kv_store::Owner;
+
+use crate::access::Grant;
+use crate::deadline::Deadline;
+
+/// The client of one request: its options, rights and deadline.
+#[derive(Clone, Copy)]
+pub struct Requester<'a> {
+    /// Consistency, timeout and request ID, as the client sent them.
+    pub terms: &'a Terms,
+    /// The client's rights.
+    pub grant: &'a Grant,
+    /// When the client stops waiting.
+    pub deadline: Deadline,
+    /// Whether the response to a write waits until this member has applied it. etcd's clients expect the member that
+    /// acknowledged a write to show it to a serializable read, and not to send it to a new watch.
+    pub awaits_apply: bool,
+}
+
+impl Requester<'_> {
+    /// The owner of the sessions and leases that the client may use.
+    #[must_use]
+    pub fn owner(&self) -> Owner {
+        self.grant.owner()
+    }
+
+    /// Whether this may be a retry of a request that the client has already sent to some member.
+    #[must_use]
+    pub const fn may_be_retry(&self) -> bool {
+        self.terms.request.is_some() && !self.terms.first
+    }
+}

@@ -1,0 +1,97 @@
+//! Client sessions, which make requests idempotent: opening one, and looking up or cancelling a request in it.
+
+use std::sync::Arc;
+
+use kv_api::Ticket;
+use kv_store::{Change, KvState, Outcome};
+
+use crate::consensus::numbers::Numbers;
+use crate::consensus::session::Identity;
+use crate::reads::ReadBarrier;
+use crate::writes::proposer::Proposer;
+use crate::{RequestError, Requester};
+
+/// Serves the session operations of clients.
+pub struct Sessions {
+    barrier: Arc<ReadBarrier>,
+    proposer: Arc<Proposer>,
+    numbers: Arc<Numbers>,
+}
+
+impl Sessions {
+    pub(crate) const fn new(
+        barrier: Arc<ReadBarrier>,
+        proposer: Arc<Proposer>,
+        numbers: Arc<Numbers>,
+    ) -> Self {
+        Self {
+            barrier,
+            proposer,
+            numbers,
+        }
+    }
+
+    /// Opens a session, and returns its ID.
+    ///
+    /// # Errors
+    /// When no quorum commits it in time, or the leader's disk is full.
+    pub async fn open(&self, requester: Requester<'_>) -> Result<u64, RequestError> {
+        let identity = Identity::Client {
+            session: 0,
+            seq: 0,
+            floor: 0,
+            first: true,
+            owner: requester.owner(),
+        };
+        let open = Change::Open { member: None };
+        match self
+            .proposer
+            .commit_as(&identity, &open, requester.deadline)
+            .await
+        {
+            Ok(Outcome::Opened { session }) => Ok(session),
+            Err(refused @ RequestError::NotOrdered(_)) => Err(refused),
+            // A session whose ID never reaches the client expires by itself.
+            _ => Err(RequestError::Timeout),
+        }
+    }
+
+    /// The outcome of an earlier request; `None` if it has not been applied so far.
+    ///
+    /// # Errors
+    /// When no quorum responds in time.
+    pub async fn outcome(
+        &self,
+        ticket: Ticket,
+        requester: Requester<'_>,
+    ) -> Result<Option<Outcome>, RequestError> {
+        let (Ticket { session, seq }, owner) = (ticket, requester.owner());
+        let read = |state: &KvState| state.answer(owner, session, seq);
+        let outcome = self.barrier.linearizable(requester.deadline, read).await;
+        let outcome = outcome.ok_or(RequestError::Timeout)?;
+        if outcome.is_some() {
+            self.numbers.settle(owner, session, seq);
+        }
+        Ok(outcome)
+    }
+
+    /// Cancels a request unless it has been applied, and returns its final outcome.
+    ///
+    /// # Errors
+    /// When no quorum responds in time.
+    pub async fn cancel(&self, ticket: Ticket, requester: Requester<'_>) -> Result<Outcome, RequestError> {
+        let (Ticket { session, seq }, owner) = (ticket, requester.owner());
+        // A cancellation is idempotent, so it needs no request ID of its own.
+        let identity = Identity::Client {
+            session,
+            seq,
+            floor: 0,
+            first: false,
+            owner,
+        };
+        let outcome = self.proposer.cancel(&identity, requester.deadline).await;
+        let outcome = outcome.ok_or(RequestError::CancelInDoubt)?;
+        self.numbers.settle(owner, session, seq);
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,100 @@
+//! What the status page and the metrics read from a running service.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use kv_store::KvState;
+use replication::Replica;
+
+use crate::access::Authenticator;
+use crate::outbox::Outbox;
+
+/// Number of journal entries on the status page.
+const TAIL_ENTRIES: usize = 10;
+/// Maximum number of characters that the status page shows of one journal entry.
+const CHARS_SHOWN: usize = 200;
+
+/// Gives the status page and the metrics access to the outbox and the authenticator. Empty until the service has
+/// started. Clones share the state.
+#[derive(Clone, Default)]
+pub struct StatusHandle(Arc<OnceLock<(Outbox, Authenticator)>>);
+
+impl std::fmt::Debug for StatusHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("StatusHandle")
+    }
+}
+
+impl StatusHandle {
+    /// Fills the handle. Only the first call has an effect.
+    pub(crate) fn set(&self, outbox: Outbox, authenticator: Authenticator) {
+        self.0.set((outbox, authenticator)).ok();
+    }
+
+    /// See [`Outbox::summary`].
+    pub(crate) fn outbox(&self) -> (usize, usize, Option<String>) {
+        self.0
+            .get()
+            .map(|(outbox, _)| outbox.summary())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn authenticator(&self) -> Option<&Authenticator> {
+        self.0.get().map(|(_, authenticator)| authenticator)
+    }
+}
+
+/// The store size, in bytes, at which the status raises the quota alarm: 90 % of the quota.
+#[must_use]
+pub const fn alarm_at(quota_bytes: u64) -> u64 {
+    quota_bytes - quota_bytes / 10
+}
+
+/// A summary of the member's store, for the status page.
+pub fn detail(
+    replica: &Replica<KvState>,
+    member_address: SocketAddr,
+    quota_bytes: u64,
+    status: &StatusHandle,
+) -> serde_json::Value {
+    let (outbox, outbox_bytes, alarm) = status.outbox();
+    let access = status.authenticator().map(Authenticator::describe);
+    // The admin port answers more people than those who have a token.
+    let is_public = access.as_ref().is_some_and(|access| access["tokens"].is_null());
+    replica.local(|state| {
+        serde_json::json!({
+            "memberAddress": member_address.to_string(),
+            "keys": state.keys(),
+            "bytes": state.bytes(),
+            "quotaBytes": quota_bytes,
+            "quotaAlarm": (state.used() >= alarm_at(quota_bytes)).then(|| format!(
+                "the store holds {} of {quota_bytes} bytes: remove something, or raise storageBytesMax", state.used()
+            )),
+            "leases": state.leases(),
+            "journals": state.journals(),
+            "journalTail": is_public.then(|| journal_tail(state)),
+            "revision": state.revision(),
+            "sessions": state.sessions(),
+            "outbox": outbox,
+            "outboxBytes": outbox_bytes,
+            "outboxDropped": state.dropped(),
+            "outboxAlarm": alarm,
+            "access": access,
+        })
+    })
+}
+
+/// The newest entries of all journals.
+fn journal_tail(state: &KvState) -> Vec<serde_json::Value> {
+    let rows = state.journal_tail(TAIL_ENTRIES).into_iter();
+    rows.map(|(name, number, entry)| {
+        let text = String::from_utf8_lossy(entry.value.as_ref());
+        serde_json::json!({
+            "journal": name,
+            "entry": number,
+            "unixMs": entry.unix_ms,
+            "says": text.chars().take(CHARS_SHOWN).collect::<String>(),
+        })
+    })
+    .collect()
+}

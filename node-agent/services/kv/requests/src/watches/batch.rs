@@ -1,0 +1,221 @@
+//! The events that watchers are sent. A watcher keeps a few small ones by itself. A large revision is gathered once, takes room
+//! in the budget once, and is shared by all watchers, which pick their events from it while they send them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use kv_store::etcd::Span;
+use kv_store::{Compacted, Event, KvState};
+use replication::Replica;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tokio::sync::OnceCell;
+
+use crate::budget::{Budget, Taken};
+
+/// The most memory of events that a stream gathers for itself.
+const OWN_BYTES_MAX: usize = 32 << 10;
+
+/// Events of whole revisions, in their order.
+#[derive(Debug, Clone, Default)]
+pub struct Batch(Arc<OnceCell<Gathered>>);
+
+#[derive(Debug)]
+struct Gathered {
+    events: Vec<Event>,
+    room: Taken,
+}
+
+/// The large revisions that watchers wait for or are sending.
+#[derive(Default)]
+struct LargeRevisions(Mutex<BTreeMap<u64, Weak<OnceCell<Gathered>>>>);
+
+/// What a watcher finds in the history.
+pub(crate) enum Next {
+    /// All wanted events before the revision `next`; there may be none.
+    Small { events: Vec<Event>, next: u64 },
+    /// The next wanted events are in this revision: ask [`EventSource::large_revision`].
+    Large(u64),
+}
+
+/// The events of a batch whose keys a watcher of the store's own API wants. Caches are sent a list of them.
+#[derive(Debug, Clone)]
+pub struct Changes {
+    batch: Batch,
+    /// None for all keys.
+    span: Option<Span>,
+}
+
+/// Looks for wanted events from the revision `from` on. Stops at the end of a revision once it has seen `seen_max` events.
+pub(crate) fn search(
+    state: &KvState,
+    from: u64,
+    seen_max: usize,
+    wants: impl Fn(&Event) -> bool,
+) -> Result<Next, Compacted> {
+    let (mut events, mut bytes, mut revision) = (Vec::<Event>::new(), 0, 0);
+    for (seen, event) in state.changes(from)?.enumerate() {
+        if event.revision > revision && seen >= seen_max.max(1) {
+            let next = event.revision;
+            return Ok(Next::Small { events, next });
+        }
+        revision = event.revision;
+        if !wants(event) {
+            continue;
+        }
+        bytes += event.memory();
+        if bytes > OWN_BYTES_MAX {
+            // Changes that were made together are sent together.
+            events.truncate(events.partition_point(|earlier| earlier.revision < revision));
+            return Ok(match events.is_empty() {
+                true => Next::Large(revision),
+                false => Next::Small {
+                    events,
+                    next: revision,
+                },
+            });
+        }
+        events.push(event.clone());
+    }
+    // A cache has no events for changes that it was not told.
+    let next = from.max(state.revision().max(revision) + 1);
+    Ok(Next::Small { events, next })
+}
+
+/// Where watches get their events: the store's history, and the large revisions that they share.
+pub(crate) struct EventSource {
+    pub(super) replica: Replica<KvState>,
+    pub(super) responses: Budget,
+    large_revisions: LargeRevisions,
+}
+
+impl EventSource {
+    pub(super) fn new(replica: Replica<KvState>, responses: Budget) -> Self {
+        Self {
+            replica,
+            responses,
+            large_revisions: LargeRevisions::default(),
+        }
+    }
+
+    /// All events of a revision, once there is room for them; none if the history has dropped them meanwhile.
+    pub(crate) async fn large_revision(&self, revision: u64) -> Option<Batch> {
+        let batch = self.large_revisions.batch(revision);
+        let gather = async || -> Result<Gathered, Compacted> {
+            let size = |state: &KvState| of_revision(state, revision).map(|all| all.map(Event::memory).sum());
+            let room = self.responses.take(self.replica.local(size)?).await;
+            let copy = |state: &KvState| of_revision(state, revision).map(|all| all.cloned().collect());
+            let events = self.replica.local(copy)?;
+            Ok(Gathered { events, room })
+        };
+        batch.0.get_or_try_init(gather).await.ok()?;
+        Some(batch)
+    }
+}
+
+fn of_revision(state: &KvState, revision: u64) -> Result<impl Iterator<Item = &Event>, Compacted> {
+    let events = state.changes(revision)?;
+    Ok(events.take_while(move |event| event.revision == revision))
+}
+
+impl LargeRevisions {
+    fn batch(&self, revision: u64) -> Batch {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(shared) = all.get(&revision).and_then(Weak::upgrade) {
+            return Batch(shared);
+        }
+        all.retain(|_, batch| batch.strong_count() > 0);
+        let batch = Batch::default();
+        all.insert(revision, Arc::downgrade(&batch.0));
+        batch
+    }
+}
+
+impl Batch {
+    pub(crate) fn new(events: Vec<Event>, room: Taken) -> Self {
+        Self(Arc::new(OnceCell::from(Gathered { events, room })))
+    }
+
+    /// All events of the batch.
+    pub fn events(&self) -> &[Event] {
+        self.0.get().map_or(&[], |gathered| &gathered.events)
+    }
+
+    /// The room that the events take. A message that refers to them must hold it, so that a slow client can be evicted.
+    pub fn room(&self) -> Taken {
+        self.0.get().and_then(|gathered| gathered.room.clone())
+    }
+
+    /// The wanted events among those at these places, as an iterator that keeps the batch.
+    pub fn select<F: Fn(&Event) -> bool>(
+        self,
+        places: std::ops::Range<usize>,
+        wants: F,
+    ) -> impl Iterator<Item = Event> + use<F> {
+        places.filter_map(move |place| self.events().get(place).filter(|event| wants(event)).cloned())
+    }
+}
+
+impl Changes {
+    pub(crate) const fn new(batch: Batch, span: Option<Span>) -> Self {
+        Self { batch, span }
+    }
+
+    /// The wanted events.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Event> {
+        let events = self.batch.events().iter();
+        events.filter(|event| self.span.as_ref().is_none_or(|span| span.has(&event.key)))
+    }
+
+    /// As [`Changes::iter`], for a message that is sent later.
+    pub fn into_events(self) -> impl Iterator<Item = Event> {
+        let (all, span) = (0..self.batch.events().len(), self.span);
+        self.batch.select(all, move |event| {
+            span.as_ref().is_none_or(|span| span.has(&event.key))
+        })
+    }
+
+    /// See [`Batch::room`].
+    pub fn room(&self) -> Taken {
+        self.batch.room()
+    }
+}
+
+impl PartialEq for Changes {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Changes {}
+
+impl Serialize for Changes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.iter().collect::<Vec<_>>().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Changes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::deserialize(deserializer).map(|events| Self::new(Batch::new(events, None), None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caches_are_sent_the_list_of_the_wanted_events() {
+        let event = |key: &str| Event {
+            revision: 3,
+            key: key.into(),
+            value: None,
+            trace: None,
+        };
+        let batch = Batch::new(vec![event("a"), event("b")], None);
+        let changes = Changes::new(batch, Some(Span::of_prefix(b"b")));
+        let bytes = postcard::to_allocvec(&changes).unwrap();
+        assert_eq!(bytes, b"\x01\x03\x01b\0");
+        assert_eq!(postcard::from_bytes::<Changes>(&bytes).unwrap(), changes);
+    }
+}

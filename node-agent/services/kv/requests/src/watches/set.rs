@@ -1,0 +1,214 @@
+//! The cursors of one stream, and the scan that finds their next events. Both APIs use it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kv_store::etcd::Span;
+use kv_store::{Event, KvState};
+use tokio::sync::watch;
+
+use super::batch::{self, Batch, EventSource, Next};
+use crate::access::{Grant, Level};
+
+/// The position and filter of one watch.
+#[derive(Debug, Clone)]
+pub struct Cursor {
+    /// The watched keys.
+    pub span: Span,
+    /// The first revision that has not been sent yet.
+    pub next: u64,
+    /// Whether puts are filtered out.
+    pub skips_puts: bool,
+    /// Whether deletions are filtered out.
+    pub skips_deletes: bool,
+}
+
+impl Cursor {
+    /// Whether the watch still has to send this event.
+    #[must_use]
+    pub fn wants(&self, event: &Event) -> bool {
+        let is_skipped = match event.value {
+            Some(_) => self.skips_puts,
+            None => self.skips_deletes,
+        };
+        event.revision >= self.next && !is_skipped && self.span.has(&event.key)
+    }
+
+    /// Whether `revision` may be reported as the watch's progress; the client resumes at the next one. A member that lags
+    /// behind the client's previous member must report nothing, or the client would get events twice.
+    #[must_use]
+    pub const fn is_at(&self, revision: u64) -> bool {
+        self.next == revision + 1
+    }
+}
+
+/// How a set reads the history.
+#[derive(Clone, Copy)]
+pub(super) struct ScanPolicy {
+    /// Returns the oldest revision that can be watched.
+    pub(super) oldest: fn(&KvState) -> u64,
+    /// Limit on events times cursors in one scan, which holds the state's lock.
+    pub(super) comparisons_max: usize,
+}
+
+/// The watches of one stream by ID, each with data `T` of the front end.
+pub struct WatchSet<T> {
+    source: Arc<EventSource>,
+    policy: ScanPolicy,
+    watches: BTreeMap<i64, (Cursor, T)>,
+    applied: watch::Receiver<u64>,
+}
+
+/// The result of [`WatchSet::scan`].
+pub struct Scan {
+    /// The store's revision at the time of the scan.
+    pub revision: u64,
+    /// The next events. Each cursor selects its own with [`Cursor::wants`].
+    pub batch: Option<Batch>,
+    /// The watches that were removed from the set because their next revision is compacted.
+    pub compacted: Vec<i64>,
+    /// The oldest revision that can be watched.
+    pub oldest: u64,
+    /// The first revision whose events can include the previous value. That value belongs to an earlier revision, which may
+    /// be compacted.
+    pub previous_from: u64,
+    /// The revision at which the next scan continues; 0 if this one made no progress.
+    next: u64,
+}
+
+impl<T> WatchSet<T> {
+    pub(super) fn new(source: Arc<EventSource>, policy: ScanPolicy) -> Self {
+        let mut applied = source.replica.applied();
+        applied.mark_changed();
+        Self {
+            source,
+            policy,
+            watches: BTreeMap::new(),
+            applied,
+        }
+    }
+
+    /// The number of watches.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.watches.len()
+    }
+
+    /// Whether the set has no watches.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.watches.is_empty()
+    }
+
+    /// Adds a watch.
+    pub fn insert(&mut self, id: i64, cursor: Cursor, data: T) {
+        self.watches.insert(id, (cursor, data));
+    }
+
+    /// Removes a watch. Returns whether it existed.
+    pub fn remove(&mut self, id: i64) -> bool {
+        self.watches.remove(&id).is_some()
+    }
+
+    /// Removes the watches on keys that `grant` may not read, and returns their IDs.
+    pub fn remove_forbidden(&mut self, grant: &Grant) -> Vec<i64> {
+        let forbidden = self
+            .watches
+            .extract_if(.., |_, (cursor, _)| !grant.allows_span(Level::Read, &cursor.span));
+        forbidden.map(|(id, _)| id).collect()
+    }
+
+    /// The watch with this ID.
+    #[must_use]
+    pub fn get(&self, id: i64) -> Option<&(Cursor, T)> {
+        self.watches.get(&id)
+    }
+
+    /// The watch with this ID, for changing it.
+    pub fn get_mut(&mut self, id: i64) -> Option<&mut (Cursor, T)> {
+        self.watches.get_mut(&id)
+    }
+
+    /// All watches, in the order of their IDs.
+    pub fn iter(&self) -> impl Iterator<Item = (i64, &Cursor, &T)> {
+        self.watches
+            .iter()
+            .map(|(id, (cursor, data))| (*id, cursor, data))
+    }
+
+    /// Like [`WatchSet::iter`], for changing the front end's data.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &Cursor, &mut T)> {
+        self.watches
+            .iter_mut()
+            .map(|(id, (cursor, data))| (*id, &*cursor, data))
+    }
+
+    /// Waits until the store has changed since the last scan. Returns `false` when the member stops. Cancel-safe.
+    pub async fn changed(&mut self) -> bool {
+        self.applied.changed().await.is_ok()
+    }
+
+    /// Finds the next events that any watch wants. For a large revision this waits for memory. Send the events, then call
+    /// [`WatchSet::advance`].
+    pub async fn scan(&mut self) -> Scan {
+        self.applied.mark_unchanged();
+        let (mut scan, found) = self.search();
+        match found {
+            Some(Next::Small { events, next }) => {
+                scan.batch = (!events.is_empty()).then(|| Batch::new(events, None));
+                scan.next = next;
+            }
+            // Cancellations do not wait for memory: the next scan loads the revision.
+            Some(Next::Large(_)) if !scan.compacted.is_empty() => scan.next = 0,
+            Some(Next::Large(revision)) => {
+                scan.batch = Box::pin(self.source.large_revision(revision)).await;
+                scan.next = if scan.batch.is_some() { revision + 1 } else { 0 };
+            }
+            None => {}
+        }
+        scan
+    }
+
+    /// Moves all cursors past a scan. Returns whether they have caught up with the scan's revision.
+    pub fn advance(&mut self, scan: &Scan) -> bool {
+        for (cursor, _) in self.watches.values_mut() {
+            cursor.next = cursor.next.max(scan.next);
+        }
+        scan.next > scan.revision
+    }
+
+    /// For a cursor at the first readable revision, which a scan would treat as compacted: the events of that revision, and
+    /// the store's revision. Patroni watches from the revision that it has just read.
+    #[must_use]
+    pub fn initial_events(&self, cursor: &Cursor) -> Option<(Batch, u64)> {
+        let read = |state: &KvState| Some((state.beginning(cursor.next, &cursor.span)?, state.revision()));
+        let (events, revision) = self.source.replica.local(read)?;
+        let room = self
+            .source
+            .responses
+            .overdraw(events.iter().map(Event::memory).sum());
+        Some((Batch::new(events, room), revision))
+    }
+
+    /// The part of a scan that holds the state's lock.
+    fn search(&mut self) -> (Scan, Option<Next>) {
+        let (watches, policy) = (&mut self.watches, self.policy);
+        self.source.replica.local(|state| {
+            let oldest = (policy.oldest)(state);
+            let compacted = watches.extract_if(.., |_, (cursor, _)| cursor.next < oldest);
+            let scan = Scan {
+                compacted: compacted.map(|(id, _)| id).collect(),
+                revision: state.revision(),
+                batch: None,
+                oldest,
+                previous_from: state.compacted() + 1,
+                next: state.revision() + 1,
+            };
+            let wants = |event: &Event| watches.values().any(|(cursor, _)| cursor.wants(event));
+            let first = watches.values().map(|(cursor, _)| cursor.next).min();
+            let search =
+                |first| batch::search(state, first, policy.comparisons_max / watches.len(), wants).ok();
+            (scan, first.and_then(search))
+        })
+    }
+}

@@ -1,0 +1,257 @@
+//! Client writes. Every front end calls [`Writes::submit`], so a write passes the same checks whichever protocol
+//! carried it.
+
+mod lease_guard;
+pub(crate) mod offline;
+pub(crate) mod proposer;
+mod quota;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_api::{KEY_BYTES_MAX, STEPS_MAX, Value};
+use kv_store::{Change, KvState, Outcome, Step, Transaction};
+use replication::Replica;
+
+use crate::access::Grant;
+use crate::budget::Claim;
+use crate::consensus::session::Identity;
+use crate::deadline::{Deadline, now, reached};
+use crate::outbox::Outbox;
+use crate::reads::ReadBarrier;
+use crate::{Limits, RequestError, Requester};
+pub use offline::OfflineOutcome;
+use offline::OfflineWrites;
+use proposer::{Proposer, accepted};
+
+/// Maximum time that a response waits for this member to apply the write. A member that lags further responds anyway.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Checks client writes and gets them committed.
+pub struct Writes {
+    replica: Replica<KvState>,
+    barrier: Arc<ReadBarrier>,
+    proposer: Arc<Proposer>,
+    offline: OfflineWrites,
+    limits: Limits,
+}
+
+impl Writes {
+    pub(crate) fn new(
+        barrier: Arc<ReadBarrier>,
+        proposer: Arc<Proposer>,
+        offline: OfflineWrites,
+        limits: Limits,
+    ) -> Self {
+        Self {
+            replica: barrier.replica.clone(),
+            barrier,
+            proposer,
+            offline,
+            limits,
+        }
+    }
+
+    /// Commits a change, after checking the client's rights, the sizes, the lease's owner and the quota.
+    ///
+    /// # Errors
+    /// When a check fails, the store declines the change, or no quorum commits it in time.
+    pub async fn submit(&self, change: &Change, requester: Requester<'_>) -> Result<Outcome, RequestError> {
+        self.check(change, requester.grant)?;
+        let guarded = lease_guard::guard(&self.replica, &self.barrier, change, requester).await?;
+        if let Some(reason) = self.exceeds_quota(change, requester.deadline).await {
+            return self.refuse_over_quota(reason, change, requester).await;
+        }
+        let (outcome, ticket) = self.proposer.commit(&guarded, requester).await?;
+        let outcome = accepted(outcome, change, ticket)?;
+        if requester.awaits_apply
+            && let Outcome::Done { revision } | Outcome::Txn { revision, .. } = outcome
+        {
+            self.wait_until_applied(revision, requester.deadline).await;
+        }
+        Ok(outcome)
+    }
+
+    /// Puts a value, or deletes the key if `value` is `None`, with `consistent=false`: if no quorum commits the write
+    /// quickly, this member queues it in its outbox.
+    ///
+    /// # Errors
+    /// When a check fails, or neither a quorum nor the outbox takes the write.
+    pub async fn submit_or_queue(
+        &self,
+        key: Arc<str>,
+        value: Option<Value>,
+        requester: Requester<'_>,
+    ) -> Result<OfflineOutcome, RequestError> {
+        let write = offline::KeyWrite { key, value };
+        let change = write.change();
+        self.check(&change, requester.grant)?;
+        let deadline = || offline::quorum_deadline(requester, self.limits.doubt);
+        // A retry may have been applied already, and then gets its response even over the quota. An edge cache leaves the
+        // quota to its group.
+        let is_edge_cache = self.offline.is_edge_cache();
+        if !requester.may_be_retry()
+            && !is_edge_cache
+            && let Some(reason) = self.exceeds_quota(&change, deadline()).await
+        {
+            return Err(RequestError::QuotaExceeded(reason));
+        }
+        match self.offline.reserve(&write) {
+            Ok(slot) => self.offline.write(write, slot, requester, deadline()).await,
+            // Only a quorum can take the write now. An edge cache does not try: its outbox fills only while the WAN link is
+            // down.
+            Err(RequestError::Outbox { reason, .. }) if !is_edge_cache => {
+                let deadline = deadline();
+                match self
+                    .submit(
+                        &change,
+                        Requester {
+                            deadline,
+                            ..requester
+                        },
+                    )
+                    .await
+                {
+                    Err(RequestError::Timeout) => Err(RequestError::Outbox {
+                        reason,
+                        timed_out: true,
+                    }),
+                    submitted => submitted.map(OfflineOutcome::Committed),
+                }
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes the first [`STEPS_MAX`] keys with a prefix, atomically. Keys created after the request arrived stay.
+    /// Returns the transaction's outcome and whether more keys remain; `None` if there was nothing to delete.
+    ///
+    /// # Errors
+    /// Those of [`Writes::submit`].
+    pub async fn delete_prefix(
+        &self,
+        prefix: &str,
+        requester: Requester<'_>,
+    ) -> Result<Option<(Outcome, bool)>, RequestError> {
+        let read = |state: &KvState| {
+            // Keys that are not UTF-8 can only be deleted through etcd's API.
+            let mut keys = state
+                .range(prefix, None)
+                .filter_map(|(key, _)| key.text().map(Arc::from));
+            let first: Vec<Arc<str>> = keys.by_ref().take(STEPS_MAX).collect();
+            (first, keys.next().is_some())
+        };
+        // An earlier attempt of an idempotent request may have deleted the keys. So such a request is proposed even if no key
+        // is found, and the group returns the earlier outcome.
+        let (keys, more) = match self.barrier.linearizable(requester.deadline, read).await {
+            Some((keys, _)) if keys.is_empty() && requester.terms.request.is_none() => return Ok(None),
+            Some(found) => found,
+            None if requester.may_be_retry() => Default::default(),
+            None => return Err(RequestError::Timeout),
+        };
+        let transaction = Transaction {
+            then: keys.into_iter().map(|key| Step::Delete { key }).collect(),
+            ..Transaction::default()
+        };
+        let outcome = self.submit(&Change::Transact(transaction), requester).await?;
+        Ok(Some((outcome, more)))
+    }
+
+    /// Reserves memory for what a transaction will read; `None` for a change that reads nothing. Call it before
+    /// [`Writes::submit`]: the response to a committed write cannot be refused.
+    ///
+    /// # Errors
+    /// When the client may not make the change, it reads too much, or no memory becomes available in time.
+    pub async fn claim_response(
+        &self,
+        change: &Change,
+        requester: Requester<'_>,
+    ) -> Result<Option<Claim<'_>>, RequestError> {
+        let (Change::Txn(txn), true) = (change, change.reads()) else {
+            return Ok(None);
+        };
+        requester.grant.check_txn(txn).map_err(RequestError::Denied)?;
+        let bytes = self.replica.local(|state| state.response_bytes(txn));
+        let claim = self.limits.responses.claim();
+        if !claim.covers(bytes.ok_or(RequestError::ReadsTooMuch)?) {
+            claim.wait(requester.deadline.at).await?;
+        }
+        Ok(Some(claim))
+    }
+
+    /// The queue of this member's offline writes.
+    #[must_use]
+    pub const fn outbox(&self) -> &Outbox {
+        self.offline.outbox()
+    }
+
+    /// The checks that need no state: the client's rights, and the sizes of keys and values.
+    fn check(&self, change: &Change, grant: &Grant) -> Result<(), RequestError> {
+        grant.check_change(change).map_err(RequestError::Denied)?;
+        let within = |bytes: usize, bytes_max: usize| match bytes > bytes_max {
+            true => Err(RequestError::TooLarge { bytes_max }),
+            false => Ok(()),
+        };
+        let value_bytes_max = self.limits.value_bytes_max;
+        match change {
+            Change::Set { value, .. } | Change::SetFor { value, .. } => within(value.len(), value_bytes_max),
+            Change::Txn(txn) => {
+                let mut checked = Ok(());
+                txn.puts(&mut |put| {
+                    let value_bytes = put.value.as_ref().map_or(0, Value::len);
+                    let sizes =
+                        within(put.key.len(), KEY_BYTES_MAX).and(within(value_bytes, value_bytes_max));
+                    if put.key.is_empty() {
+                        checked = Err(RequestError::EmptyKey);
+                    } else if sizes.is_err() {
+                        checked = sizes;
+                    }
+                });
+                checked
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn exceeds_quota(&self, change: &Change, deadline: Deadline) -> Option<String> {
+        let excess = |state: &KvState| quota::excess(state, change, self.limits.quota_bytes);
+        let local = self.replica.local(excess)?;
+        // This member may lag behind a deletion, so a linearizable read decides.
+        self.barrier
+            .linearizable(deadline, excess)
+            .await
+            .unwrap_or(Some(local))
+    }
+
+    /// Refuses a change that exceeds the quota. If an earlier attempt of the request was applied, returns that outcome
+    /// instead.
+    async fn refuse_over_quota(
+        &self,
+        reason: String,
+        change: &Change,
+        requester: Requester<'_>,
+    ) -> Result<Outcome, RequestError> {
+        let Some(identity) = Identity::of_client(requester).filter(|_| requester.may_be_retry()) else {
+            return Err(RequestError::QuotaExceeded(reason));
+        };
+        match self.proposer.cancel(&identity, requester.deadline).await {
+            Some(Outcome::Cancelled) => Err(RequestError::QuotaExceeded(reason)),
+            Some(outcome) => accepted(outcome, change, identity.ticket()),
+            None => Err(RequestError::QuotaInDoubt),
+        }
+    }
+
+    /// Waits until this member has applied `revision`: the leader's response can reach a follower before the log entry.
+    async fn wait_until_applied(&self, revision: u64, deadline: Deadline) {
+        let mut applied = self.replica.applied();
+        let caught_up = async {
+            while self.replica.local(KvState::revision) < revision && applied.changed().await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            () = caught_up => {}
+            () = reached(deadline.at) => {}
+            () = reached(Some(now() + APPLY_WAIT_MAX)) => {}
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps a client from using the leases of another token.
+
+use std::borrow::Cow;
+
+use kv_store::etcd::Declined;
+use kv_store::{Change, KvState, Owner};
+use replication::Replica;
+
+use crate::reads::ReadBarrier;
+use crate::{RequestError, Requester};
+
+/// The first log format that has [`Change::Guarded`].
+const GUARDED_FORMAT: u32 = 3;
+
+/// Returns the change to propose for `change`.
+///
+/// Once all members can read [`Change::Guarded`], the state machine checks the ownership. Until then this member checks
+/// it before proposing, which misses changes to the lease while the proposal is in flight.
+pub(super) async fn guard<'a>(
+    replica: &Replica<KvState>,
+    barrier: &ReadBarrier,
+    change: &'a Change,
+    requester: Requester<'_>,
+) -> Result<Cow<'a, Change>, RequestError> {
+    let (owner, revokes) = (requester.owner(), matches!(change, Change::Revoke { .. }));
+    let is_exempt = owner == Owner::NOBODY
+        || match revokes {
+            true => requester.grant.is_administrator(),
+            false => change.leases().is_empty(),
+        };
+    if is_exempt {
+        return Ok(Cow::Borrowed(change));
+    }
+    let writable = if revokes {
+        requester.grant.writable()
+    } else {
+        Vec::new()
+    };
+    if replica.group_format() >= GUARDED_FORMAT {
+        let change = Box::new(change.clone());
+        return Ok(Cow::Owned(Change::Guarded { writable, change }));
+    }
+    let check = |state: &KvState| state.may_use_leases(owner, &writable, change);
+    // This member may lag, and know neither a lease nor its keys.
+    let check_locally = |state: &KvState| {
+        let is_known = |lease: &u64| state.lease_owner(*lease).is_some();
+        (!revokes && change.leases().iter().all(is_known)).then(|| check(state))
+    };
+    let is_allowed = match replica.local(check_locally) {
+        None => barrier.linearizable(requester.deadline, check).await,
+        known => known,
+    };
+    match is_allowed {
+        Some(true) => Ok(Cow::Borrowed(change)),
+        Some(false) => Err(RequestError::Declined(Declined::ForeignLease)),
+        // A timeout would promise that no earlier attempt was applied either.
+        None if requester.may_be_retry() => Err(RequestError::LeaseOwnerUnknown),
+        None => Err(RequestError::Timeout),
+    }
+}

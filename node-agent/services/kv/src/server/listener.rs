@@ -1,0 +1,178 @@
+//! Client connections: the TLS handshake, HTTP/1.1, and the choice of front end for each request.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use front::{Serve, common_name};
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kv_api::Refusal;
+use kv_native::NativeApi;
+use kv_requests::Handles;
+use kv_requests::budget::Cutoff;
+use kv_transport::http::{ConnectionSignals, HttpResponse, without_body};
+use replication::Shutdown;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tracing::debug;
+
+use super::http2;
+use super::layers::Layers;
+
+/// Timeout for a request's headers, and for the idle time between two requests on a connection.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
+/// Timeout for the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client that reads nothing for this long is disconnected.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of request headers. Browsers and proxies send about thirty.
+const HEADERS_MAX: usize = 100;
+/// Size of each connection's buffer for headers and body chunks.
+const BUFFER_BYTES_MAX: usize = 16 << 10;
+/// How long idle connections stay open at shutdown. A request that arrives meanwhile is still served, with
+/// `Connection: close`.
+pub(super) const IDLE_LINGER: Duration = Duration::from_secs(1);
+/// How long responses that are still in flight after that may take.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state of one client connection.
+#[derive(Clone)]
+pub(super) struct ClientConnection {
+    pub(super) handles: Arc<Handles>,
+    pub(super) native: Arc<NativeApi>,
+    pub(super) signals: ConnectionSignals,
+    /// Whether the connection exceeds the connection limit. All its requests are then refused.
+    pub(super) is_full: bool,
+    /// The common name of the client's certificate.
+    name: Option<Arc<str>>,
+}
+
+impl ClientConnection {
+    /// The template from which each accepted connection is cloned.
+    pub(super) fn new(layers: &Layers, until: Shutdown) -> Self {
+        Self {
+            handles: layers.handles.clone(),
+            native: layers.native.clone(),
+            signals: ConnectionSignals {
+                until,
+                cutoff: Cutoff::default(),
+            },
+            is_full: false,
+            name: None,
+        }
+    }
+
+    /// Adds the identity from the client's certificate to a request.
+    pub(super) fn identify<B>(&self, request: &mut Request<B>) {
+        self.handles
+            .authenticator
+            .identify(self.name.as_deref(), request.headers_mut());
+    }
+
+    /// Passes a request that is not gRPC to the native API or to etcd's JSON gateway.
+    pub(super) async fn serve_http(&self, request: Request<Incoming>) -> HttpResponse {
+        let is_head = request.method() == Method::HEAD;
+        let response = if self.is_full {
+            kv_native::http::refused(&Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this member has as many clients as it may have (connectionsMax): ask another one",
+            ))
+        } else if kv_etcd_server::is_json_path(request.uri().path()) {
+            kv_etcd_server::serve_json(&self.handles, &self.signals, request).await
+        } else {
+            kv_native::http::serve(&self.native, &self.signals, request).await
+        };
+        if is_head { without_body(response) } else { response }
+    }
+}
+
+impl Serve for ClientConnection {
+    async fn serve(mut self, stream: TcpStream, is_full: bool) {
+        let cutoff = Cutoff::default();
+        (self.is_full, self.signals.cutoff) = (is_full, cutoff.clone());
+        tokio::select! {
+            biased;
+            () = negotiate(stream, self) => {}
+            () = cutoff.evicted() => debug!("a slow client was disconnected: other requests waited for its memory"),
+        }
+    }
+}
+
+/// Performs the TLS handshake if one is configured, and serves the HTTP version that the client chose.
+async fn negotiate(stream: TcpStream, client: ClientConnection) {
+    stream.set_nodelay(true).ok();
+    // The kernel counts unacknowledged bytes and closed windows alike (tcp(7), TCP_USER_TIMEOUT).
+    socket2::SockRef::from(&stream)
+        .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
+        .ok();
+    let Some(tls) = client.handles.authenticator.tls() else {
+        return match tokio::time::timeout(HEADER_TIMEOUT, http2::is_spoken(&stream)).await {
+            Ok(Ok(true)) => http2::serve(stream, client).await,
+            Ok(Ok(false)) => serve_http1(stream, client).await,
+            // The client is gone, or was silent for too long.
+            Ok(Err(_)) | Err(_) => {}
+        };
+    };
+    let handshake = TlsAcceptor::from(tls).accept(stream);
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        Ok(Ok(stream)) => {
+            let session = stream.get_ref().1;
+            let own = session.peer_certificates().and_then(<[_]>::first);
+            let client = ClientConnection {
+                name: own.and_then(common_name).map(Into::into),
+                ..client
+            };
+            match session.alpn_protocol() {
+                Some(b"h2") => http2::serve(stream, client).await,
+                _ => serve_http1(stream, client).await,
+            }
+        }
+        Ok(Err(error)) => debug!(%error, "a client did not agree on TLS"),
+        Err(_) => debug!("a client did not finish its TLS handshake in time"),
+    }
+}
+
+/// Serves the requests of an HTTP/1.1 connection, one at a time.
+async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client: ClientConnection) {
+    let until = client.signals.until.clone();
+    let service = service_fn(move |mut request| {
+        let client = client.clone();
+        async move {
+            client.identify(&mut request);
+            let mut reply = client.serve_http(request).await;
+            if client.is_full || client.signals.until.is_requested() {
+                // RFC 9112 §9.6: so no client loses a request on a connection that is being closed.
+                let headers = reply.headers_mut();
+                headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(reply)
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_headers(HEADERS_MAX)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    tokio::pin!(connection);
+    let silent = async {
+        until.requested().await;
+        tokio::time::sleep(IDLE_LINGER).await;
+    };
+    let outcome = tokio::select! {
+        outcome = &mut connection => outcome,
+        () = silent => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = outcome {
+        debug!(%error, "a client's connection broke");
+    }
+}

@@ -1,0 +1,236 @@
+//! Bodies of requests: bounded in size, in how long they may take, and in the memory that large ones take
+//! together (`budget.rs`).
+
+use std::time::Duration;
+
+use base::strip_bom;
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING};
+use hyper::{Method, Request, StatusCode};
+use kv_api::Refusal;
+use kv_requests::budget::{Budget, Cutoff, FREE_BODY_BYTES, Hold, Taken};
+use tokio::time::{Instant, timeout_at};
+
+use crate::http::{HEAD_BYTES, is_grpc};
+
+/// How long the body of a request may take to arrive, without the wait for room.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much of a body that is too large is read and thrown away.
+const SURPLUS_BYTES_MAX: usize = 4 << 20;
+
+/// A JSON body without the byte-order mark that Windows' editors put before it (see [`strip_bom`]).
+pub fn without_mark(json: Bytes) -> Bytes {
+    match json[..] {
+        // No JSON begins with one of these bytes.
+        [0xEF | 0xFE | 0xFF, ..] => strip_bom(json.to_vec()).into(),
+        _ => json,
+    }
+}
+
+/// A request whose body may still be on its way. It keeps the room that a large body takes until it is
+/// dropped: to be held until the request is answered.
+pub struct Arriving<'a> {
+    /// The request, whose body is read through [`Arriving::body`].
+    pub request: Request<Incoming>,
+    budget: &'a Budget,
+    room: Taken,
+    /// While a body that has room arrives: its pace, and the signal that it is too slow.
+    paced: Option<(Hold, Cutoff)>,
+}
+
+impl<'a> Arriving<'a> {
+    /// Wraps a request. A large body reserves memory in `budget`.
+    pub const fn new(request: Request<Incoming>, budget: &'a Budget) -> Self {
+        Self {
+            request,
+            budget,
+            room: None,
+            paced: None,
+        }
+    }
+
+    /// The body, if it is not larger than allowed. A larger one is read on for a while, so that its sender
+    /// gets to read why it is refused. `admit` is asked before a body takes room, so that strangers take none.
+    pub async fn body(
+        &mut self,
+        bytes_max: usize,
+        admit: impl Fn(&HeaderMap) -> Result<(), Refusal>,
+    ) -> Result<Bytes, Refusal> {
+        let headers = self.request.headers();
+        let announced = headers.get(CONTENT_LENGTH);
+        // HTTP/2 needs neither field for a body (RFC 9113 §8.1.1); there a head without a body ends the
+        // stream.
+        let is_absent = announced.is_none()
+            && !headers.contains_key(TRANSFER_ENCODING)
+            && self.request.body().is_end_stream();
+        if is_absent && self.request.method() == Method::PUT {
+            return Err(Refusal::new(
+                StatusCode::LENGTH_REQUIRED,
+                "the request has no body: send one, or `Content-Length: 0` for an empty value",
+            ));
+        }
+        let announced = announced.and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+        let mut whole = BytesMut::new();
+        if let Some(bytes) = announced {
+            if bytes > bytes_max.saturating_add(SURPLUS_BYTES_MAX) {
+                return Err(Refusal::too_large(bytes_max));
+            }
+            if bytes.min(bytes_max) > FREE_BODY_BYTES {
+                admit(headers)?;
+                self.take_room(bytes.min(bytes_max), &mut whole).await?;
+            }
+        }
+        let read = self.read(whole, bytes_max, admit).await;
+        self.paced = None;
+        read
+    }
+
+    /// For a request that may wait for other clients without end: its connection is closed when other bodies need its room.
+    pub fn yield_room(&mut self, cutoff: &Cutoff) {
+        self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff.clone()));
+    }
+
+    async fn read(
+        &mut self,
+        mut whole: BytesMut,
+        mut bytes_max: usize,
+        admit: impl Fn(&HeaderMap) -> Result<(), Refusal>,
+    ) -> Result<Bytes, Refusal> {
+        let (mut end, mut bytes) = (Instant::now() + BODY_TIMEOUT, 0);
+        while let Some(data) = self.next_data(end).await? {
+            bytes += data.len();
+            if bytes > bytes_max.saturating_add(SURPLUS_BYTES_MAX) {
+                break;
+            } else if bytes > bytes_max {
+                whole = BytesMut::new();
+                continue;
+            }
+            whole.extend_from_slice(&data);
+            if bytes > FREE_BODY_BYTES && self.room.is_none() {
+                // The length was not announced. So the body takes at once the room that it may need at most.
+                // If bodies took more and more, all of them could stand still, each waiting for what the
+                // others hold.
+                admit(self.request.headers())?;
+                if is_grpc(&self.request) {
+                    let length = u32::from_be_bytes([whole[1], whole[2], whole[3], whole[4]]) as usize;
+                    bytes_max = length.saturating_add(HEAD_BYTES).clamp(bytes, bytes_max);
+                }
+                let began = Instant::now();
+                self.take_room(bytes_max, &mut whole).await?;
+                end += began.elapsed();
+            }
+        }
+        if bytes > bytes_max {
+            return Err(Refusal::too_large(bytes_max));
+        }
+        Ok(whole.freeze())
+    }
+
+    /// The next bytes of the body; none at its end.
+    async fn next_data(&mut self, end: Instant) -> Result<Option<Bytes>, Refusal> {
+        let late = |sentence: String| Refusal::new(StatusCode::REQUEST_TIMEOUT, sentence);
+        let evicted = async {
+            match &self.paced {
+                Some((_, cutoff)) => cutoff.evicted().await,
+                None => std::future::pending().await,
+            }
+        };
+        let frame = tokio::select! {
+            biased;
+            () = evicted => return Err(late("the body arrived too slowly while other requests waited for memory".to_owned())),
+            frame = timeout_at(end, self.request.body_mut().frame()) => frame,
+        };
+        let frame = frame.map_err(|_| {
+            late(format!(
+                "the body did not arrive within {} s",
+                BODY_TIMEOUT.as_secs()
+            ))
+        })?;
+        let frame = frame
+            .transpose()
+            .map_err(|error| Refusal::bad(format!("the body cannot be read: {error}")))?;
+        // Trailers have no meaning here.
+        let data = frame.map(|frame| frame.into_data().unwrap_or_default());
+        if let (Some(data), Some((hold, _))) = (&data, &self.paced) {
+            hold.moved(data.len());
+        }
+        Ok(data)
+    }
+
+    /// Waits for room for a body of so many bytes, and gives its buffer that size.
+    async fn take_room(&mut self, bytes: usize, whole: &mut BytesMut) -> Result<(), Refusal> {
+        self.room = self.budget.take_by(bytes, None).await?;
+        let cutoff = Cutoff::default();
+        self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff));
+        whole.reserve(bytes.saturating_sub(whole.len()));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures::stream;
+    use http_body_util::{Empty, StreamBody};
+    use hyper::Response;
+    use hyper::body::Frame;
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+
+    use super::*;
+    use crate::test_budget as budget;
+
+    /// Sends a body without a length over HTTP/2. Returns the room that it takes while its request is
+    /// answered.
+    async fn taken(bytes: usize, bytes_max: usize) -> usize {
+        let rooms = budget();
+        let (told, seen) = std::sync::mpsc::channel();
+        let all = rooms.clone();
+        let service = service_fn(move |request| {
+            let (rooms, told) = (all.clone(), told.clone());
+            async move {
+                let mut arriving = Arriving::new(request, &rooms);
+                let body = arriving.body(bytes_max, |_| Ok(())).await;
+                assert_eq!(body.map(|body| body.len()), Ok(bytes));
+                told.send(rooms.used()).ok();
+                Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
+            }
+        });
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        let served = server.serve_connection(TokioIo::new(far), service);
+        let pieces = vec![Bytes::from(vec![0; bytes / 4]); 4].into_iter();
+        let pieces = stream::iter(pieces.map(|piece| Ok::<_, Infallible>(Frame::data(piece))));
+        let request = Request::post("http://x/").body(StreamBody::new(pieces)).unwrap();
+        let client = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(near));
+        let talking = async {
+            let (mut sender, connection) = client.await.unwrap();
+            tokio::select! {
+                answer = sender.send_request(request) => answer.unwrap(),
+                ended = connection => panic!("the client's connection ended: {ended:?}"),
+            }
+        };
+        tokio::select! {
+            answer = talking => assert!(answer.status().is_success()),
+            ended = served => panic!("the server's connection ended: {ended:?}"),
+        }
+        assert_eq!(rooms.used(), 0);
+        seen.recv().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_large_body_without_a_length_takes_room_until_it_is_answered() {
+        assert_eq!(taken(FREE_BODY_BYTES, 500 << 10).await, 0);
+        assert_eq!(taken(2 * FREE_BODY_BYTES, 500 << 10).await, 500 << 10);
+    }
+
+    #[test]
+    fn marks_before_json_are_skipped() {
+        let json = r#"{"oldValue":"a","newValue":"b"}"#;
+        assert_eq!(without_mark(json.into()), json);
+        assert_eq!(without_mark(format!("\u{feff}{json}").into()), json);
+    }
+}

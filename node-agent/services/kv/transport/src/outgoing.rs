@@ -1,0 +1,306 @@
+//! Responses that are encoded while they are sent. They share their values with the store, so a client costs a chunk of memory
+//! however much it asks for.
+//!
+//! - `protobuf`: fields, and gRPC's frames around them
+//! - `json`: the responses of the store's own API in JSON
+
+pub mod json;
+pub mod protobuf;
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+use std::task::Poll;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use futures::stream::{self, Stream, StreamExt as _};
+use kv_requests::budget::Hold;
+
+/// Bytes that are handed to the connection at a time.
+const CHUNK_BYTES: usize = 32 << 10;
+/// A smaller value is copied into its chunk: a chunk of its own would cost more.
+const SHARED_BYTES_MIN: usize = 8 << 10;
+/// A smaller value is encoded at once: remembering it would take as much memory.
+const DEFERRED_BYTES_MIN: usize = 128;
+
+/// One message on its way to a client.
+#[derive(Default)]
+pub struct Outgoing {
+    parts: VecDeque<Part>,
+    /// Encoded size of `parts`.
+    parts_bytes: usize,
+    /// What follows the parts.
+    tail: Vec<u8>,
+    hold: Option<Arc<Hold>>,
+}
+
+enum Part {
+    Value(Bytes, Form),
+    /// Appends the next item of a list; false if there is none.
+    Items(Box<dyn FnMut(&mut Outgoing) -> bool + Send>),
+}
+
+/// How a value is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Raw,
+    /// UTF-8 as the content of a JSON string.
+    Escaped,
+    Base64,
+}
+
+/// A chunk keeps its response's room taken until the connection has sent it.
+struct Chunk {
+    bytes: Bytes,
+    hold: Arc<Hold>,
+}
+
+impl Outgoing {
+    /// Encoded size of the message.
+    pub fn len(&self) -> usize {
+        self.parts_bytes + self.tail.len()
+    }
+
+    /// Whether the message has no bytes.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The same message, which keeps room taken until it is sent.
+    pub fn holding(mut self, hold: Option<Hold>) -> Self {
+        self.hold = hold.map(Arc::new);
+        self
+    }
+
+    /// Appends a copy of some bytes.
+    pub fn put(&mut self, bytes: &[u8]) {
+        self.tail.extend_from_slice(bytes);
+    }
+
+    /// Appends a value without copying it.
+    pub fn share(&mut self, value: impl AsRef<[u8]> + Into<Bytes>) {
+        self.share_as(value, Form::Raw);
+    }
+
+    fn share_as(&mut self, value: impl AsRef<[u8]> + Into<Bytes>, form: Form) {
+        let deferred_min = match form {
+            Form::Raw => SHARED_BYTES_MIN,
+            Form::Escaped | Form::Base64 => DEFERRED_BYTES_MIN,
+        };
+        if value.as_ref().len() < deferred_min {
+            form.write(value.as_ref(), &mut self.tail);
+        } else {
+            self.push(form.len(value.as_ref()), Part::Value(value.into(), form));
+        }
+    }
+
+    /// Appends a list, whose items are encoded only when they are sent. Together they must have `bytes`, unless the message is
+    /// sent without its size.
+    pub fn items<T>(
+        &mut self,
+        bytes: usize,
+        mut items: impl Iterator<Item = T> + Send + 'static,
+        write: impl Fn(T, &mut Self) + Send + 'static,
+    ) {
+        let next = move |out: &mut Self| items.next().map(|item| write(item, out)).is_some();
+        self.push(bytes, Part::Items(Box::new(next)));
+    }
+
+    /// Appends another message.
+    pub fn append(&mut self, mut other: Self) {
+        if !other.parts.is_empty() {
+            self.end_tail();
+            self.parts.append(&mut other.parts);
+            self.parts_bytes += other.parts_bytes;
+        }
+        self.put(&other.tail);
+    }
+
+    fn push(&mut self, bytes: usize, part: Part) {
+        self.end_tail();
+        self.parts_bytes += bytes;
+        self.parts.push_back(part);
+    }
+
+    fn end_tail(&mut self) {
+        if !self.tail.is_empty() {
+            self.parts_bytes += self.tail.len();
+            let tail = mem::take(&mut self.tail);
+            self.parts.push_back(Part::Value(tail.into(), Form::Raw));
+        }
+    }
+
+    /// Encodes on into `buffer`, and returns a chunk once there is one. At the end of the message, the rest stays in `buffer`.
+    fn next_chunk(&mut self, buffer: &mut Vec<u8>) -> Option<Bytes> {
+        while buffer.len() < CHUNK_BYTES {
+            match self.parts.pop_front() {
+                None if self.tail.is_empty() => return None,
+                None => self.end_tail(),
+                Some(Part::Value(mut value, form)) => {
+                    let is_shared = form == Form::Raw && value.len() >= SHARED_BYTES_MIN;
+                    if is_shared && !buffer.is_empty() {
+                        self.parts.push_front(Part::Value(value, form));
+                        break;
+                    }
+                    let slice = value.split_to(form.cut(&value));
+                    if !value.is_empty() {
+                        self.parts.push_front(Part::Value(value, form));
+                    }
+                    if is_shared {
+                        return Some(slice);
+                    }
+                    form.write(&slice, buffer);
+                }
+                Some(Part::Items(mut next)) => {
+                    let mut item = Self::from(mem::take(buffer));
+                    if next(&mut item) {
+                        self.parts.push_front(Part::Items(next));
+                    }
+                    if item.parts.is_empty() {
+                        *buffer = item.tail;
+                    } else {
+                        item.end_tail();
+                        item.parts
+                            .into_iter()
+                            .rev()
+                            .for_each(|part| self.parts.push_front(part));
+                    }
+                }
+            }
+        }
+        Some(mem::take(buffer).into())
+    }
+
+    /// The whole message in one buffer.
+    pub fn into_vec(mut self) -> Vec<u8> {
+        let (mut whole, mut buffer) = (Vec::with_capacity(self.len()), Vec::new());
+        while let Some(chunk) = self.next_chunk(&mut buffer) {
+            whole.extend_from_slice(&chunk);
+        }
+        whole.append(&mut buffer);
+        whole
+    }
+
+    fn held(&self, bytes: Bytes) -> Bytes {
+        match self.hold.clone() {
+            Some(hold) => Bytes::from_owner(Chunk { bytes, hold }),
+            None => bytes,
+        }
+    }
+}
+
+/// The chunks of a row of messages. Small messages that are ready together share a chunk. An error comes after all that was
+/// before it.
+pub fn chunks<E>(messages: impl Stream<Item = Result<Outgoing, E>>) -> impl Stream<Item = Result<Bytes, E>> {
+    let mut messages = Box::pin(messages.fuse());
+    let (mut current, mut buffer, mut error) = (Outgoing::default(), Vec::new(), None);
+    stream::poll_fn(move |context| {
+        loop {
+            if let Some(chunk) = current.next_chunk(&mut buffer) {
+                return Poll::Ready(Some(Ok(current.held(chunk))));
+            }
+            let sent = mem::take(&mut current);
+            if sent.hold.is_some() && !buffer.is_empty() {
+                return Poll::Ready(Some(Ok(sent.held(mem::take(&mut buffer).into()))));
+            }
+            drop(sent);
+            let next = match error.take() {
+                Some(failed) => Poll::Ready(Some(Err(failed))),
+                None => messages.poll_next_unpin(context),
+            };
+            match next {
+                Poll::Ready(Some(Ok(message))) => {
+                    current = message;
+                    continue;
+                }
+                Poll::Ready(Some(Err(failed))) if buffer.is_empty() => return Poll::Ready(Some(Err(failed))),
+                Poll::Ready(Some(Err(failed))) => error = Some(failed),
+                Poll::Ready(None) if buffer.is_empty() => return Poll::Ready(None),
+                Poll::Pending if buffer.is_empty() => return Poll::Pending,
+                Poll::Ready(None) | Poll::Pending => {}
+            }
+            return Poll::Ready(Some(Ok(mem::take(&mut buffer).into())));
+        }
+    })
+}
+
+impl From<Vec<u8>> for Outgoing {
+    fn from(tail: Vec<u8>) -> Self {
+        Self {
+            tail,
+            ..Self::default()
+        }
+    }
+}
+
+impl Form {
+    fn len(self, value: &[u8]) -> usize {
+        match self {
+            Self::Raw => value.len(),
+            Self::Escaped => json::escaped_len(value),
+            Self::Base64 => value.len().div_ceil(3) * 4,
+        }
+    }
+
+    /// How many bytes at the start of a value are written in one go.
+    fn cut(self, value: &[u8]) -> usize {
+        let most = match self {
+            Self::Raw => CHUNK_BYTES,
+            // An escape makes six bytes of one.
+            Self::Escaped => CHUNK_BYTES / 6,
+            Self::Base64 => CHUNK_BYTES / 4 * 3,
+        };
+        value.len().min(most)
+    }
+
+    fn write(self, value: &[u8], buffer: &mut Vec<u8>) {
+        match self {
+            Self::Raw => buffer.extend_from_slice(value),
+            Self::Escaped => json::escape(value, buffer),
+            Self::Base64 => buffer.extend_from_slice(BASE64_STANDARD.encode(value).as_bytes()),
+        }
+    }
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.hold.moved(self.bytes.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_budget as budget;
+    use kv_requests::budget::Cutoff;
+
+    #[tokio::test]
+    async fn room_is_held_until_the_last_chunk_is_dropped_and_values_are_not_copied() {
+        let (budget, value) = (budget(), Bytes::from(vec![7; 3 * CHUNK_BYTES]));
+        let room = budget.try_take(value.len()).unwrap().unwrap();
+        let mut message = Outgoing::default().holding(Some(Cutoff::default().hold(room)));
+        message.share(value.clone());
+        let sent = chunks(stream::iter([Ok::<_, ()>(message)]));
+        let mut sent: Vec<Bytes> = sent.map(Result::unwrap).collect().await;
+        assert_eq!((sent.len(), sent[0].as_ptr()), (3, value.as_ptr()));
+        sent.truncate(1);
+        assert_eq!(budget.used(), value.len());
+        sent.clear();
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn small_messages_share_a_chunk_and_come_before_an_error() {
+        let message = |text: &str| Ok(Outgoing::from(text.as_bytes().to_vec()));
+        let sent = chunks(stream::iter([message("a"), message("b"), Err("ended")]));
+        assert_eq!(sent.collect::<Vec<_>>().await, [Ok("ab".into()), Err("ended")]);
+    }
+}

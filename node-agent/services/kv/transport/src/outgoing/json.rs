@@ -1,0 +1,121 @@
+//! JSON whose values are written while it is sent. serde writes everything else, with empty values in their places.
+
+use std::mem;
+
+use kv_api::{Answer, Row, Value};
+
+use super::{Form, Outgoing};
+
+/// An empty value. These bytes occur nowhere else, since quotes within strings are escaped.
+const EMPTY: &str = r#""value":"""#;
+
+/// The same bytes as [`Answer::to_json`].
+pub fn answer(mut answer: Answer) -> Outgoing {
+    // In the order of the fields.
+    let lists = [&mut answer.items, &mut answer.results, &mut answer.entries];
+    let rows = lists.into_iter().flatten().flatten();
+    let mut values = vec![mem::take(&mut answer.value)];
+    values.extend(rows.map(|row| mem::take(&mut row.value)));
+    let mut out = Outgoing::default();
+    fill(&answer, values, &mut out);
+    out
+}
+
+/// Appends a row.
+pub fn row(mut row: Row, out: &mut Outgoing) {
+    let value = mem::take(&mut row.value);
+    fill(&row, [value], out);
+}
+
+/// Appends `outline` with `values` in the places of its empty ones.
+fn fill(outline: &impl serde::Serialize, values: impl IntoIterator<Item = Value>, out: &mut Outgoing) {
+    let outline = serde_json::to_string(outline).expect("strings and numbers always serialise");
+    let mut values = values.into_iter();
+    for text in outline.split(EMPTY) {
+        out.put(text.as_bytes());
+        let Some(value) = values.next() else {
+            return;
+        };
+        let (form, end) = match str::from_utf8(value.as_ref()) {
+            Ok(_) => (Form::Escaped, r#"""#),
+            Err(_) => (Form::Base64, r#"","encoding":"base64""#),
+        };
+        out.put(br#""value":""#);
+        out.share_as(value, form);
+        out.put(end.as_bytes());
+    }
+}
+
+/// The letter of a byte's escape (RFC 8259 §7); none if the byte stands for itself.
+const fn escape_letter(byte: u8) -> Option<u8> {
+    match byte {
+        b'"' | b'\\' => Some(byte),
+        0x20.. => None,
+        0x08 => Some(b'b'),
+        b'\t' => Some(b't'),
+        b'\n' => Some(b'n'),
+        0x0c => Some(b'f'),
+        b'\r' => Some(b'r'),
+        _ => Some(b'u'),
+    }
+}
+
+/// The bytes that [`escape`] writes.
+pub(super) fn escaped_len(text: &[u8]) -> usize {
+    let length = |byte: &u8| match escape_letter(*byte) {
+        None => 1,
+        Some(b'u') => 6,
+        Some(_) => 2,
+    };
+    text.iter().map(length).sum()
+}
+
+/// Writes part of a string's content. Unlike serde, this takes a part that ends within a character.
+pub(super) fn escape(text: &[u8], buffer: &mut Vec<u8>) {
+    const HEX: &[u8; 16] = b"0123456789abcdef";
+    let mut plain_from = 0;
+    for (place, &byte) in text.iter().enumerate() {
+        let Some(letter) = escape_letter(byte) else {
+            continue;
+        };
+        buffer.extend_from_slice(&text[plain_from..place]);
+        plain_from = place + 1;
+        buffer.extend_from_slice(&[b'\\', letter]);
+        if letter == b'u' {
+            buffer.extend_from_slice(&[
+                b'0',
+                b'0',
+                HEX[usize::from(byte >> 4)],
+                HEX[usize::from(byte & 15)],
+            ]);
+        }
+    }
+    buffer.extend_from_slice(&text[plain_from..]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn streamed_json_is_what_serde_writes() {
+        let all_characters: String = ('\0'..='\u{ff}').chain(['€']).collect();
+        let row = |value: &[u8]| Row {
+            key: Some(EMPTY.into()),
+            value: value.into(),
+            revision: Some(3),
+            ..Row::default()
+        };
+        let whole = Answer {
+            value: all_characters.repeat(200).as_str().into(),
+            items: Some(vec![row(b""), row(&vec![0xff; 70_001])]),
+            results: Some(vec![row(EMPTY.as_bytes())]),
+            entries: Some(vec![row(b"\xfe")]),
+            error: Some(EMPTY.to_owned()),
+            ..Answer::default()
+        };
+        let (expected, streamed) = (whole.to_json(), answer(whole));
+        assert_eq!(streamed.len(), expected.len());
+        assert!(streamed.into_vec() == expected);
+    }
+}
