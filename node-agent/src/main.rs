@@ -40,13 +40,13 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run whole groups on this machine, until Ctrl-C.
+    /// Run complete groups on this machine, until Ctrl-C.
     Local(local::Args),
-    /// Run one member: on a machine of its own, which finds the others by seed addresses, or as pods do.
+    /// Run one member, on a dedicated machine with seed addresses, or from a configuration file as in a pod.
     Run(run::Args),
-    /// Show the members of a local group, or of this machine's groups.
+    /// Show the status of all members of a group: a local one, or any group with a member on this machine.
     ///
-    /// Exit status: 1 when no member answers; 3, without --json, when a group has no quorum.
+    /// Exit status: 1 when no member responds; 3, without --json, when a group has no quorum.
     Status(cli::status::Args),
     /// Store, read, list and remove the files of a TFTP group.
     #[cfg(feature = "tftp")]
@@ -54,22 +54,21 @@ enum Command {
     /// List a chat hub's users and bans, and moderate it.
     #[cfg(feature = "adc")]
     Adc(cli::adc::Args),
-    /// List members, hand leadership over, remove or replace a member.
+    /// List, remove or replace members, or transfer leadership.
     Members(cli::members::Args),
     /// Read and change the key-value store.
     ///
-    /// Exit status: 0 done, found or remembered; 1 nothing changed or not found; 2 wrong arguments; 3 timed
-    /// out, and the request never takes place; 4 nobody knows yet whether it takes place; 5 refused, or no
-    /// member reached.
+    /// Exit status: 0 done, found or queued; 1 nothing changed or not found; 2 usage error; 3 timed out, and the
+    /// request never takes effect; 4 outcome not known yet; 5 refused, or no member reached.
     #[cfg(feature = "kv")]
     Kv(cli::kv::Args),
-    /// Write the whole state of a key-value store or a hub into a file, while it serves.
+    /// Back up a running group of any service to a file or an archive; list or remove backups.
     Backup(cli::backup::Args),
-    /// Start a new group on this machine that begins with a backup.
+    /// Restore a backup or an etcd snapshot as a new group on this machine, or verify it.
     Restore(local::restore::RestoreArgs),
-    /// Disaster recovery: make a new group from a surviving member of a group that has lost its quorum.
+    /// Disaster recovery: create a new group from a surviving member of a group that has lost its quorum.
     Recover(cli::recover::Args),
-    /// Render the templates of the member that started this process.
+    /// Internal: run as the template-rendering worker process of a TFTP member.
     #[cfg(feature = "tftp")]
     #[command(hide = true)]
     RenderTemplates,
@@ -220,8 +219,8 @@ mod tests {
         assert!(Cli::try_parse_from("quorate-agent files ls --dir d --admin h:1".split(' ')).is_err());
     }
 
-    /// An argument of a command replaces a global one of the same name, which clap's own assertions do not
-    /// notice. Reading the global one then panics, because the other has another type.
+    /// A subcommand's argument shadows a global one of the same name, which clap's own assertions miss. Reading the
+    /// global one then panics, because the types differ.
     #[test]
     fn no_argument_takes_the_place_of_a_global_one() {
         fn check(command: &clap::Command, globals: &BTreeSet<&str>) {

@@ -125,7 +125,11 @@ fn encrypted_archive_is_tried_with_its_key_only() {
     let archive = archive.to_str().unwrap();
     let line = ["restore", "--archive", archive, "--trial"];
     let tried = old.succeed(&[&line[..], &["--archive-key", key.to_str().unwrap()]].concat());
-    assert!(tried.unwrap().contains("a group began with it, served"));
+    assert!(
+        tried
+            .unwrap()
+            .contains("a temporary group was restored from it, served")
+    );
     let refused = old.command(&line).unwrap();
     let words = String::from_utf8_lossy(&refused.stderr);
     assert!(
@@ -275,7 +279,7 @@ fn one_file_backup_fails_unless_it_can_be_restored() {
     let ended = agent.args(["backup", &admin, &token, file]).output().unwrap();
     let words = String::from_utf8_lossy(&ended.stderr);
     assert!(
-        !ended.status.success() && words.contains("name an --archive"),
+        !ended.status.success() && words.contains("use an --archive"),
         "{words}"
     );
 }

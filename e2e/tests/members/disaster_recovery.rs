@@ -311,7 +311,7 @@ fn old_majority_gives_way_when_the_partition_heals() {
 fn machine_that_is_gone_is_replaced_and_the_quorum_is_kept() {
     let test = "machine_that_is_gone_is_replaced_and_the_quorum_is_kept";
     on_site(test, ServiceKind::Tftp, |site| {
-        site.refuses(1, &["members", "replace", "10.0.0.3"], "still answers")?;
+        site.refuses(1, &["members", "replace", "10.0.0.3"], "still responds")?;
         site.machines.kill(3);
         eventually("the advice", DEADLINE, || {
             let status = site.machines.run(1, &["status"])?;

@@ -185,7 +185,7 @@ fn a_tftp_group_says_that_its_backup_needs_an_archive() {
         .unwrap();
     let words = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        !refused.status.success() && words.contains("name an --archive"),
+        !refused.status.success() && words.contains("use an --archive"),
         "{words}"
     );
     assert!(!file.exists());

@@ -26,7 +26,7 @@ use super::lock::{Lock, Times};
 use super::names::Name;
 use super::storage::Storage;
 
-/// The options that name an archive.
+/// The command-line options that select an archive.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ArchiveArgs {
     /// The group's archive: a directory, or `s3://BUCKET/PREFIX`. Each group needs one of its own.
@@ -36,35 +36,35 @@ pub struct ArchiveArgs {
     access: Access,
 }
 
-/// The options that open an archive.
+/// The command-line options for access to an archive: S3 settings and the encryption key.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Access {
-    /// The address of a bucket's server, if it is not Amazon's: `https://minio.example:9000`.
+    /// The URL of an S3-compatible server, such as `https://minio.example:9000`; by default Amazon S3.
     #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
     s3_endpoint: Option<String>,
     /// The region of the bucket; by default `AWS_DEFAULT_REGION`, or us-east-1.
     #[arg(long, value_name = "REGION", env = "AWS_REGION")]
     s3_region: Option<String>,
-    /// A directory with the files `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; by default, the environment variables
-    /// of these names count.
+    /// A directory with the files `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`; by default the environment variables
+    /// of these names are used.
     #[arg(long, value_name = "DIR")]
     s3_credentials: Option<PathBuf>,
-    /// A file with the key that encrypts the archive: at least 32 characters, such as `openssl rand -hex 32` prints.
+    /// A file with the archive's encryption key: at least 32 characters, such as the output of `openssl rand -hex 32`.
     ///
-    /// Further lines hold older keys, which only decrypt.
+    /// Further lines hold older keys, which are only used to decrypt.
     #[arg(long, value_name = "FILE")]
     archive_key: Option<PathBuf>,
 }
 
 impl ArchiveArgs {
-    /// The archive that was named, if any.
+    /// The archive's configuration; `None` without `--archive`.
     pub fn config(&self) -> Option<ArchiveConfig> {
         Some(self.access.config(self.archive.clone()?))
     }
 }
 
 impl Access {
-    /// The archive at `place`.
+    /// The configuration of the archive at `place`, a directory or an `s3://` URL.
     pub(super) fn config(&self, place: String) -> ArchiveConfig {
         ArchiveConfig {
             place,
@@ -80,7 +80,7 @@ impl Access {
 #[derive(Debug)]
 pub struct Archive {
     pub(super) storage: Arc<Storage>,
-    /// The first one encrypts, all decrypt. None if the archive is not encrypted.
+    /// The first key encrypts, and all keys decrypt. Empty if the archive is not encrypted.
     keys: Vec<Key>,
 }
 
@@ -88,7 +88,7 @@ pub struct Archive {
 pub(super) type KeyId = Option<Fingerprint>;
 
 impl Archive {
-    /// Sends no request, and creates no directory.
+    /// Reads the keys and checks the configuration. Sends no request, and creates no directory.
     pub fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
         let keys = config.key_file.as_deref().map(Key::read_all).transpose()?;
         Ok(Self {
@@ -101,12 +101,12 @@ impl Archive {
         &self.storage.place
     }
 
-    /// The key of what is written now.
+    /// The key that encrypts new files.
     pub(super) fn key(&self) -> KeyId {
         self.keys.first().map(Key::fingerprint)
     }
 
-    /// All keys that this process has.
+    /// The fingerprints of all keys in the key file.
     pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
         self.keys.iter().map(Key::fingerprint)
     }
@@ -135,8 +135,8 @@ impl Archive {
         Ok(names.collect())
     }
 
-    /// A backup to restore. With a key it must be encrypted: without that rule, write access to the archive would be enough
-    /// to plant a backup.
+    /// Opens a backup for a restore. If the archive has a key, the backup must be encrypted: otherwise write access to
+    /// the archive would be enough to plant a backup.
     pub(super) async fn backup(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
         let (key, pieces) = self.inspect(name).await?;
         ensure!(
@@ -147,8 +147,7 @@ impl Archive {
         Ok((key, pieces))
     }
 
-    /// A backup, whether it is encrypted or not. Backups that are not encrypted begin with another mark, so the first bytes
-    /// tell. An error may be an [`OpenError`].
+    /// Opens a backup, encrypted or not; its magic bytes show which. The error may be an [`OpenError`].
     pub(super) async fn inspect(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
         let file = format!("{name}{BACKUP}");
         let pieces = self.storage.read(&file).await?;
@@ -175,13 +174,14 @@ impl Archive {
         self.storage.remove(&format!("{name}{BACKUP}")).await
     }
 
-    /// The content that is stored under a key.
+    /// Lists the file content that is stored under `key`.
     pub(super) async fn contents(&self, key: KeyId) -> anyhow::Result<BTreeSet<ContentDigest>> {
         let files = self.storage.list(&folder(key)).await?;
         Ok(files.iter().filter_map(|file| file.parse().ok()).collect())
     }
 
-    /// Content of a backup that has this key. The key decides about decryption, because a file may begin with any bytes.
+    /// Opens file content of a backup that has this key. Only `key` decides whether to decrypt, because a user's file
+    /// may start with any bytes, including our magic.
     pub(super) async fn content(&self, key: KeyId, hash: ContentDigest) -> anyhow::Result<Pieces> {
         let file = format!("{}/{hash}", folder(key));
         let pieces = self.storage.read(&file).await?;
@@ -225,8 +225,8 @@ fn folder(key: KeyId) -> String {
     }
 }
 
-/// How the files of backups end.
+/// File name suffix of backups.
 const BACKUP: &str = ".backup";
 
-/// The folder with the content of files. A group that begins with a backup looks for it beside the backup.
+/// The folder for the content of TFTP files. A member that restores a backup expects it next to the backup file.
 pub const CONTENT: &str = "content";

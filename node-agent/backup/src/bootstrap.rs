@@ -1,4 +1,4 @@
-//! The options of `quorate-agent run` that make a new group begin with a backup.
+//! The options of `quorate-agent run` that restore a new group from a backup.
 
 use std::path::PathBuf;
 
@@ -7,21 +7,22 @@ use operator_api::config::{AgentConfig, ArchivedBackup};
 use super::archive::Access;
 use super::fetch::time;
 
-/// What the group begins with if this member bootstraps it. A member that is in a group ignores these options.
+/// The backup to restore if this member bootstraps the group. A member that is already in a group ignores these
+/// options.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Begin with a backup")]
+#[command(next_help_heading = "Restore from a backup")]
 pub struct BootstrapArgs {
-    /// A backup, or a snapshot of etcd, with which a new group begins. Only the first seed reads it.
+    /// Restore a new group from this backup or etcd snapshot. Only the first seed reads it.
     #[arg(long, value_name = "FILE", conflicts_with = "restore_archive")]
     restore: Option<PathBuf>,
-    /// An archive with whose newest backup a new group begins: a directory, or `s3://BUCKET/PREFIX`. Only the first seed
-    /// reads it.
+    /// Restore a new group from the newest backup in this archive: a directory, or `s3://BUCKET/PREFIX`. Only the first
+    /// seed reads it.
     #[arg(long, value_name = "PLACE")]
     restore_archive: Option<String>,
-    /// The backup of this name, and not the newest one.
+    /// Restore the backup with this name instead of the newest one.
     #[arg(long, value_name = "NAME", requires = "restore_archive")]
     restore_backup: Option<String>,
-    /// The newest backup that was taken at this time or before: `2026-12-21T09:36:15Z`.
+    /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`.
     #[arg(long, value_name = "TIME", requires = "restore_archive", value_parser = time)]
     restore_before: Option<jiff::Timestamp>,
     /// Bootstrap an empty group if the archive has no backup. An archive that cannot be read still stops the bootstrap.
@@ -32,7 +33,7 @@ pub struct BootstrapArgs {
 }
 
 impl BootstrapArgs {
-    /// Puts these options in the place of the configuration's `restoreFrom` and `restoreArchived`.
+    /// Overrides `restoreFrom` and `restoreArchived` of the configuration with these options, if any is given.
     pub fn apply(&self, config: &mut AgentConfig) {
         if let Some(file) = &self.restore {
             (config.restore_from, config.restore_archived) = (Some(file.clone()), None);
@@ -47,7 +48,7 @@ impl BootstrapArgs {
         } else {
             return;
         }
-        // A backup that was sent to the admin port would replace the file, and be removed with it.
+        // A backup uploaded to the admin port would overwrite this file, which is then deleted like any upload.
         config.accepts_backup = false;
     }
 }

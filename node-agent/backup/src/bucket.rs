@@ -1,4 +1,4 @@
-//! A part of a bucket of object storage: Amazon S3, or a server that speaks its protocol.
+//! Archive storage under a key prefix of a bucket, on Amazon S3 or an S3-compatible server.
 
 mod credentials;
 mod endpoint;
@@ -25,16 +25,16 @@ use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
 use super::chunks::{Pieces, cut};
 use requests::{Call, Refusal, Server};
 
-/// The objects whose keys begin with `prefix`. Every method retries transient failures.
+/// The objects of a bucket under `prefix`. Every method retries transient failures.
 #[derive(Debug)]
 pub(super) struct Bucket {
     server: Arc<Server>,
-    /// Empty, or ends with a slash.
+    /// The key prefix. It is empty, or ends with a slash.
     prefix: String,
 }
 
 impl Bucket {
-    /// `place` is what follows `s3://`: the name of the bucket, and the beginning of the keys. Asks no server.
+    /// `place` is `BUCKET/PREFIX`, without `s3://`. Sends no request.
     pub(super) fn open(place: &str, config: &ArchiveConfig) -> anyhow::Result<Self> {
         Self::open_in(place, config, &outbound::process_environment, Timing::default())
     }
@@ -47,7 +47,7 @@ impl Bucket {
     ) -> anyhow::Result<Self> {
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         ensure!(!name.is_empty(), "it names no bucket: write s3://BUCKET/PREFIX");
-        // Manifests and shell scripts set a variable to nothing where they mean to unset it.
+        // An empty variable counts as unset, as manifests and shell scripts often intend.
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
         Ok(Self {
             server: Arc::new(Server::new(name, config, &environment, timing)?),
@@ -58,7 +58,7 @@ impl Bucket {
         })
     }
 
-    /// The names in a folder, in no order. The empty one is the top.
+    /// Lists the names in a folder, in no order. An empty `folder` is the top level.
     pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         let prefix = match folder {
             "" => self.prefix.clone(),
@@ -92,7 +92,7 @@ impl Bucket {
                 return Ok(names);
             }
         }
-        bail!("the list of the bucket has more than {PAGES_MAX} pages")
+        bail!("the bucket listing has more than {PAGES_MAX} pages")
     }
 
     /// Reads an object. The download resumes when its connection breaks.
@@ -111,14 +111,14 @@ impl Bucket {
             .boxed())
     }
 
-    /// Writes an object. It appears when it is whole, and the server has verified the checksum of each part.
+    /// Writes an object. It becomes visible once it is complete. The server verifies the checksum of each part.
     pub(super) async fn put(&self, name: &str, pieces: Pieces) -> anyhow::Result<()> {
         let key = self.key(name);
         let mut parts = Box::pin(cut(pieces, PART_BYTES));
         let (first, is_last) = parts
             .try_next()
             .await?
-            .context("a stream has at least one piece")?;
+            .context("a stream has at least one chunk")?;
         if is_last {
             return self
                 .server
@@ -130,11 +130,12 @@ impl Bucket {
             .query("uploads", "")
             .expecting("InitiateMultipartUploadResult");
         let begun = self.server.call(&begin).await?;
-        let begun = CreateMultipartUpload::parse_response(begun.body()).context("beginning an upload")?;
+        let begun =
+            CreateMultipartUpload::parse_response(begun.body()).context("starting a multipart upload")?;
         let parts = stream::iter([Ok((first, false))]).chain(parts);
         let sent = self.put_parts(&key, begun.upload_id(), parts).await;
         if sent.is_err() {
-            // Parts that belong to nothing would be paid for.
+            // Abort the multipart upload: orphaned parts cost storage fees.
             let abort = Call::new(Method::Delete, &key).query("uploadId", begun.upload_id());
             tokio::time::timeout(ABORT_TIMEOUT, self.server.call(&abort))
                 .await
@@ -162,14 +163,14 @@ impl Bucket {
             let response = self.server.call(&call).await?;
             tags.push(
                 etag(response.headers())
-                    .context("the server names no ETag of a part")?
+                    .context("the server sent no ETag for an uploaded part")?
                     .to_owned(),
             );
         }
         self.complete(key, upload, &tags).await
     }
 
-    /// Joins the parts that have these ETags into the object.
+    /// Completes the multipart upload of the parts with these ETags.
     async fn complete(&self, key: &str, upload: &str, tags: &[String]) -> anyhow::Result<()> {
         let action =
             self.server
@@ -206,8 +207,8 @@ impl Bucket {
     }
 }
 
-/// What follows `prefix` in a key of a list. Amazon S3 and MinIO write a space as `+`, other servers as `%20`, and
-/// some ignore `encoding-type`. Every key begins with the prefix, which tells these apart.
+/// Strips `prefix` from a listed key. Amazon S3 and MinIO encode a space as `+`, other servers as `%20`, and some
+/// ignore `encoding-type`. The right decoding is the one that starts with the prefix.
 fn name_below(prefix: &str, listed: &str) -> Option<String> {
     let decoded = |key: &str| percent_decode_str(key).decode_utf8_lossy().into_owned();
     let readings = [
@@ -225,7 +226,7 @@ fn etag(headers: &HeaderMap) -> Option<&str> {
     headers.get(header::ETAG)?.to_str().ok()
 }
 
-/// The ETag that S3 gives an object of these parts: the MD5 of their MD5s, and their number.
+/// The ETag of a multipart object: the MD5 of the parts' MD5s, and the number of parts.
 fn joined_etag(parts: &[String]) -> Option<String> {
     let mut digest = Md5::new();
     for tag in parts {
@@ -234,20 +235,21 @@ fn joined_etag(parts: &[String]) -> Option<String> {
     Some(format!("{}-{}", hex::encode(digest.finalize()), parts.len()))
 }
 
-/// Objects larger than this are sent in parts of this size. S3 wants parts of at least 5 MiB.
+/// Larger objects are uploaded in parts of this size. S3 requires parts of at least 5 MiB.
 const PART_BYTES: usize = 8 << 20;
 
-/// The most parts that S3 takes.
+/// S3's limit for the parts of one upload.
 const PARTS_MAX: usize = 10_000;
 
-/// How long a server may join parts without sending a byte. Amazon S3 sends spaces meanwhile, and has no limit then.
+/// How long a server may take to complete a multipart upload without sending a byte. Amazon S3 sends spaces meanwhile,
+/// so no limit applies to it.
 const COMPLETE_TIME: Duration = Duration::from_secs(600);
 
 /// How long the cleanup after a failed upload may delay its error.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The most names that are read of a folder: more than a group has files.
+/// Maximum number of names listed in one folder. It exceeds the number of files that a group can have.
 const NAMES_MAX: usize = 4_000_000;
 
-/// Ends a list that a server continues for ever. A page usually has 1,000 names.
+/// Stops a listing that the server never ends. A page usually has 1,000 names.
 const PAGES_MAX: usize = NAMES_MAX / 100;

@@ -1,8 +1,8 @@
-//! Finds out which group wrote each backup of an archive.
+//! The catalog of an archive: which group wrote each backup.
 //!
-//! A backup's header says so. `meta/catalog.json` caches that, which saves a request for each backup, and it still knows a
-//! backup whose key is gone. The list of files is the truth: a backup that the catalog lacks is read, and a catalog that is
-//! missing or damaged is rebuilt.
+//! Each backup's header has this information. `meta/catalog.json` caches it, which saves a request per backup and still
+//! describes backups whose key is lost. The file listing is authoritative: a backup that is missing from the catalog is
+//! read, and a missing or damaged catalog is rebuilt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,18 +20,19 @@ use super::names::Name;
 use super::note;
 use super::storage::META;
 
-/// What is known of an archive's backups.
+/// The origin of each backup in an archive, or the reason why it is unreadable.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
     stored: Stored,
     unreadable: BTreeMap<Name, Unreadable>,
 }
 
-/// The file. Unknown fields are ignored, so that later versions can add some.
+/// The content of `meta/catalog.json`. Unknown fields are ignored, so that later versions can add some.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stored {
     backups: BTreeMap<Name, Origin>,
-    /// Every key that the archive has had. Its content can so be removed after its last backup, and without the key.
+    /// Fingerprints of all keys that the archive has used. With them, a key's content folder can be pruned after its
+    /// last backup is gone, even without the key.
     keys: BTreeSet<Fingerprint>,
 }
 
@@ -42,7 +43,7 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Catches up with what other writers did.
+    /// Reloads the catalog and the file listing, which other writers may have changed.
     pub(super) async fn refresh(&mut self, archive: &Archive) -> anyhow::Result<()> {
         let names: BTreeSet<_> = archive.backups().await?.into_iter().collect();
         let cached = load(archive).await.unwrap_or_default();
@@ -80,7 +81,7 @@ impl Catalog {
         self.unreadable.remove(name);
     }
 
-    /// Writes the file; the caller holds the lock. A failure is only reported, because the file is a cache.
+    /// Writes the catalog; the caller holds the lock. A failure is only a warning, because the file is a cache.
     pub(super) async fn save(&self, archive: &Archive) {
         archive.storage.remove_partials(META, |file| file == FILE);
         let saved = async {
@@ -91,11 +92,13 @@ impl Catalog {
                 .await
         };
         if let Err(error) = saved.await {
-            note(format_args!("the catalog is not updated: {error:#}"));
+            note(format_args!(
+                "the archive's catalog could not be updated: {error:#}"
+            ));
         }
     }
 
-    /// Every key that the archive is known to have had.
+    /// The fingerprints of all keys that the archive is known to have used.
     pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
         self.stored.keys.iter().copied()
     }
@@ -115,7 +118,7 @@ impl Catalog {
     }
 }
 
-/// Why reading a backup failed.
+/// Classifies an error from reading a backup.
 pub(super) fn unreadable(error: &anyhow::Error) -> Unreadable {
     let why = format!("{error:#}");
     match error.downcast_ref() {
@@ -141,13 +144,13 @@ async fn read_origin(archive: &Archive, name: &Name) -> anyhow::Result<Origin> {
 
 const FILE: &str = "catalog.json";
 
-/// Room for 400,000 backups.
+/// Size limit of the catalog: enough for 400,000 backups.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// How much of a backup is read for its header, which has a few hundred bytes.
 const HEAD_BYTES: usize = 16 << 10;
 
-/// Headers that are read at the same time.
+/// Maximum number of headers that are read concurrently.
 const HEADERS_AT_ONCE_MAX: usize = 8;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Streams of bytes, cut into pieces of equal length.
+//! Byte streams, and adapters that split, collect and verify them.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -10,18 +10,18 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use replication::{BackupCheck, BackupHeader};
 use uuid::Uuid;
 
-/// Bytes that come piece by piece. An error says that the rest will not come.
+/// A stream of byte chunks. An error means that the stream is incomplete.
 pub(super) type Pieces = BoxStream<'static, io::Result<Bytes>>;
 
-/// Cuts a stream into pieces of `length` bytes. Only the last one may have fewer, and it is marked with true. A stream
-/// without any bytes is one empty piece.
+/// Splits a stream into chunks of `length` bytes. The last chunk may be shorter, and is marked with `true`. An empty
+/// stream yields one empty chunk.
 pub(super) fn cut(pieces: Pieces, length: usize) -> impl Stream<Item = io::Result<(Bytes, bool)>> + Send {
     let state = Some((pieces, BytesMut::new()));
     stream::try_unfold(state, move |state| async move {
         let Some((mut pieces, mut pending)) = state else {
             return Ok(None);
         };
-        // One byte more than a piece says that another one follows.
+        // Buffer one extra byte, to know whether another chunk follows.
         while pending.len() <= length {
             match pieces.next().await.transpose()? {
                 Some(piece) => pending.extend_from_slice(&piece),
@@ -33,24 +33,26 @@ pub(super) fn cut(pieces: Pieces, length: usize) -> impl Stream<Item = io::Resul
     })
 }
 
-/// All bytes of a stream, of which there may be at most `bytes_max`.
+/// Collects a stream. Fails if it has more than `bytes_max` bytes.
 pub(super) async fn whole(mut pieces: Pieces, bytes_max: usize) -> io::Result<Bytes> {
     let mut all = BytesMut::new();
     while let Some(piece) = pieces.next().await.transpose()? {
         if all.len() + piece.len() > bytes_max {
-            return Err(io::Error::other(format!("more than {bytes_max} bytes came")));
+            return Err(io::Error::other(format!(
+                "the data exceeds the limit of {bytes_max} bytes"
+            )));
         }
         all.extend_from_slice(&piece);
     }
     Ok(all.freeze())
 }
 
-/// Reads a stream to its end, for the error that it may end with.
+/// Reads a stream to its end and discards the bytes, to see whether it fails.
 pub(super) async fn drain(pieces: Pieces) -> io::Result<()> {
     pieces.try_for_each(|_| std::future::ready(Ok(()))).await
 }
 
-/// At least the first `length` bytes of a stream, or all if it is shorter; and the whole stream.
+/// Returns at least the first `length` bytes of a stream (all, if it is shorter), and the unconsumed stream.
 pub(super) async fn peek(pieces: Pieces, length: usize) -> io::Result<(Bytes, Pieces)> {
     let (mut pieces, mut head) = (pieces.fuse(), BytesMut::new());
     while head.len() < length
@@ -62,23 +64,23 @@ pub(super) async fn peek(pieces: Pieces, length: usize) -> io::Result<(Bytes, Pi
     Ok((head.clone(), of(head).chain(pieces).boxed()))
 }
 
-/// A stream of bytes that are in memory.
+/// A stream of one chunk.
 pub(super) fn of(bytes: Bytes) -> Pieces {
     stream::iter([Ok(bytes)]).boxed()
 }
 
-/// What the bytes of a backup hold, once all of them have passed.
+/// The header and size of a backup. They are set once its stream has been read to the end and verified.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Seen(Arc<OnceLock<(BackupHeader, u64)>>);
 
 impl Seen {
-    /// The backup's header, and how many bytes it has.
+    /// Returns the header and the size in bytes. Fails if the stream has not been read to its end.
     pub(super) fn whole(&self) -> anyhow::Result<(BackupHeader, u64)> {
-        self.0.get().cloned().context("the backup broke off")
+        self.0.get().cloned().context("the backup is incomplete")
     }
 }
 
-/// The same bytes. If they are not those of a whole backup of `group`, they end with an error.
+/// Passes a stream through, and ends it with an error unless it is a complete backup of `group`.
 pub(super) fn checked(pieces: Pieces, group: Uuid) -> (Pieces, Seen) {
     let seen = Seen::default();
     let state = Some((pieces, BackupCheck::default(), 0, seen.clone()));
@@ -91,7 +93,7 @@ pub(super) fn checked(pieces: Pieces, group: Uuid) -> (Pieces, Seen) {
             if header.group_id != group {
                 let found = header.group_id;
                 return Err(io::Error::other(format!(
-                    "the state is that of the group {found}, not of {group}"
+                    "the backup belongs to the group {found}, expected {group}"
                 )));
             }
             seen.0.set((header, length)).ok();

@@ -1,4 +1,4 @@
-//! The content of a TFTP group's files, which a backup names by SHA-256 and does not hold.
+//! The content of a TFTP group's files. A backup file only refers to it, by SHA-256.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,15 +34,15 @@ impl FromStr for ContentDigest {
     }
 }
 
-/// One content that a backup needs.
+/// File content that a backup refers to.
 #[derive(Debug)]
 pub(super) struct Content {
     pub(super) bytes: u64,
-    /// The path of a file that has it, for messages.
+    /// The path of one file with this content, for messages.
     pub(super) path: String,
 }
 
-/// The content of all files of a TFTP group. Other services have none.
+/// The file content that a backup refers to. Only TFTP backups have any.
 pub(super) fn contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest, Content>> {
     match backup.header.service == ServiceKind::Tftp.name() {
         true => tftp_contents(backup),
@@ -50,7 +50,7 @@ pub(super) fn contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest
     }
 }
 
-/// The same bytes; if they are not those of this hash, they end with an error.
+/// Passes a stream through, and ends it with an error unless its SHA-256 is `hash`.
 pub(super) fn exactly(hash: ContentDigest, pieces: Pieces) -> Pieces {
     let checked = stream::try_unfold(
         (pieces, Sha256::new()),
@@ -62,7 +62,7 @@ pub(super) fn exactly(hash: ContentDigest, pieces: Pieces) -> Pieces {
                 }
                 None if ContentDigest(hasher.finalize().into()) == hash => Ok(None),
                 None => Err(io::Error::other(format!(
-                    "the bytes do not have the SHA-256 {hash}"
+                    "the content does not match its SHA-256 {hash}"
                 ))),
             }
         },
@@ -75,5 +75,5 @@ pub(super) async fn verify_file(hash: ContentDigest, file: &Path) -> io::Result<
     drain(exactly(hash, file_pieces(tokio::fs::File::open(file).await?))).await
 }
 
-/// The largest state of a TFTP group that is read into memory, in bytes: more than any has without its content.
+/// Size limit for a TFTP backup that is read into memory. No group's state reaches it, since it excludes file content.
 pub(super) const STATE_BYTES_MAX: usize = 2 << 30;

@@ -1,4 +1,4 @@
-//! Takes a backup into an archive, and then applies retention.
+//! Writes a new backup to an archive, and then applies retention.
 
 use std::collections::BTreeSet;
 
@@ -19,30 +19,30 @@ use super::members::Givers;
 use super::names::{self, Name};
 use super::{note, prune};
 
-/// The options of a backup into an archive.
+/// The command-line options for a new backup in an archive.
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
-    /// Give the backup a name. It then stays until --remove.
+    /// Name the backup. Retention never removes a named backup; only --remove does.
     #[arg(long, value_name = "NAME", requires = "archive", value_parser = names::checked)]
     name: Option<String>,
     #[command(flatten)]
     keep: Keep,
-    /// Write into an archive that holds backups of another group. Those stay until --remove.
+    /// Write into an archive that holds backups of another group. Retention never removes those; only --remove does.
     #[arg(long, requires = "archive")]
     adopt_archive: bool,
-    /// Do not read back the TFTP files that the archive already has. This saves traffic, but misses damage.
+    /// Do not verify the TFTP files that the archive already has. This saves traffic, but does not detect corruption.
     #[arg(long, env = "QUORATE_TRUST_CONTENT", value_parser = clap::builder::BoolishValueParser::new())]
     trust_content: bool,
 }
 
 impl CreateArgs {
-    /// Takes a backup into the archive, then removes those that are not to be kept any longer.
+    /// Writes a backup to the archive, then removes the backups that retention has expired.
     pub(super) async fn run(&self, archive: &Archive, givers: &Givers) -> anyhow::Result<BackupDone> {
         let admit = |catalog: &Catalog| match self.adopt_archive {
             true => Ok(()),
             false => catalog.history().admit(givers.group, archive.place()),
         };
-        // A group that is refused does not even write a lock.
+        // Check before locking, so that a refused group writes nothing to the archive.
         let mut catalog = Catalog::read(archive).await?;
         admit(&catalog)?;
         let write = async |lock: &Lock| {
@@ -63,7 +63,7 @@ impl CreateArgs {
                 .filter(|entry| !entry.is_of(givers.group));
             if let others @ 1.. = others.count() {
                 note(format_args!(
-                    "retention leaves out {others} backups that are unreadable or of other groups: see --list and --remove"
+                    "retention skipped {others} backups that are unreadable or belong to other groups: see --list and --remove"
                 ));
             }
             Ok(fit_report(BackupDone {
@@ -95,7 +95,7 @@ impl CreateArgs {
         } else {
             let (bytes, backup) = self.state_with_contents(archive, givers).await?;
             let size = bytes.len() as u64 + contents(&backup)?.values().map(|one| one.bytes).sum::<u64>();
-            // Another writer would have removed the new content as unused.
+            // If the lock was lost, another writer may have pruned the new content as unused.
             lock.confirm().await?;
             archive.put_backup(name, of(bytes)).await?;
             (backup.header, size)
@@ -105,7 +105,7 @@ impl CreateArgs {
             anyhow::Ok(drain(checked(pieces, givers.group).0).await?)
         };
         if let Err(error) = read_back.await {
-            // It would be the newest one, which a restore chooses.
+            // A restore would choose this unreadable backup, because it is the newest.
             archive.remove_backup(lock, name).await.ok();
             return Err(error.context(format!("reading the new backup {name} back")));
         }
@@ -113,8 +113,8 @@ impl CreateArgs {
         Ok(taken)
     }
 
-    /// Takes a TFTP group's state, and makes sure that the archive has all of its content. If a file is replaced or removed
-    /// before its content was read, the state is taken again.
+    /// Downloads a TFTP group's state, and stores all of its file content in the archive. Starts over if a file is
+    /// replaced or removed before its content was read.
     async fn state_with_contents(
         &self,
         archive: &Archive,
@@ -145,11 +145,12 @@ impl CreateArgs {
             }
             sound.extend(stored.into_iter().flatten());
         }
-        bail!("the group's files changed {ATTEMPTS_MAX} times while they were read: try it again")
+        bail!("the group's files changed {ATTEMPTS_MAX} times during the backup: try again")
     }
 }
 
-/// Makes sure that the archive has this content undamaged. Returns false if it has not, and no member has it any more.
+/// Ensures that the archive has an intact copy of the content. Returns false if it has none, and no member has one
+/// either.
 async fn store(
     archive: &Archive,
     givers: &Givers,
@@ -168,7 +169,7 @@ async fn store(
     givers.content(hash, put).await
 }
 
-/// Cuts the list of removed backups so that the report fits a pod's termination message.
+/// Truncates the list of removed backups so that the report fits a pod's termination message.
 fn fit_report(mut done: BackupDone) -> BackupDone {
     done.removed.truncate(REMOVED_LISTED_MAX);
     done
@@ -178,10 +179,10 @@ fn fit_report(mut done: BackupDone) -> BackupDone {
 /// most. Backups with a given name are never removed by retention.
 const REMOVED_LISTED_MAX: usize = 128;
 
-/// How often a backup starts over because files changed.
+/// Maximum number of attempts while files keep changing.
 const ATTEMPTS_MAX: usize = 5;
 
-/// Contents that are verified or sent at the same time.
+/// Maximum number of files that are verified or uploaded concurrently.
 const CONTENTS_AT_ONCE_MAX: usize = 4;
 
 #[cfg(test)]

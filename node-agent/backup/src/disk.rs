@@ -1,4 +1,4 @@
-//! Files that survive a power cut, and that have their name only when they are complete.
+//! Atomic, durable file operations for archives in a directory.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -10,7 +10,8 @@ use tokio::io::AsyncWriteExt;
 
 use super::chunks::Pieces;
 
-/// Writes a file, and the directories that lead to it. Only its owner may read it, because a backup holds secrets.
+/// Writes a file atomically, and creates its parent directories. Only the owner may read it, because a backup holds
+/// secrets.
 pub(super) async fn write_file(file: &Path, mut pieces: Pieces) -> io::Result<()> {
     let dir = parent(file);
     create_dirs(dir)?;
@@ -35,7 +36,7 @@ pub(super) fn remove_file(file: &Path) -> io::Result<()> {
     }
 }
 
-/// The names in a directory. One that does not exist has none.
+/// Lists the names in a directory. A missing directory counts as empty.
 pub(super) fn list(dir: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -45,8 +46,8 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<String>> {
     names.filter_map(Result::transpose).collect()
 }
 
-/// Removes what killed writers left in `dir` of the files whose names `is_ours` accepts. This only frees space, so
-/// errors are ignored.
+/// Removes the temporary files that killed writers left in `dir`, if `is_ours` accepts the final name. This only frees
+/// space, so errors are ignored.
 pub(super) fn remove_partials(dir: &Path, is_ours: impl Fn(&str) -> bool) {
     for name in list(dir).unwrap_or_default() {
         let parts = name.strip_suffix(PARTIAL).and_then(|name| name.rsplit_once('.'));
@@ -56,7 +57,7 @@ pub(super) fn remove_partials(dir: &Path, is_ours: impl Fn(&str) -> bool) {
     }
 }
 
-/// Removes what killed writers of `file` left.
+/// Removes the temporary files that killed writers of `file` left.
 pub(super) fn remove_partials_of(file: &Path) {
     remove_partials(parent(file), |name| file.file_name() == Some(name.as_ref()));
 }
@@ -70,7 +71,7 @@ fn create_dirs(dir: &Path) -> io::Result<()> {
         .try_for_each(|dir| sync_parent(dir, Fsync::IfSupported))
 }
 
-/// How the names of temporary files end.
+/// File name suffix of temporary files.
 const PARTIAL: &str = ".partial";
 
 #[cfg(test)]

@@ -41,32 +41,32 @@ const NAMED: &[u8; 8] = b"QRNAME01";
 const RANDOM_BYTES: usize = 16;
 const SALT_BYTES: usize = 32;
 const HEAD_BYTES: usize = MAGIC.len() + SALT_BYTES;
-/// Bytes of a file that are encrypted together.
+/// Plaintext bytes per encrypted chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// A key of an archive.
+/// An encryption key of an archive.
 #[derive(Clone)]
 pub(super) struct Key(Vec<u8>);
 
-/// Tells a key from others, and says nothing of it. Written as 8 hexadecimal digits.
+/// Identifies a key without revealing it. Written as 8 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub(super) struct Fingerprint([u8; 4]);
 
-/// Why a file is not decrypted.
+/// Why a file cannot be decrypted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
     #[error(transparent)]
     Read(io::Error),
     #[error("it is not encrypted")]
     NotEncrypted,
-    #[error("it is encrypted: name the file with the archive's key")]
+    #[error("it is encrypted: provide the archive's key file")]
     NoKey,
-    #[error("it was cut off")]
+    #[error("the file is truncated")]
     CutOff,
-    #[error("it does not open: the key is another one, or the file was changed")]
+    #[error("decryption failed: the key is wrong, or the file was modified")]
     OtherKey,
-    #[error("it was encrypted under another name: give it that name back")]
+    #[error("it was encrypted under another name: restore the file's original name")]
     Renamed,
 }
 
@@ -130,7 +130,7 @@ impl Key {
         Fingerprint(std::array::from_fn(|at| sum.as_ref()[at]))
     }
 
-    /// The salt of the file `name`.
+    /// Builds a salt that binds the file name `name`.
     fn salt(&self, random: &[u8], name: &str) -> Vec<u8> {
         let signed = [b"quorate archive name".as_slice(), random, name.as_bytes()].concat();
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), &signed);
@@ -139,18 +139,18 @@ impl Key {
         salt
     }
 
-    /// The key of one file.
+    /// Derives the key of one file from its salt.
     fn of_file(&self, salt: &[u8]) -> LessSafeKey {
         let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
         let info = [b"quorate archive file".as_slice()];
         let key = secret.expand(&info, &AES_256_GCM);
         LessSafeKey::new(UnboundKey::from(
-            key.expect("the key's length is one that HKDF can make"),
+            key.expect("HKDF can derive a key of this length"),
         ))
     }
 }
 
-/// Encrypts a file. `name` is without folders, so that an archive can be moved.
+/// Encrypts a file. `name` excludes folders, so that an archive can be moved.
 pub(super) fn seal(key: &Key, name: &str, pieces: Pieces) -> Pieces {
     let salt = key.salt(&rand::random::<[u8; RANDOM_BYTES]>(), name);
     let of_file = key.of_file(&salt);
@@ -160,14 +160,14 @@ pub(super) fn seal(key: &Key, name: &str, pieces: Pieces) -> Pieces {
         let mut bytes = piece.to_vec();
         of_file
             .seal_in_place_append_tag(nonce(number, is_last), Aad::empty(), &mut bytes)
-            .map_err(|_| io::Error::other("a piece could not be encrypted"))?;
+            .map_err(|_| io::Error::other("a chunk could not be encrypted"))?;
         Ok(bytes.into())
     });
     stream::iter([Ok(head)]).chain(sealed).boxed()
 }
 
-/// Decrypts the file `name` with the one of `keys` that opens its first piece. Damage behind that piece ends the stream with
-/// an error.
+/// Decrypts the file `name` with the key among `keys` that authenticates its first chunk. Corruption in a later chunk
+/// ends the stream with an error.
 pub(super) async fn open(
     keys: &[Key],
     name: &str,
@@ -181,7 +181,7 @@ pub(super) async fn open(
         return Err(OpenError::NoKey);
     }
     let salt = head.get(MAGIC.len()..HEAD_BYTES).ok_or(OpenError::CutOff)?;
-    // The first piece of what `peek` returns is `head`.
+    // The stream from `peek` yields `head` as its first chunk.
     let sealed = of(head.slice(HEAD_BYTES..)).chain(pieces.skip(1)).boxed();
     let mut sealed = numbered(cut(sealed, PIECE_BYTES + MAX_TAG_LEN)).boxed();
     let first = sealed.try_next().await.map_err(OpenError::Read)?;
@@ -205,7 +205,7 @@ fn decrypt(key: &LessSafeKey, (number, piece, is_last): &(u64, Bytes, bool)) -> 
     let mut bytes = piece.to_vec();
     let opened = key.open_in_place(nonce(*number, *is_last), Aad::empty(), &mut bytes);
     let length = opened
-        .map_err(|_| io::Error::other("the file was changed or cut off"))?
+        .map_err(|_| io::Error::other("decryption failed: the file was modified or truncated"))?
         .len();
     bytes.truncate(length);
     Ok(bytes.into())
@@ -228,10 +228,10 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// The shortest key that is taken, in characters: 128 random bits in hexadecimal digits.
+/// Minimum key length in characters: 128 random bits in hexadecimal.
 const KEY_CHARS_MIN: usize = 32;
 
-/// The most keys in a file: each is tried on each file that is read.
+/// Maximum number of keys in a key file. Each one is tried on every file that is read.
 const KEYS_MAX: usize = 100;
 
 #[cfg(test)]
@@ -268,7 +268,7 @@ mod tests {
                 "{length}"
             );
             let error = opened(&[key(2)], &sealed).await.unwrap_err();
-            assert!(error.to_string().contains("the key is another one"), "{error}");
+            assert!(error.to_string().contains("the key is wrong"), "{error}");
             let error = opened(&[], &sealed).await.unwrap_err();
             assert!(error.to_string().contains("it is encrypted"), "{error}");
         }
@@ -325,7 +325,7 @@ mod tests {
         }
     }
 
-    /// What is in archives has to open in every later release.
+    /// Every later release must be able to decrypt existing archives.
     #[tokio::test]
     async fn golden_bytes() {
         let salt = [3; SALT_BYTES];

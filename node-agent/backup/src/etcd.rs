@@ -1,4 +1,4 @@
-//! Makes a backup of an etcd's snapshot, so that a key-value group can begin with it.
+//! Converts an etcd snapshot into a backup of a key-value group.
 
 use std::fs::File;
 use std::path::Path;
@@ -13,7 +13,8 @@ use uuid::Uuid;
 use super::ETCD_MEMBER;
 use super::restore::EtcdUsers;
 
-/// Reads a file that `etcdctl snapshot save` wrote, or the database of a member that is stopped. Its index is etcd's revision.
+/// Reads a file from `etcdctl snapshot save`, or the database of a stopped etcd member. The backup's index is etcd's
+/// revision.
 pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result<Backup> {
     let snapshot = match Snapshot::read(File::open(file)?) {
         Err(Error::NotBolt) => anyhow::bail!(
@@ -41,7 +42,7 @@ pub(super) fn read(file: &Path, now_ms: u64, users: EtcdUsers) -> anyhow::Result
             bytes += (key.key.len() + key.value.len()) as u64;
             anyhow::ensure!(
                 bytes <= BYTES_MAX,
-                "it has more than {BYTES_MAX} bytes of keys and values, which no group holds"
+                "it has more than {BYTES_MAX} bytes of keys and values, which exceeds the largest quota of a store"
             );
             Ok(pair(&key))
         });
@@ -78,5 +79,5 @@ fn pair(key: &KeyValue) -> Pair {
     }
 }
 
-/// Bytes of keys and values that are read: the largest quota of a store, which is also etcd's.
+/// Limit for the imported keys and values, in bytes: the largest quota of a store, which is also etcd's.
 const BYTES_MAX: u64 = KV_STORAGE_BYTES_MAX.0;

@@ -1,4 +1,4 @@
-//! Takes a backup out of an archive, for a group that begins with it. Readers take no lock.
+//! Downloads a backup from an archive, for a restore. Readers take no lock.
 
 use std::path::Path;
 
@@ -19,16 +19,16 @@ use super::{disk, note};
 /// What a backup is fetched for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// A group begins with it.
+    /// A group is restored from the backup.
     Restore,
-    /// A group begins with it, and is removed again.
+    /// A temporary group is restored from the backup, as a test.
     Trial,
-    /// It is only verified, so the content of files is not stored.
+    /// The backup is only verified, so file content is not stored.
     Check,
 }
 
-/// Writes a backup into `file`, and the content of a TFTP group's files into the folder [`CONTENT`] beside it. Everything
-/// is verified, and the file appears last. Returns the backup's name; `None` if it is optional and the archive has none.
+/// Downloads a backup to `file`, and the content of TFTP files to the folder [`CONTENT`] next to it. Everything is
+/// verified, and `file` appears last. Returns the backup's name; `None` if it is optional and the archive is empty.
 pub async fn fetch(from: &ArchivedBackup, file: &Path, purpose: Purpose) -> anyhow::Result<Option<String>> {
     let archive = Archive::open(&from.archive)?;
     let before = from.before.as_deref().map(time).transpose()?;
@@ -38,7 +38,9 @@ pub async fn fetch(from: &ArchivedBackup, file: &Path, purpose: Purpose) -> anyh
     }
     let matching = history.matching(from.name.as_deref(), before, archive.place())?;
     match matching.expect_one_choice() {
-        Err(doubt) if purpose != Purpose::Restore => note(format_args!("a restore would stop here: {doubt}")),
+        Err(doubt) if purpose != Purpose::Restore => note(format_args!(
+            "a real restore would refuse to choose this backup: {doubt}"
+        )),
         chosen => chosen?,
     }
     let name = matching.newest()?;
@@ -89,7 +91,8 @@ fn prepare(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Verifies content, and stores it in `dir` if there is one. What an earlier attempt stored is not fetched again.
+/// Verifies file content, and stores it in `dir` if given. Content that an earlier attempt stored is not downloaded
+/// again.
 async fn fetch_content(
     archive: &Archive,
     key: KeyId,
@@ -109,16 +112,16 @@ async fn fetch_content(
 pub(super) fn time(text: &str) -> anyhow::Result<Timestamp> {
     text.parse().map_err(|_| {
         anyhow!(
-            "`{}` is no time such as 2026-12-21T09:36:15Z",
+            "`{}` is not a time such as 2026-12-21T09:36:15Z",
             text.escape_debug()
         )
     })
 }
 
-/// The file that marks a folder [`CONTENT`] as created here.
+/// Marker file in a [`CONTENT`] folder that [`fetch`] created, and that [`discard`] may therefore remove.
 const OWN_FOLDER: &str = ".fetched";
 
-/// Contents that are fetched at the same time.
+/// Maximum number of files that are downloaded concurrently.
 const CONTENTS_AT_ONCE_MAX: usize = 8;
 
 #[cfg(test)]

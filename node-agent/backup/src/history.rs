@@ -1,5 +1,5 @@
-//! The backups of an archive in the order in which they were taken, and what follows from it: which group may write,
-//! which backup is restored, and which ones retention removes. Pure.
+//! Decisions based on the order of an archive's backups: which group may write, which backup is restored, and which
+//! ones retention removes. No I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::archive::KeyId;
 use super::names::Name;
 
-/// Where a backup comes from.
+/// The group that wrote a backup, the backup's log index, and its encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Origin {
@@ -32,7 +32,7 @@ pub(super) enum Unreadable {
     OtherKey,
     #[error("{0}")]
     Damaged(String),
-    /// The storage failed, so the next attempt may succeed.
+    /// A storage error, so a retry may succeed.
     #[error("{0}")]
     Failed(String),
 }
@@ -48,13 +48,13 @@ pub(super) struct Entry {
 #[derive(Debug)]
 pub(super) struct History(Vec<Entry>);
 
-/// Which backups stay when a new one was taken. So do the new one, those with a name, and those of other groups.
+/// The retention policy. The new backup, named backups and backups of other groups are always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
 pub(super) struct Keep {
-    /// Keep this many backups at most, and remove the oldest ones. Those with a --name stay.
+    /// Keep at most this many backups, and remove the oldest. Backups with a --name are always kept.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keep_last: Option<u32>,
-    /// Remove backups that are older than this many days, but not the newest one. Those with a --name stay.
+    /// Remove backups that are older than this many days. The newest one and those with a --name are always kept.
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36500))]
     pub(super) keep_days: Option<u32>,
 }
@@ -69,14 +69,15 @@ impl Origin {
         }
     }
 
-    /// Whether the group began with a backup, and not empty. Its log then starts at the time in microseconds.
+    /// Whether the group was restored from a backup. The log index of such a group starts at the Unix time in
+    /// microseconds.
     pub(super) const fn is_restored(&self) -> bool {
         self.index >= RESTORED_INDEX_MIN
     }
 }
 
 impl Entry {
-    /// Whether the backup is known to be of this group's lineage.
+    /// Whether the backup is known to belong to the lineage of `group`: the groups that restores connect with it.
     pub(super) fn is_of(&self, group: Uuid) -> bool {
         self.origin
             .as_ref()
@@ -85,12 +86,13 @@ impl Entry {
 }
 
 impl History {
-    /// Orders backups by the time in their names, except where the log proves a clock wrong: a backup is never newer than one
-    /// of the same group with a higher log index. One that is dated after `now` is also compared with the group's successors.
+    /// Sorts backups by the time in their names, except where the log index proves a clock wrong: a backup is never
+    /// newer than one of the same group with a higher index. A backup dated after `now` is also compared with the
+    /// group's successors.
     pub(super) fn new(mut entries: Vec<Entry>, now: Timestamp) -> Self {
         let index = |entry: &Entry| entry.origin.as_ref().map_or(0, |origin| origin.index);
         entries.sort_by_cached_key(|entry| Reverse((index(entry), entry.name.clone())));
-        // By group, the earliest time among the backups with a higher index.
+        // For each group, the earliest time among its backups with a higher index.
         let mut earliest = BTreeMap::<Uuid, Timestamp>::new();
         let mut times = BTreeMap::new();
         for Entry { name, origin } in &entries {
@@ -112,8 +114,8 @@ impl History {
         &self.0
     }
 
-    /// Refuses `group` if the archive is another group's. A lineage that has a backup here may go on: it was the first, it
-    /// adopted the archive, or it wrote here before archives were guarded.
+    /// Refuses `group` if the archive belongs to another group. A lineage with a backup here may keep writing: it was
+    /// the first, it adopted the archive, or it wrote here before this check existed.
     pub(super) fn admit(&self, group: Uuid, place: &str) -> anyhow::Result<()> {
         if self.0.iter().any(|entry| entry.is_of(group)) {
             return Ok(());
@@ -122,7 +124,7 @@ impl History {
             match origin {
                 Ok(Origin { group_id, .. }) => bail!(
                     "the archive {place} holds backups of another group ({group_id}; the newest is {name}), and this group \
-                     ({group}) did not begin with one of them: restore one, use another archive, or add --adopt-archive"
+                     ({group}) was not restored from one of them: restore one, use another archive, or add --adopt-archive"
                 ),
                 Err(Unreadable::OtherKey) => bail!(
                     "the archive {place} holds backups of another group, or of this one with another key (the newest is \
@@ -137,7 +139,7 @@ impl History {
         Ok(())
     }
 
-    /// The backups that have this name and were taken at that time or before; at least one.
+    /// Keeps the backups that match `name` and were taken at or before `before`. Fails if none is left.
     pub(super) fn matching(
         mut self,
         name: Option<&str>,
@@ -162,8 +164,8 @@ impl History {
         Ok(&self.0.last().context("there is no backup")?.name)
     }
 
-    /// Fails if the newest backup may not be the one that the user wants: its group began empty, beside the backups of another.
-    /// That is how an archive looks after a lost group was bootstrapped again by mistake.
+    /// Fails if the newest backup may not be the one that the user wants: its group was bootstrapped empty, and the
+    /// archive also has backups of another group. This happens when a lost group is bootstrapped again by mistake.
     pub(super) fn expect_one_choice(&self) -> anyhow::Result<()> {
         let Some(Entry {
             name: newest,
@@ -179,14 +181,14 @@ impl History {
         for Entry { name, origin: other } in others {
             match other {
                 Ok(other) => bail!(
-                    "the newest backup, {newest}, is of the group {}, which began empty; {name} is the newest of the earlier \
+                    "the newest backup, {newest}, belongs to the group {}, which was bootstrapped empty; {name} is the newest of the earlier \
                      group {}: name the backup to restore",
                     origin.group_id,
                     other.group_id
                 ),
                 Err(Unreadable::Failed(why)) => {
                     bail!(
-                        "the backup {name} may be of another group ({why}): retry, or name the backup to restore"
+                        "the backup {name} may belong to another group ({why}): retry, or name the backup to restore"
                     )
                 }
                 Err(Unreadable::OtherKey | Unreadable::Damaged(_)) => {}
@@ -195,7 +197,7 @@ impl History {
         Ok(())
     }
 
-    /// The backups of the lineage of `group` that have no given name, oldest first.
+    /// The unnamed backups of the lineage of `group`, oldest first.
     pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &Name> {
         let own = self.0.iter().filter(move |entry| entry.is_of(group));
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
@@ -204,7 +206,7 @@ impl History {
     /// The backups that retention removes after `group` took the backup `new`, oldest first.
     pub(super) fn expired(&self, keep: Keep, group: Uuid, new: &Name) -> Vec<Name> {
         let mut newest_first: Vec<_> = self.scheduled(group).rev().collect();
-        // Whatever the clock says, the new one is the newest.
+        // The new backup counts as the newest, even if the clock is wrong.
         newest_first.sort_by_key(|name| *name != new);
         let last = keep.keep_last.map_or(usize::MAX, |last| last as usize);
         let oldest = keep.keep_days.and_then(|days| {
@@ -212,7 +214,8 @@ impl History {
             new.taken().checked_sub(hours.hours()).ok()
         });
         let is_old = |name: &Name| oldest.is_some_and(|oldest| name.taken() < oldest);
-        // Without a leader, the new one may come from a member that is behind. It does not replace backups that hold more.
+        // Without a leader, the new backup may come from a lagging member. It must not displace backups with a higher
+        // log index.
         let of_group = self.0.iter().filter_map(|entry| {
             let origin = entry.origin.as_ref().ok()?;
             (origin.group_id == group).then_some((&entry.name, origin.index))
@@ -226,7 +229,8 @@ impl History {
     }
 }
 
-/// September 2001 in microseconds. A group that began empty would need 30 years at a million entries a second to get there.
+/// September 2001 in Unix microseconds. A group that was bootstrapped empty would need 30 years at a million entries a
+/// second to reach this index.
 const RESTORED_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 #[cfg(test)]
@@ -238,7 +242,7 @@ mod tests {
     const OTHER: Uuid = Uuid::from_u128(2);
     const RESTORED: u64 = 1_800_000_000_000_000;
 
-    /// The name of a backup from its day, with `_NAME` if it has one.
+    /// Builds a backup name from `YYYYMMDD` or `YYYYMMDD_NAME`.
     fn name(day: &str) -> Name {
         format!("{}T000000.000Z{}", &day[..8], &day[8..]).parse().unwrap()
     }
@@ -281,7 +285,7 @@ mod tests {
         assert_eq!(gone(Some(1), None), ["20261201", "20261219", "20261220"]);
         assert_eq!(gone(None, Some(2)), ["20261201"]);
         assert_eq!(gone(Some(3), Some(1)), ["20261201", "20261219"]);
-        // The newest one may be the only one that there will ever be.
+        // The newest unnamed backup stays, however old it is.
         assert_eq!(expired(&all, (None, Some(1)), "20280101_late").len(), 3);
     }
 
@@ -309,7 +313,7 @@ mod tests {
         }
         let idle = history(&[("20990101", LOST, 5), ("20261221", LOST, 5)]);
         assert_eq!(expired(&idle, (Some(1), None), "20261221"), ["20990101"]);
-        // A restored copy has higher indexes than the original, which goes on.
+        // A restored copy has higher indexes than the original group, which keeps running.
         let copied = history(&[("20261220", SUCCESSOR, RESTORED), ("20261221", LOST, 6)]);
         assert_eq!(copied.newest().unwrap(), &name("20261221"));
     }

@@ -122,7 +122,7 @@ pub fn describe(header: &BackupHeader) -> String {
 fn expect_no_files(service: ServiceKind) -> anyhow::Result<()> {
     ensure!(
         service.state_is_everything(),
-        "a {service} group has files besides its state, which one backup file does not hold: name an --archive for them"
+        "a {service} group has files besides its state, which a single backup file cannot hold: use an --archive"
     );
     Ok(())
 }
@@ -142,7 +142,7 @@ fn expect_ordinary_file(file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Tells the user something that does not stop the command.
+/// Prints a warning to standard error.
 fn note(words: std::fmt::Arguments<'_>) {
     writeln!(std::io::stderr(), "quorate-agent: {words}").ok();
 }

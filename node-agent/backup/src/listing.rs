@@ -48,7 +48,7 @@ fn heading(history: &History, entry: &Entry) -> String {
         .take_while(|other| *other != origin.group_id);
     let began = match earlier.find(|other| same_lineage(*other, origin.group_id)) {
         Some(first) => format!(", a successor of {first}"),
-        None if origin.is_restored() => ", which began with a backup".to_owned(),
+        None if origin.is_restored() => ", restored from a backup".to_owned(),
         None => String::new(),
     };
     let key = origin

@@ -60,7 +60,7 @@ struct Holder {
 struct Lease {
     /// The number in the name of the holder's file.
     number: u64,
-    /// A time before that file was created.
+    /// A time shortly before the holder's file was created.
     since: Instant,
 }
 
@@ -82,7 +82,7 @@ impl Lock {
         renewing.spawn(async move {
             loop {
                 sleep(times.renewal).await;
-                // A renewal that keeps failing shows in `confirm`.
+                // `confirm` reports renewals that keep failing.
                 renewer.renew(&mut *renewer.lease.lock().await).await.ok();
             }
         });
@@ -99,13 +99,13 @@ impl Lock {
         }
     }
 
-    /// Lets the next writer in at once.
+    /// Releases the lock, so that the next writer need not wait for its expiry.
     pub(super) async fn release(mut self) {
         let lease = self.holder.lease.lock().await;
         self.renewing.shutdown().await;
         if let Err(error) = self.holder.remove(&self.holder.file(lease.number)).await {
             note(format_args!(
-                "the next backup waits until this one's lock has expired: {error:#}"
+                "the archive's lock could not be released, so the next backup waits until it expires: {error:#}"
             ));
         }
     }
@@ -133,7 +133,7 @@ impl Holder {
             );
             if !std::mem::replace(&mut has_told, true) {
                 note(format_args!(
-                    "waiting for the lock of the archive {place}; that of a dead writer expires in {} s",
+                    "waiting for the lock of the archive {place}; if its holder has died, it expires in {} s",
                     self.times.expiry.as_secs()
                 ));
             }
@@ -142,12 +142,15 @@ impl Holder {
         }
     }
 
-    /// Replaces the `expired` files with this writer's. Returns false if another writer came in between.
+    /// Replaces the `expired` lock files with this writer's. Returns false if another writer claimed the lock
+    /// concurrently.
     async fn claim(&self, expired: &BTreeSet<String>) -> anyhow::Result<bool> {
         for file in expired {
-            // Credentials that may not delete can still add backups.
+            // Not fatal: credentials without delete permission can still add backups.
             if let Err(error) = self.remove(file).await {
-                note(format_args!("an expired lock stays: {error:#}"));
+                note(format_args!(
+                    "an expired lock file could not be removed: {error:#}"
+                ));
             }
         }
         let own = self.file(0);
@@ -210,7 +213,7 @@ impl Holder {
     }
 }
 
-/// How the names of lock files end.
+/// File name suffix of lock files.
 const LOCK: &str = ".lock";
 
 /// The pause between two attempts to take the lock, in milliseconds.
@@ -218,7 +221,7 @@ const RETRY_AFTER_MS: std::ops::Range<u64> = 200..1000;
 
 #[cfg(test)]
 impl Times {
-    /// Takes the lock from any holder.
+    /// Timers with which a writer takes the lock from any holder at once.
     pub(super) const STEALING: Self = Self {
         expiry: Duration::ZERO,
         ..Self::USUAL

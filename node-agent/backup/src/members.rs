@@ -1,4 +1,4 @@
-//! The members of a group, asked for what they hold.
+//! Downloads a group's state and file content from its members.
 
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError, Response};
@@ -13,19 +13,20 @@ use super::chunks::{Pieces, Seen, checked};
 use super::contents::ContentDigest;
 use super::note;
 
-/// The members that may be asked for a backup, in this order.
+/// The members that can supply a backup, in the order in which they are tried.
 pub(super) struct Givers {
-    /// The service that the members say they run.
+    /// The service that the members report.
     pub(super) service: ServiceKind,
     /// The group's UUID. State of any other group is refused.
     pub(super) group: Uuid,
     members: Vec<AdminClient>,
-    /// The backup has the log up to this index, or further.
+    /// The minimum log index that the backup must include.
     at_least: u64,
 }
 
 impl Givers {
-    /// Finds the members. With a leader, the backup will have everything that was acknowledged before.
+    /// Finds the members. If there is a leader, the backup will include every write that was acknowledged before this
+    /// call.
     pub(super) async fn of(leader: &Leader) -> anyhow::Result<Self> {
         let known = leader.ask(|client, _| async move { client.status().await }).await;
         let status = match known {
@@ -33,7 +34,7 @@ impl Givers {
             Err(error) => return Self::without_leader(leader, error).await,
         };
         let group = group_of(&status).context("the leader is in no group")?;
-        // Followers come first, because encoding the state holds up the member that does it.
+        // Followers come first, because encoding the state slows down the member that does it.
         let members = status.detail.map(|detail| detail.members).unwrap_or_default();
         let (mut others, own): (Vec<_>, Vec<_>) = members
             .into_iter()
@@ -48,7 +49,7 @@ impl Givers {
         })
     }
 
-    /// All members that respond, the one that has applied most first.
+    /// Uses all members that respond, the one with the highest applied index first.
     async fn without_leader(leader: &Leader, why: anyhow::Error) -> anyhow::Result<Self> {
         let mut members = Vec::new();
         for client in leader.clients() {
@@ -63,7 +64,7 @@ impl Givers {
             return Err(why.context("no member of a group responds"));
         };
         note(format_args!(
-            "no leader answers ({why:#}); the backup holds what one member knows, and may lack the newest writes"
+            "no leader responds ({why:#}); the backup is taken from one member's copy, and may lack the newest writes"
         ));
         Ok(Self {
             service: furthest.service,
@@ -73,8 +74,8 @@ impl Givers {
         })
     }
 
-    /// Gives the state of the group to `take`: the bytes of a backup's file, which end with an error if they are not whole, and
-    /// what they hold. If this fails, the next member is asked.
+    /// Streams a backup file to `take`, with the cell that receives its verified header. The stream ends with an error
+    /// if the backup is incomplete. On failure, the next member is tried.
     pub(super) async fn state<T>(
         &self,
         take: impl AsyncFn(Pieces, Seen) -> anyhow::Result<T>,
@@ -93,7 +94,7 @@ impl Givers {
         Err(problem)
     }
 
-    /// Gives content of a TFTP group's files to `take`. If this fails, the next member is asked. Returns false if no member
+    /// Streams the content of a TFTP file to `take`. On failure, the next member is tried. Returns false if no member
     /// has the content any more.
     pub(super) async fn content(
         &self,
@@ -115,7 +116,8 @@ impl Givers {
     }
 }
 
-/// None for an edge cache: it holds a part of the state at most, and a backup of it would restore an incomplete group.
+/// The UUID of the member's group. `None` for an edge cache: it may hold only part of the state, so its backup would
+/// restore an incomplete group.
 fn group_of(status: &MemberStatus) -> Option<Uuid> {
     let group = status.detail.as_ref()?.group_id.as_ref()?;
     group.parse().ok().filter(|_| status.role != Role::Cache)

@@ -1,4 +1,4 @@
-//! Names of the backups in an archive. Pure.
+//! Names of the backups in an archive. No I/O.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,12 +7,12 @@ use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The name of a backup: when it was taken, such as `20261221T093615.250Z`, and the name that somebody gave it, such as
+/// The name of a backup: its creation time, and optionally a name given by the user, as in
 /// `20261221T093615.250Z_before-upgrade`. Names sort by time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub(super) struct Name {
-    /// In whole milliseconds.
+    /// The creation time, truncated to milliseconds.
     taken: Timestamp,
     given: Option<String>,
 }
@@ -24,7 +24,7 @@ impl Name {
         Self { taken, given }
     }
 
-    /// When it was taken.
+    /// The creation time.
     pub(super) fn taken(&self) -> Timestamp {
         self.taken
     }
@@ -34,7 +34,7 @@ impl Name {
         self.given.is_some()
     }
 
-    /// Whether somebody means this backup by `text`: its name, or a part of it.
+    /// Whether `text` selects this backup: it is either the full name or the user's name for it.
     pub(super) fn is_meant(&self, text: &str) -> bool {
         self.given.as_deref() == Some(text)
             || self.to_string() == text
@@ -66,15 +66,15 @@ impl FromStr for Name {
         };
         let taken = jiff::fmt::strtime::parse(TIME, time).and_then(|time| time.to_datetime());
         let taken = taken.and_then(|time| time.to_zoned(jiff::tz::TimeZone::UTC));
-        let taken = taken.with_context(|| format!("`{}` is no name of a backup", text.escape_debug()))?;
+        let taken = taken.with_context(|| format!("`{}` is not a valid backup name", text.escape_debug()))?;
         let name = Self {
             taken: taken.timestamp(),
             given,
         };
-        // A file is found by its name as we write it.
+        // Only the canonical spelling is valid, because the file is looked up by the formatted name.
         ensure!(
             name.to_string() == text,
-            "`{}` is no name of a backup",
+            "`{}` is not a valid backup name",
             text.escape_debug()
         );
         Ok(name)
@@ -95,7 +95,7 @@ impl TryFrom<String> for Name {
     }
 }
 
-/// Checks the name that somebody gives a backup.
+/// Validates a backup name given by the user.
 pub(super) fn checked(given: &str) -> anyhow::Result<String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     ensure!(
@@ -106,10 +106,10 @@ pub(super) fn checked(given: &str) -> anyhow::Result<String> {
     Ok(given.to_owned())
 }
 
-/// How the time stands in a name: without colons, which some file systems do not allow (ISO 8601-1:2019 §5.4.2.1).
+/// The time format in names. It has no colons, which some file systems forbid (ISO 8601-1:2019 §5.4.2.1).
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 
-/// The longest name of an object in Kubernetes: there, a backup has the name of its resource.
+/// The maximum length of a Kubernetes object name. In Kubernetes, a backup is named after its resource.
 const GIVEN_BYTES_MAX: usize = 253;
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::lock::Lock;
 use super::names::Name;
 use super::note;
 
-/// Removes these backups and their content. `catalog` was refreshed while `lock` was held.
+/// Removes these backups, and the content that no other backup needs. The caller has refreshed `catalog` under `lock`.
 pub(super) async fn remove(
     archive: &Archive,
     lock: &Lock,
@@ -37,7 +37,7 @@ pub(super) async fn remove(
     Ok(())
 }
 
-/// By key, the content that provably belongs to no backup, whichever group wrote it.
+/// For each key, the content that provably belongs to no backup of any group.
 async fn unused(
     archive: &Archive,
     catalog: &Catalog,

@@ -14,10 +14,10 @@ use super::contents::{contents, verify_file};
 use super::note;
 use super::services::read_etcd_snapshot;
 
-/// What happens to a snapshot of an etcd with authentication enabled. Its users cannot be imported.
+/// How to treat a snapshot of an etcd that has authentication enabled. Its users cannot be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EtcdUsers {
-    /// The snapshot is refused, because the new store would be open.
+    /// Refuse the snapshot, because the new store would be open to every client.
     Refuse,
     /// The keys are imported without the users.
     Drop,
@@ -28,8 +28,8 @@ pub fn load(file: &Path) -> anyhow::Result<Backup> {
     checked(file, read)
 }
 
-/// How the member with this configuration reads the file that its group begins with. A store that asks for tokens stays
-/// closed without etcd's users.
+/// The function with which a member reads its `restoreFrom` file. A store that requires tokens may drop etcd's users,
+/// since it stays protected without them.
 pub fn reader(config: &AgentConfig) -> ReadBackup {
     match &config.service {
         ServiceConfig::Kv(kv) if kv.tokens_file.is_some() => read_dropping_users,
@@ -37,18 +37,23 @@ pub fn reader(config: &AgentConfig) -> ReadBackup {
     }
 }
 
-/// Reads a file that a new group can begin with: a backup, or a snapshot of etcd without authentication, whose leases begin at
-/// `now_ms` (milliseconds since the Unix epoch).
+/// Reads a backup, or a snapshot of an etcd without authentication. The snapshot's leases start at `now_ms`
+/// (milliseconds since the Unix epoch).
 pub fn read(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
     read_with(file, now_ms, EtcdUsers::Refuse)
 }
 
-/// The service that the backup is of.
+/// The service of the group that wrote the backup.
 pub fn service_of(header: &BackupHeader) -> anyhow::Result<ServiceKind> {
     let known = ServiceKind::ALL
         .into_iter()
         .find(|kind| kind.name() == header.service);
-    known.with_context(|| format!("this program knows no {} service", header.service))
+    known.with_context(|| {
+        format!(
+            "the backup is for the service `{}`, which this version of quorate-agent does not know",
+            header.service
+        )
+    })
 }
 
 fn read_dropping_users(file: &Path, now_ms: u64) -> Result<Backup, BackupError> {
@@ -65,7 +70,8 @@ fn read_with(file: &Path, now_ms: u64, users: EtcdUsers) -> Result<Backup, Backu
         .and_then(|file| file.take(Backup::MARK.len() as u64).read_to_end(&mut mark))
         .map_err(|error| unreadable(error.to_string()))?;
     if mark == super::encryption::MAGIC {
-        let advice = "it is encrypted: name its folder as the archive, and the archive's key";
+        let advice =
+            "it is encrypted: restore from its folder as an archive, and provide the archive's key file";
         return Err(unreadable(advice.to_owned()));
     }
     match mark == Backup::MARK {
@@ -76,10 +82,10 @@ fn read_with(file: &Path, now_ms: u64, users: EtcdUsers) -> Result<Backup, Backu
 
 fn checked(file: &Path, read: ReadBackup) -> anyhow::Result<Backup> {
     let now_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default();
-    read(file, now_ms).with_context(|| format!("{} is not used", file.display()))
+    read(file, now_ms).with_context(|| format!("{} cannot be restored", file.display()))
 }
 
-/// Writes the keys of an etcd's snapshot as a backup, which members read although they ask for no tokens.
+/// Converts an etcd snapshot into a backup file without etcd's users, so that a store without tokens accepts it.
 pub fn convert_etcd_snapshot(snapshot: &Path, file: &Path) -> anyhow::Result<()> {
     let Backup { header, state } = checked(snapshot, read_dropping_users)?;
     anyhow::ensure!(
@@ -96,13 +102,13 @@ pub fn convert_etcd_snapshot(snapshot: &Path, file: &Path) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Verifies the content of a TFTP group's files, which members look for beside the backup.
+/// Verifies the content of a TFTP backup's files, which members expect in [`CONTENT`] next to `file`.
 pub async fn verify_contents_beside(backup: &Backup, file: &Path) -> anyhow::Result<()> {
     for (hash, content) in contents(backup)? {
         let stored = file.with_file_name(CONTENT).join(hash.to_string());
         verify_file(hash, &stored).await.with_context(|| {
             format!(
-                "the backup's file {} must be beside it, in {}",
+                "the content of the backup's file {} is expected in {}",
                 content.path,
                 stored.display()
             )

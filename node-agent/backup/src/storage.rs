@@ -1,4 +1,4 @@
-//! Where the files of an archive are stored. Nothing here knows what they hold.
+//! The storage under an archive: a directory or an S3 bucket. It does not interpret the files.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use super::disk;
 /// A directory or a bucket. Names are relative to it, with `/` between folders.
 #[derive(Debug)]
 pub(super) struct Storage {
-    /// As the user named it, for messages.
+    /// The directory or URL as the user gave it, for messages.
     pub(super) place: String,
     kind: Kind,
 }
@@ -26,10 +26,10 @@ enum Kind {
 }
 
 impl Storage {
-    /// Sends no request, and creates no directory.
+    /// Checks the configuration. Sends no request, and creates no directory.
     pub(super) fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
         let place = config.place.clone();
-        // Messages and reports show the place, so it must hold no secret.
+        // Messages and reports show the URL, so it must hold no secret.
         if has_credentials(&place) {
             return Err(anyhow!(
                 "the archive's URL holds credentials: write s3://BUCKET/PREFIX, and pass them with --s3-credentials"
@@ -46,7 +46,7 @@ impl Storage {
         Ok(Self { place, kind })
     }
 
-    /// The names in a folder, in no order. The empty name is the top folder.
+    /// Lists the names in a folder, in no order. An empty `folder` is the top level.
     pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         let listed = match &self.kind {
             Kind::Bucket(bucket) => bucket.list(folder).await,
@@ -66,12 +66,12 @@ impl Storage {
         pieces.with_context(|| self.reading(name))
     }
 
-    /// The context of an error while `name` is read.
+    /// The error context for reading `name`.
     pub(super) fn reading(&self, name: &str) -> String {
         format!("reading {name} of the archive {}", self.place)
     }
 
-    /// Writes or replaces a file. It appears when it is complete.
+    /// Writes or replaces a file atomically.
     pub(super) async fn write(&self, name: &str, pieces: Pieces) -> anyhow::Result<()> {
         let written = match &self.kind {
             Kind::Bucket(bucket) => bucket.put(name, pieces).await,
@@ -82,7 +82,7 @@ impl Storage {
         written.with_context(|| format!("writing {name} into the archive {}", self.place))
     }
 
-    /// A file that does not exist counts as removed.
+    /// Removes a file. A missing file is not an error.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         let removed = match &self.kind {
             Kind::Bucket(bucket) => bucket.remove(name).await,
@@ -91,7 +91,8 @@ impl Storage {
         removed.with_context(|| format!("removing {name} from the archive {}", self.place))
     }
 
-    /// Removes what killed writers left in a folder of a directory, of the files whose names `is_ours` accepts.
+    /// Removes the temporary files that killed writers left in `folder`, if `is_ours` accepts the final name. Buckets
+    /// have none.
     pub(super) fn remove_partials(&self, folder: &str, is_ours: impl Fn(&str) -> bool) {
         if let Kind::Directory(dir) = &self.kind {
             disk::remove_partials(&dir.join(folder), is_ours);
@@ -99,18 +100,19 @@ impl Storage {
     }
 }
 
-/// The bytes of a file.
+/// Streams the bytes of a file.
 pub(super) fn file_pieces(file: tokio::fs::File) -> Pieces {
     ReaderStream::with_capacity(file, READ_BYTES).boxed()
 }
 
-/// The folder for what is neither a backup nor content.
+/// The folder for the catalog and the lock files.
 pub(super) const META: &str = "meta";
 
 /// How much of a file is read at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// Whether a place is a URL with `USER:PASSWORD@` or `USER@`. A secret key may hold slashes, and a prefix an `@`.
+/// Whether `place` is a URL with `USER:PASSWORD@` or `USER@`. A secret key may contain slashes, and a prefix may
+/// contain `@`.
 fn has_credentials(place: &str) -> bool {
     let userinfo = place.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
     userinfo.is_some_and(|(before, _)| {

@@ -1,5 +1,4 @@
-//! `quorate-agent adc`: who is on a hub, and orders as operators give them. All of it is recorded in the
-//! hub's audit.
+//! `quorate-agent adc`: lists a hub's users and moderates it. The hub records every change in its audit log.
 
 use std::io::{BufRead as _, Write as _};
 
@@ -13,7 +12,7 @@ use operator_api::config::ServiceKind;
 use crate::table;
 use crate::target::Target;
 
-/// What `quorate-agent adc` takes.
+/// The arguments of `quorate-agent adc`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -28,34 +27,34 @@ enum Command {
     Users,
     /// List the bans.
     Bans,
-    /// List what operators did.
+    /// Print the audit log of moderation actions.
     Audit,
-    /// Disconnect a user, who may come back.
+    /// Disconnect a user, who may reconnect.
     Kick {
         /// The user's nick.
         nick: String,
-        /// The reason that the user is told.
+        /// The reason, which the user sees.
         #[arg(default_value = "no reason was given")]
         reason: String,
     },
     /// Ban a nick, a client, an address or a network.
     Ban {
-        /// A nick, `cid:CID`, an address, or a network such as 10.0.0.0/8. With a nick, the client that has
-        /// it now is banned, too.
+        /// A nick, `cid:CID`, an address, or a network such as 10.0.0.0/8. Banning a nick also bans the client that
+        /// uses it now.
         target: String,
-        /// The reason that the banned are told.
+        /// The reason, which banned users see.
         #[arg(default_value = "no reason was given")]
         reason: String,
         /// How long the ban lasts: 90s, 30m, 2h, 7d, 1w. By default it lasts until it is lifted.
         #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
         seconds: Option<u64>,
     },
-    /// Lift a ban, and all others of the same nick.
+    /// Lift a ban, and all other bans of the same nick.
     Unban {
-        /// The number of the ban, as `adc bans` lists it.
+        /// The ID of the ban, as `adc bans` lists it.
         id: u64,
     },
-    /// Silence a nick in the main chat.
+    /// Mute a nick in the main chat.
     Mute {
         /// The nick.
         nick: String,
@@ -63,7 +62,7 @@ enum Command {
         #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
         seconds: Option<u64>,
     },
-    /// Let a nick speak again.
+    /// Lift the mute of a nick.
     Unmute {
         /// The nick.
         nick: String,
@@ -72,13 +71,13 @@ enum Command {
     Redirect {
         /// The user's nick.
         nick: String,
-        /// The address of the other hub, such as `adc://host:port`. Several, separated by commas, leave the
-        /// choice to the user.
+        /// The address of the other hub, such as `adc://host:port`. With several, separated by commas, the user
+        /// chooses.
         address: String,
-        /// The reason that the user is told.
+        /// The reason, which the user sees.
         #[arg(default_value = "you are expected elsewhere")]
         reason: String,
-        /// Tell the user's client that the hub has moved for good, so that it may forget this address.
+        /// Mark the redirect as permanent, so that the user's client may forget this hub's address.
         #[arg(long)]
         permanent: bool,
     },
@@ -100,11 +99,11 @@ enum Account {
     Ls,
     /// Register a nick, or change its class and password.
     ///
-    /// The password is read from standard input, so that no list of processes shows it.
+    /// The password is read from standard input, so that it does not appear in the process list.
     Put {
         /// The nick.
         nick: String,
-        /// The user's rights.
+        /// The user's class, which determines their rights.
         #[arg(value_parser = ["registered", "operator", "owner"])]
         class: String,
     },
@@ -116,11 +115,11 @@ enum Account {
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let ms = parse_duration(text).ok_or("a time is a number with s, m, h, d or w: 30m")?;
+    let ms = parse_duration(text).ok_or("expected a number with the unit s, m, h, d or w, such as 30m")?;
     Ok(ms / 1000)
 }
 
-/// Carries the command out on the leader.
+/// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Adc)?;
     let text = match args.command {
@@ -187,7 +186,7 @@ fn order(command: Command) -> anyhow::Result<HubOrder> {
             command: Account::Rm { nick },
         } => HubOrder::RemoveAccount { nick },
         Command::Users | Command::Bans | Command::Audit | Command::Account { .. } => {
-            return Err(anyhow!("this command is no order"));
+            return Err(anyhow!("this command does not change the hub"));
         }
     })
 }

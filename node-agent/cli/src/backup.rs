@@ -10,7 +10,7 @@ use operator_api::ServiceKind;
 use crate::services;
 use crate::target::Target;
 
-/// What `quorate-agent backup` takes.
+/// The arguments of `quorate-agent backup`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -18,7 +18,7 @@ pub struct Args {
     /// The service of the group: `tftp`, `kv` or `adc`.
     #[arg(long, value_name = "SERVICE", default_value = "kv", value_parser = services::parse)]
     service: ServiceKind,
-    /// The file to write. It appears when it is complete and checked. A TFTP group needs an --archive instead.
+    /// The file to write. It appears once it is complete and verified. A TFTP group needs an --archive instead.
     #[arg(
         value_name = "FILE",
         required_unless_present = "archive",
@@ -29,16 +29,16 @@ pub struct Args {
     archive: ArchiveArgs,
     #[command(flatten)]
     create: CreateArgs,
-    /// List the backups of the archive under the groups that wrote them, oldest first, and take none.
+    /// List the archive's backups by group, oldest first, instead of taking a backup.
     #[arg(long, requires = "archive")]
     list: bool,
     /// With --list: print one line of JSON for each backup.
     #[arg(long, requires = "list")]
     json: bool,
-    /// Remove this backup from the archive, and take none.
+    /// Remove this backup from the archive instead of taking a backup.
     #[arg(long, value_name = "NAME", requires = "archive", conflicts_with = "list")]
     remove: Option<String>,
-    /// Also write what was done into this file, as JSON of less than 4,096 bytes.
+    /// Also write a JSON report of less than 4,096 bytes to this file.
     #[arg(long, value_name = "FILE", requires = "archive")]
     report: Option<PathBuf>,
 }

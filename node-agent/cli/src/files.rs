@@ -1,7 +1,7 @@
-//! `quorate-agent files`: puts files into a group, and takes them out.
+//! `quorate-agent files`: uploads, downloads, lists and removes the files of a TFTP group.
 //!
-//! Requests go to the leader and are repeated while there is none. Repeating is safe: a put replaces the file
-//! as a whole, a get goes on where it stopped as long as the file is still the same.
+//! Requests go to the leader, and are retried while there is none. Retries are safe: an upload replaces the whole file,
+//! and a download resumes only if the file has not changed.
 
 mod export;
 pub mod import;
@@ -25,7 +25,7 @@ use tokio_util::io::ReaderStream;
 use crate::table;
 use crate::target::Target;
 
-/// What `quorate-agent files` takes.
+/// The arguments of `quorate-agent files`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -36,14 +36,14 @@ pub struct Args {
 
 #[derive(Debug, Clone, clap::Subcommand)]
 enum Command {
-    /// Store a file.
+    /// Upload a file.
     Put {
-        /// The file to read.
+        /// The local file.
         file: PathBuf,
-        /// The name that clients ask for; by default the file's own.
+        /// The name under which clients request it; by default the local file's name.
         name: Option<String>,
     },
-    /// Read a file.
+    /// Download a file.
     Get {
         /// The file's name in the group.
         name: String,
@@ -57,18 +57,18 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Write the group's files below a directory, or into an archive.
+    /// Download the group's files into a directory or a tar archive.
     Export {
-        /// The directory, which is made if it is not there, or an archive whose name ends with `.tar`.
+        /// A directory, which is created if necessary, or a file whose name ends with `.tar`.
         #[arg(value_name = "DIR|FILE.tar")]
         target: PathBuf,
-        /// How the names of the files begin; by default all.
+        /// Export only the files whose names have this prefix.
         #[arg(long, default_value = "")]
         prefix: String,
     },
-    /// Say which file a client gets for a name, and which rules lead there.
+    /// Show which file a client gets for a name, and which rules apply.
     Explain {
-        /// The name as the client writes it.
+        /// The name as the client requests it.
         name: String,
         /// The client's address.
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
@@ -79,7 +79,7 @@ enum Command {
         /// The file's name in the group.
         name: String,
     },
-    /// Store every file below a directory, under its path from there.
+    /// Upload all files below a directory, named by their relative paths.
     Import {
         /// The directory.
         #[arg(value_name = "DIR")]
@@ -87,7 +87,7 @@ enum Command {
     },
 }
 
-/// Carries the command out on the leader.
+/// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(ServiceKind::Tftp)?;
     let mut out = std::io::stdout();
@@ -147,7 +147,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What `files ls` prints.
+/// Returns the output of `files ls`.
 async fn list(leader: &Leader, json: bool) -> anyhow::Result<String> {
     let (files, is_filtered) = leader
         .ask(|client, _| async move { client.files().await })
@@ -162,7 +162,7 @@ async fn list(leader: &Leader, json: bool) -> anyhow::Result<String> {
     })
 }
 
-/// Stores one file under a name, by hand or for a source.
+/// Uploads `file` as `name`. `source` names the file source that owns it; `None` for a manual upload.
 pub async fn put(
     leader: &Leader,
     file: &Path,
@@ -173,7 +173,7 @@ pub async fn put(
     let metadata = fs::metadata(file).with_context(reading)?;
     ensure!(
         metadata.is_file(),
-        "{} is no regular file; `files import` takes directories",
+        "{} is not a regular file; use `files import` for directories",
         file.display()
     );
     let outcome = leader.ask(|client, _| async move {
@@ -188,13 +188,12 @@ pub async fn put(
         .with_context(|| format!("storing {} as {name}", file.display()))
 }
 
-/// Removes a file, by hand or for a source. For a source it is no error when the file is not there, or when
-/// somebody else put it.
+/// Removes a file. With a `source`, it is not an error if the file is missing or does not belong to that source.
 pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -> anyhow::Result<()> {
     leader
         .ask(|client, attempt| async move {
             match client.remove_file(name, source).await {
-                // An earlier attempt may have removed the file although its answer was lost.
+                // An earlier attempt may have removed the file although its response was lost.
                 Err(error) if error.is_not_found() && (attempt > 0 || source.is_some()) => Ok(()),
                 outcome => outcome,
             }
@@ -206,8 +205,7 @@ pub async fn remove(leader: &Leader, name: &str, source: Option<&'static str>) -
 /// Downloads the file `name` to the path `file`.
 pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::Result<()> {
     let writing = || format!("writing {}", file.display());
-    // Devices and pipes are written directly, because they cannot be replaced. A regular file gets its name
-    // only when it is whole.
+    // Devices and pipes are written directly, because they cannot be replaced. A regular file is replaced atomically.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
         let device = fs::OpenOptions::new()
             .write(true)
@@ -221,7 +219,7 @@ pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::
     staged.commit(file, Fsync::No).with_context(writing)
 }
 
-/// A file that is being received.
+/// The state of a download, kept across retries.
 struct Arriving {
     out: Box<dyn Write + Send>,
     /// Bytes written so far, over all attempts.
@@ -230,7 +228,7 @@ struct Arriving {
     tag: Option<String>,
 }
 
-/// Writes a file to `out`. After a broken connection it goes on where it stopped.
+/// Downloads a file to `out`. The download resumes after a broken connection.
 async fn get(leader: &Leader, name: &str, out: Box<dyn Write + Send>) -> anyhow::Result<()> {
     let arriving = Arc::new(Mutex::new(Arriving {
         out,
@@ -279,11 +277,11 @@ async fn receive(client: &AdminClient, name: &str, arriving: &Mutex<Arriving>) -
 }
 
 impl Arriving {
-    /// How many bytes of an answer with this tag are written already.
+    /// Returns how many bytes of a response with this `ETag` to skip. Fails if the file has changed.
     fn resume(&mut self, tag: Option<String>) -> Result<u64, ClientError> {
         if self.written > 0 && (self.tag.is_none() || self.tag != tag) {
             return Err(ClientError::Invalid(
-                "the file changed while it was read: read it again".to_owned(),
+                "the file changed during the download: try again".to_owned(),
             ));
         }
         self.tag = tag;
@@ -304,12 +302,8 @@ fn cannot_write(error: std::io::Error) -> ClientError {
 
 fn own_name(file: &Path) -> anyhow::Result<String> {
     let name = file.file_name().and_then(|name| name.to_str());
-    name.map(str::to_owned).with_context(|| {
-        format!(
-            "{} has no name that can be used: give one as NAME",
-            file.display()
-        )
-    })
+    name.map(str::to_owned)
+        .with_context(|| format!("{} has no usable file name: give one as NAME", file.display()))
 }
 
 fn render(files: &[FileInfo]) -> String {
@@ -345,7 +339,7 @@ fn render(files: &[FileInfo]) -> String {
 /// Explains a list of files that may be incomplete.
 const FILTERED: &str = "access rules may hide files from you: name the group's token with --token-file";
 
-/// Bytes that are read from a file at once.
+/// Buffer size for reading a local file.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Characters of a digest that the table shows. The JSON has all of them.

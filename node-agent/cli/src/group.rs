@@ -1,9 +1,7 @@
-//! The description of a local group: how `quorate-agent status`, `files` and `members` find the processes
-//! that `quorate-agent local` started.
+//! Discovery of the groups on this machine, for commands such as `status`, `files` and `members`.
 //!
-//! `local` keeps `group.json` in its directory. A pointer file among the user's run-time files names that
-//! directory, so that the commands need no arguments. Both files are written under another name and then
-//! renamed, so that a reader never sees half of one.
+//! `quorate-agent local` keeps `group.json` in its directory. A pointer file in the user's runtime directory names that
+//! directory, so that the commands need no arguments. Both files are replaced atomically.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -20,15 +18,15 @@ use rustix::process::{Pid, test_kill_process};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What `<dir>/group.json` holds.
+/// The content of `<dir>/group.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupDescription {
     /// Every member of every service that runs here, in the order in which they are shown.
     pub members: Vec<MemberAddress>,
-    /// The file with the token that changing requests carry; a relative path starts at the group's directory.
+    /// The file with the admin token. A relative path starts at the group's directory.
     pub token_file: PathBuf,
-    /// Who wrote the file that this was read from; nobody if it was made here.
+    /// The user ID that owns the `group.json` that this was read from; `None` if it was built in memory.
     #[serde(skip)]
     pub writer: Option<u32>,
 }
@@ -39,7 +37,7 @@ pub struct GroupDescription {
 pub struct MemberAddress {
     /// The service that the member runs.
     pub service: ServiceKind,
-    /// Unique in the directory.
+    /// The member's name, which is unique in the directory.
     pub name: String,
     /// `host:port` of its admin port.
     pub admin_address: String,
@@ -47,7 +45,7 @@ pub struct MemberAddress {
     pub client_address: String,
 }
 
-/// What a pointer file holds: the directory of a local group.
+/// The content of a pointer file: the directory of a local group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Pointer {
     dir: PathBuf,
@@ -56,11 +54,11 @@ struct Pointer {
 /// The name of the description inside the group's directory.
 const DESCRIPTION_FILE: &str = "group.json";
 
-/// Where members on machines of their own keep their data, a directory for each service (Filesystem Hierarchy Standard 3.0
-/// §5.8).
+/// The default data directory of members on dedicated machines, with a subdirectory for each service (Filesystem
+/// Hierarchy Standard 3.0 §5.8).
 pub const MACHINE_DIR: &str = "/var/lib/quorate";
 
-/// Limit for all of these files. They have a few kilobytes, so a larger file is not ours.
+/// Size limit for descriptions, pointer files and tokens. They have a few kilobytes at most.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 impl GroupDescription {
@@ -88,8 +86,8 @@ impl GroupDescription {
 
     /// Reads the group's token from its file.
     ///
-    /// The administrator's commands also read descriptions that the service's user wrote. That user must not make them send
-    /// a secret file of somebody else to the addresses beside it.
+    /// An administrator may run a command on a description that the service's user wrote. The token file must then
+    /// belong to that user too, or the user could have any secret file sent to an address of their choice.
     pub fn token(&self) -> anyhow::Result<String> {
         let path = &self.token_file;
         let (bytes, owner) = read_owned(path)?;
@@ -97,7 +95,7 @@ impl GroupDescription {
         if let Some(writer) = self.writer.filter(|writer| *writer != reader) {
             ensure!(
                 owner == writer,
-                "{} is not of the user who runs the group: name it with --token-file if it is the right one",
+                "{} is not owned by the user who runs the group: name it with --token-file if it is the right one",
                 path.display()
             );
         }
@@ -105,7 +103,7 @@ impl GroupDescription {
     }
 }
 
-/// The directory to use: the given one, else that of the group that was started last.
+/// Returns `dir` if given, else the directory of the most recently started group.
 pub fn resolve_dir(dir: Option<&Path>) -> anyhow::Result<PathBuf> {
     match dir {
         Some(dir) => Ok(dir.to_owned()),
@@ -116,8 +114,8 @@ pub fn resolve_dir(dir: Option<&Path>) -> anyhow::Result<PathBuf> {
     }
 }
 
-/// Finds the group that runs `service`, and its directory. Without `dir` these are looked for among the
-/// announced groups, in the order of [`announced`].
+/// Finds the group that runs `service`, and its directory. Without `dir`, it searches all groups on this machine,
+/// running ones first.
 pub fn find(dir: Option<&Path>, service: ServiceKind) -> anyhow::Result<(PathBuf, GroupDescription)> {
     let first = resolve_dir(dir)?;
     let dirs = if dir.is_some() {
@@ -151,8 +149,8 @@ fn find_among(
     Ok(None)
 }
 
-/// The directories that have a group: first those of announced groups that run, then those of members on machines of
-/// their own, then those of announced groups that were killed.
+/// All group directories on this machine: running local groups, then members under [`MACHINE_DIR`], then killed local
+/// groups.
 fn known() -> Vec<PathBuf> {
     known_in(&pointer_dir(), Path::new(MACHINE_DIR))
 }
@@ -178,7 +176,7 @@ fn known_in(pointers: &Path, machine: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Tells the user's other commands that a local group runs in `dir`, for as long as this process lives.
+/// Writes a pointer file to `dir`, so that the user's other commands find the local group of this process.
 pub fn announce(dir: &Path) -> anyhow::Result<()> {
     announce_in(&pointer_dir(), dir)
 }
@@ -191,14 +189,14 @@ pub fn withdraw() {
 
 /// `${XDG_RUNTIME_DIR}`, or the system's temporary directory.
 fn pointer_dir() -> PathBuf {
-    // The session decides where a user's run-time files belong, and not our configuration. An empty or
-    // relative value does not count (XDG Base Directory Specification, "Environment variables").
+    // The login session decides where runtime files belong, so this is not in our configuration. An empty or relative
+    // value is ignored (XDG Base Directory Specification, "Environment variables").
     std::env::var_os("XDG_RUNTIME_DIR")
         .filter(|value: &OsString| Path::new(value).is_absolute() && Path::new(value).is_dir())
         .map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
-/// The pointer file of the `local` with this process id.
+/// The path of the pointer file of the `local` process with this ID.
 fn pointer(base: &Path, process: u32) -> PathBuf {
     let user = rustix::process::getuid().as_raw();
     base.join(format!("quorate-local-{user}-{process}.json"))
@@ -216,16 +214,16 @@ fn is_alive(process: u32) -> bool {
     pid.is_some_and(|pid| test_kill_process(pid).is_ok())
 }
 
-/// Whether the `local` of an announced group still runs, and the group's directory: first those that run, and of these the
-/// newest first.
+/// The directories in the pointer files, each with whether its `local` process still runs. Running ones come first,
+/// then newer ones.
 fn announced(base: &Path) -> Vec<(bool, PathBuf)> {
     let entries = fs::read_dir(base).into_iter().flatten().flatten();
     let mut found: Vec<_> = entries
         .filter_map(|entry| {
             let process = process_of(&entry.file_name())?;
             let metadata = entry.metadata().ok()?;
-            // Everybody can write to the temporary directory. A pointer file of another user could make us
-            // send our token to that user.
+            // The temporary directory is world-writable. Another user's pointer file could make us send our token to
+            // that user.
             let is_ours = metadata.is_file()
                 && metadata.uid() == rustix::process::getuid().as_raw()
                 && metadata.mode() & 0o022 == 0;
@@ -257,10 +255,10 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<(T, u32)> {
     Ok((value, owner))
 }
 
-/// Reads a file that another user may have put there, and says who owns it.
+/// Reads a file that another user may control. Returns its content and its owner's user ID.
 fn read_owned(path: &Path) -> anyhow::Result<(Vec<u8>, u32)> {
     let reading = || format!("reading {}", path.display());
-    // Without this flag a named pipe would hold the reader up.
+    // Without this flag, opening a named pipe would block.
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let mut options = fs::OpenOptions::new();
     let file = options.read(true).custom_flags(flags).open(path);
@@ -268,7 +266,7 @@ fn read_owned(path: &Path) -> anyhow::Result<(Vec<u8>, u32)> {
     let metadata = file.metadata().with_context(reading)?;
     ensure!(
         metadata.is_file() && metadata.len() <= FILE_BYTES_MAX,
-        "{} has {} bytes: it is not what a member writes there",
+        "{} is not a regular file, or too large ({} bytes) to have been written by quorate-agent",
         path.display(),
         metadata.len()
     );

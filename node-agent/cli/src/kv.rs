@@ -1,4 +1,4 @@
-//! `quorate-agent kv`: the key-value store from the command line, for people and scripts.
+//! `quorate-agent kv`: a command-line client of the key-value store.
 
 mod command;
 mod descendants;
@@ -24,25 +24,25 @@ use crate::table::last_column;
 use command::{Command, Hold, Holding, Lease};
 use locks::Waiting;
 
-/// What `quorate-agent kv` takes.
+/// The arguments of `quorate-agent kv`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The directory of a local group; by default that of the newest one with a key-value store.
     #[arg(long, value_name = "DIR", global = true)]
     dir: Option<PathBuf>,
-    /// A member's address for clients, instead of a local group; several may be given.
+    /// The client URL of a member, instead of a local group. May be repeated.
     #[arg(long = "endpoint", value_name = "URL", conflicts_with = "dir", global = true)]
     endpoints: Vec<String>,
-    /// The file with the token of the store.
+    /// The file with the access token.
     #[arg(long, value_name = "FILE", global = true)]
     token_file: Option<PathBuf>,
-    /// Certificates to trust, PEM; by default those of the system.
+    /// The CA certificates to trust, PEM; by default those of the system.
     #[arg(long, value_name = "FILE", global = true)]
     ca_file: Option<PathBuf>,
-    /// The name that the members' certificates carry, where it is not the endpoint's host.
+    /// The name to verify in the members' certificates; by default the endpoint's host.
     #[arg(long, value_name = "NAME", global = true)]
     server_name: Option<String>,
-    /// The certificate that this client shows, PEM, for a store that asks for one.
+    /// The client certificate, PEM, for a store that requires mTLS.
     #[arg(
         long,
         alias = "cert",
@@ -51,7 +51,7 @@ pub struct Args {
         global = true
     )]
     cert_file: Option<PathBuf>,
-    /// The private key of that certificate, PEM.
+    /// The private key of the client certificate, PEM.
     #[arg(
         long,
         alias = "key",
@@ -60,34 +60,34 @@ pub struct Args {
         global = true
     )]
     key_file: Option<PathBuf>,
-    /// Accept one member's answer: without a quorum it reads what it knows, and remembers writes until a
-    /// quorum stores them.
+    /// Do not require a quorum. Without one, reads return the member's possibly stale copy, and writes are queued on
+    /// the member until a quorum stores them.
     #[arg(long, global = true)]
     local: bool,
-    /// Wait for an answer without a time limit.
+    /// Wait for the response without a timeout.
     #[arg(long, global = true)]
     blocking: bool,
-    /// Milliseconds until the request times out, and never takes place; by default 1000. A write with --local
-    /// is remembered instead, by default after 50.
+    /// The timeout in milliseconds; by default 1000. A request that times out never takes effect. With --local, a write
+    /// is queued instead, by default after 50 ms.
     #[arg(long, value_name = "MS", conflicts_with = "blocking", global = true)]
     timeout_ms: Option<u32>,
-    /// Print the whole answer as JSON.
+    /// Print the whole response as JSON.
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
     command: Command,
 }
 
-/// Nothing was changed, or nothing is there.
+/// Nothing was changed, or nothing was found.
 const EXIT_NOT_VALID: u8 = 1;
-/// The request timed out, and never takes place.
+/// The request timed out, and will never take effect.
 const EXIT_TIMEOUT: u8 = 3;
-/// Nobody knows yet whether the request takes place.
+/// The outcome of the request is not known yet.
 const EXIT_UNKNOWN: u8 = 4;
 /// The request was refused, or no member was reached.
 const EXIT_FAILED: u8 = 5;
 
-/// Carries the command out.
+/// Runs the command. Errors are printed, and become an exit status.
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     match carry_out(args).await {
         Ok(code) => Ok(code),
@@ -116,7 +116,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         } => client.range(prefix, after.as_deref(), *limit, terms).await,
         Command::Txn { transaction } => {
             let json = String::from_utf8(given(transaction.as_deref())?);
-            let json = json.context("the transaction is no UTF-8")?;
+            let json = json.context("the transaction is not valid UTF-8")?;
             client.transact(&json, terms).await
         }
         Command::Extract { server, whole_lines } => {
@@ -168,25 +168,25 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
     report(&answer, Shows::of(&args.command), args.json)
 }
 
-/// How to go on after an answer that stopped at its limit; none if it did not.
+/// A hint on how to continue if the response was truncated at its limit.
 fn rest(answer: &Answer) -> Option<String> {
     if !answer.more {
         return None;
     }
     if let Some(entry) = answer.entries.last() {
         let next = entry.index + 1;
-        return Some(format!("there are more entries: go on with `--from {next}`"));
+        return Some(format!("there are more entries: continue with `--from {next}`"));
     }
     let last = answer.items.last()?.key.as_ref()?;
     if answer.lease.is_some() {
         return Some("the lease has more keys than these".to_owned());
     }
     Some(format!(
-        "there are more keys: go on with `--after` and the last one, {last:?}"
+        "there are more keys: continue with `--after` and the last one, {last:?}"
     ))
 }
 
-/// Removes all keys that begin with a prefix, as many at a time as the store takes.
+/// Deletes all keys with a prefix, in batches as large as the store allows.
 async fn delete_all(client: &Client, prefix: &str, terms: Terms) -> Result<Answer, kv_client::Error> {
     let mut deleted = 0;
     loop {
@@ -207,7 +207,7 @@ async fn delete_all(client: &Client, prefix: &str, terms: Terms) -> Result<Answe
                 if deleted > 0 {
                     writeln!(
                         std::io::stderr(),
-                        "quorate-agent: {deleted} keys were removed before"
+                        "quorate-agent: {deleted} keys were removed before the failure"
                     )
                     .ok();
                 }
@@ -249,10 +249,10 @@ async fn hold(client: &Client, command: &Hold, args: &Args) -> anyhow::Result<Ex
     }
 }
 
-/// Which part of an answer is printed, unless `--json` asks for all of it.
+/// Which part of a response is printed without `--json`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shows {
-    /// The value, and a line break for people at a terminal.
+    /// The value and a line break, for a terminal.
     Line,
     /// The value as it was stored.
     Bytes,
@@ -279,7 +279,7 @@ impl Shows {
     }
 }
 
-/// Prints an answer. Returns the exit status.
+/// Prints a response. Returns the exit status.
 fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode> {
     let mut out = std::io::stdout();
     if json {
@@ -295,12 +295,12 @@ fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode>
         match (code, answer.ticket) {
             (EXIT_TIMEOUT, _) => writeln!(
                 std::io::stderr(),
-                "quorate-agent: timed out; it did not take place, and never will"
+                "quorate-agent: timed out; the request did not take effect, and never will"
             )?,
             (EXIT_UNKNOWN, Some(ticket)) => writeln!(
                 std::io::stderr(),
-                "quorate-agent: nobody knows yet what became of it; `quorate-agent kv outcome {ticket}` tells, and \
-                 `kv cancel {ticket}` settles it"
+                "quorate-agent: the outcome of the request is not known yet; look it up with `quorate-agent kv \
+                 outcome {ticket}`, or settle it with `kv cancel {ticket}`"
             )?,
             _ => {}
         }
@@ -308,7 +308,7 @@ fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode>
     Ok(ExitCode::from(code))
 }
 
-/// The part of an answer that is printed without `--json`.
+/// The part of a response that is printed without `--json`.
 fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
     let mut text = Vec::new();
     match shows {
@@ -322,7 +322,7 @@ fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
         }
         Shows::Keys | Shows::Rest => {}
     }
-    // An answer has one of these at most.
+    // A response has at most one of these.
     let numbers = [answer.lease, answer.deleted, answer.delivered, answer.index];
     let number = numbers.into_iter().flatten().next();
     if let Some(number) = number.filter(|_| answer.entries.is_empty()) {
@@ -351,7 +351,7 @@ fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
 fn code(answer: &Answer) -> u8 {
     match answer {
         Answer { unknown: true, .. } => EXIT_UNKNOWN,
-        // This includes a write that a member only remembers, because there is no quorum.
+        // This includes an offline write that a member has only queued.
         Answer { valid: true, .. } => 0,
         Answer {
             timeout: true,
@@ -363,7 +363,7 @@ fn code(answer: &Answer) -> u8 {
     }
 }
 
-/// A value from the command line; from standard input where there is none, or `-`.
+/// Returns the value from the command line, or reads standard input if it is missing or `-`.
 fn given(value: Option<&str>) -> anyhow::Result<Vec<u8>> {
     match value {
         None | Some("-") => stdin(),
@@ -380,7 +380,7 @@ fn stdin() -> anyhow::Result<Vec<u8>> {
     reading.context("reading the value from standard input")?;
     ensure!(
         value.len() as u64 <= VALUE_BYTES_MAX,
-        "the value has more than {VALUE_BYTES_MAX} bytes, which is more than any store takes"
+        "the value has more than {VALUE_BYTES_MAX} bytes, which exceeds the limit of every store"
     );
     Ok(value)
 }
@@ -400,9 +400,9 @@ impl Args {
         terms
     }
 
-    /// How to wait for a lock. `--timeout-ms` counts for the whole time, not for a single request.
+    /// The options for acquiring a lock. `--timeout-ms` limits the whole wait, not a single request.
     fn waiting(&self, holding: Holding) -> anyhow::Result<Waiting> {
-        ensure!(!self.local, "only a quorum can give a lock: leave --local out");
+        ensure!(!self.local, "a lock requires a quorum: remove --local");
         let terms = if self.blocking {
             Terms::DEFAULT.blocking()
         } else {
@@ -429,7 +429,7 @@ async fn options(args: &Args) -> anyhow::Result<Options> {
     })
 }
 
-/// The members' own addresses, the leader's first: it answers without asking another one.
+/// The client URLs of a local group's members. The leader comes first, because it need not forward requests.
 async fn local_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
     let (dir, description) = group::find(args.dir.as_deref(), ServiceKind::Kv)?;
     let members = description.members.into_iter();
@@ -446,7 +446,7 @@ async fn local_endpoints(args: &Args) -> anyhow::Result<Vec<String>> {
     let endpoints: Vec<_> = answered.iter().filter_map(own_address).collect();
     ensure!(
         !endpoints.is_empty(),
-        "no member of the group in {} answers; see `quorate-agent status`",
+        "no member of the group in {} responds; see `quorate-agent status`",
         dir.display()
     );
     Ok(endpoints)
@@ -458,7 +458,7 @@ fn own_address(status: &MemberStatus) -> Option<String> {
     Some(format!("http://{address}"))
 }
 
-/// The largest value that is read from standard input. No store takes more.
+/// Size limit for a value from standard input. No store accepts more.
 const VALUE_BYTES_MAX: u64 = 16 << 20;
 
 #[cfg(test)]
@@ -490,11 +490,11 @@ mod tests {
         let cut = keys.replace("]}", r#"],"more":true}"#);
         assert_eq!(
             rest(&cut),
-            "there are more keys: go on with `--after` and the last one, \"a\""
+            "there are more keys: continue with `--after` and the last one, \"a\""
         );
         let entries =
             r#"{"valid":true,"timeout":false,"more":true,"entries":[{"index":7,"unixMs":1,"value":""}]}"#;
-        assert_eq!(rest(entries), "there are more entries: go on with `--from 8`");
+        assert_eq!(rest(entries), "there are more entries: continue with `--from 8`");
     }
 
     #[test]

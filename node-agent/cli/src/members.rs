@@ -1,4 +1,4 @@
-//! `quorate-agent members`: the membership of a group, seen and changed by hand.
+//! `quorate-agent members`: lists and changes the membership of a group.
 
 use std::fmt::Write as _;
 use std::io::Write;
@@ -14,7 +14,7 @@ use operator_api::membership::recovery::check_removal;
 use crate::target::Target;
 use crate::{services, table};
 
-/// What `quorate-agent members` takes.
+/// The arguments of `quorate-agent members`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -34,24 +34,24 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Hand leadership over, without any client noticing.
+    /// Transfer leadership to another member, without interrupting clients.
     Transfer {
         /// The node id of the new leader; without it the leader chooses a member that has caught up.
         id: Option<u64>,
     },
-    /// Remove a member for good. Its node id is never used again.
+    /// Remove a member permanently. Its node id is never used again.
     Remove {
         /// The node id of the member, as `members ls` lists it.
         id: u64,
     },
-    /// Remove a member whose machine is gone, so that a new machine takes its place.
+    /// Remove a member whose machine is lost, so that a new machine can replace it.
     Replace {
         /// The name of the member, as `members ls` lists it.
         name: String,
     },
 }
 
-/// Carries the command out on the leader.
+/// Runs the command against the leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let leader = args.target.leader(args.service)?;
     let mut out = std::io::stdout();
@@ -75,8 +75,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
                 .ask(|client, attempt| {
                     let former = before.admin_address.clone();
                     async move {
-                        // When an attempt went unanswered and another member leads now, it was successful.
-                        // Asking that member too would move leadership once more.
+                        // If an attempt got no response and another member leads now, the transfer succeeded. A retry
+                        // would move leadership a second time.
                         if id.is_none() && attempt > 0 && client.address() != former {
                             return Ok(());
                         }
@@ -99,7 +99,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes a member, unless the group of the leader with this `status` needs it for its quorum.
+/// Removes a member, unless the group would lose its quorum. `status` is the leader's.
 async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) -> anyhow::Result<()> {
     check_removal(status, member).map_err(|why| anyhow!(why))?;
     let id = member.node_id;
@@ -108,7 +108,7 @@ async fn remove(leader: &Leader, status: &MemberStatus, member: &GroupMember) ->
         .await?;
     writeln!(
         std::io::stdout(),
-        "{} (node id {id}) is no member any more",
+        "{} (node id {id}) is no longer a member",
         member.name
     )?;
     Ok(())
@@ -121,7 +121,7 @@ async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
     };
     ensure!(
         member.away.is_some(),
-        "{name} still answers its leader: stop its agent first, or it joins again"
+        "{name} still responds to the leader: stop its agent first, or it will rejoin"
     );
     remove(leader, &status, member).await?;
     writeln!(
@@ -132,7 +132,7 @@ async fn replace(leader: &Leader, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The leader's own status, and its members.
+/// Returns the leader's status and its member list.
 async fn members(leader: &Leader) -> anyhow::Result<(MemberStatus, Vec<GroupMember>)> {
     let status = leader
         .ask(|client, _| async move {
@@ -140,7 +140,7 @@ async fn members(leader: &Leader) -> anyhow::Result<(MemberStatus, Vec<GroupMemb
             if status.leads() {
                 return Ok(status);
             }
-            // This member led a moment ago. The error makes `ask` look for the leader again.
+            // This member has just lost leadership. The error triggers a new search for the leader.
             Err(ClientError::NotLeader {
                 address: client.address().to_owned(),
                 leader: None,
@@ -184,7 +184,7 @@ fn render(leader: &MemberStatus, members: &[GroupMember]) -> String {
     for member in members {
         if let Some(away) = &member.away {
             let (name, seconds, reason) = (&member.name, away.seconds, &away.reason);
-            _ = writeln!(text, "{name} has not answered for {seconds} s: {reason}");
+            _ = writeln!(text, "{name} has not responded for {seconds} s: {reason}");
         }
     }
     text

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::services;
 use crate::target::Target;
 
-/// What `quorate-agent recover` takes.
+/// The arguments of `quorate-agent recover`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The service of the group: `tftp`, `kv` or `adc`.
@@ -25,7 +25,8 @@ pub struct Args {
     /// The survivor that becomes the new group; by default the one with the newest log.
     #[arg(long, value_name = "NAME")]
     member: Option<String>,
-    /// Recover although members that do not answer may still have their data: they are switched off or gone for good.
+    /// Recover even though unreachable members may still have their data. Use it only if they are powered off or
+    /// permanently lost.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -43,7 +44,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     };
     let holdings = outage.survivors.iter().map(|survivor| async {
         let holdings = client(survivor).holdings().await;
-        holdings.with_context(|| format!("asking {} what it holds", survivor.name))
+        holdings.with_context(|| format!("requesting the log position of {}", survivor.name))
     });
     let holdings = try_join_all(holdings).await?;
     let survivor = outage.choose(&holdings, args.member.as_deref());
@@ -61,14 +62,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let missing = recovery::missing_files_advice(&client.holdings().await?);
     write!(
         std::io::stdout(),
-        "{name} leads the new group {group}, with all that it held of the group {}.\n\
+        "{name} leads the new group {group}, with all its data from the group {}.\n\
          The other machines join it when their agents run; `quorate-agent status` shows them.\n{missing}",
         outage.group_id
     )?;
     Ok(())
 }
 
-/// The statuses of the known members, and of all members that those know.
+/// Requests the status of the known members, and of all further members that they list.
 async fn ask_all(group: &Leader, service: ServiceKind) -> Vec<(AdminClient, MemberStatus)> {
     let ask = async |clients: Vec<AdminClient>| {
         let asked = clients.into_iter().map(|client| async move {
@@ -114,7 +115,7 @@ async fn recovered(client: &AdminClient, survivor: &MemberStatus) -> anyhow::Res
     )
 }
 
-/// The survivor reads its state twice and writes it once: this is enough for the largest store on a slow disk.
+/// The survivor reads its state twice and writes it once. This is enough for the largest store on a slow disk.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

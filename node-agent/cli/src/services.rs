@@ -25,6 +25,6 @@ pub fn parse(name: &str) -> Result<ServiceKind, String> {
         .find(|kind| kind.name() == name)
         .ok_or_else(|| {
             let known: Vec<&str> = ServiceKind::ALL.into_iter().map(ServiceKind::name).collect();
-            format!("there is no service `{name}`; there is {}", known.join(", "))
+            format!("unknown service `{name}`; the services are {}", known.join(", "))
         })
 }

@@ -1,4 +1,4 @@
-//! `quorate-agent status`: what the members of a local group, or of this machine's groups, say of themselves.
+//! `quorate-agent status`: prints the status of each member of a local group, or of this machine's groups.
 
 mod advice;
 
@@ -16,24 +16,25 @@ use serde::Serialize;
 use crate::group::{self, GroupDescription, MemberAddress};
 use crate::table;
 
-/// What `quorate-agent status` takes.
+/// The arguments of `quorate-agent status`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Print one line of JSON.
     #[arg(long)]
     json: bool,
-    /// The directory of the group; by default that of the newest local group, or those of all of this machine's members.
+    /// The group's directory. By default the newest local group is shown, or else the groups of all members on this
+    /// machine.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
-/// What `--json` prints.
+/// The output of `--json`.
 #[derive(Debug, Serialize)]
 struct Listing<'a> {
     members: &'a [MemberStatus],
 }
 
-/// Asks every member and prints what they answer. The exit code is 1 when none does, and [`EXIT_NO_QUORUM`] when too few do.
+/// Prints the status of every member. The exit code is 1 if none responds, and 3 if a group has no quorum.
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let dir = group::resolve_dir(args.dir.as_deref())?;
     let is_machine = dir.starts_with(group::MACHINE_DIR);
@@ -62,7 +63,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     std::io::stdout().write_all(text.as_bytes())?;
     if is_running {
-        // A program that reads the JSON judges the group by itself.
+        // With `--json`, the caller evaluates the group's health itself.
         let code = if lacks_quorum && !args.json {
             EXIT_NO_QUORUM
         } else {
@@ -77,16 +78,16 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     writeln!(
         std::io::stderr(),
-        "quorate-agent: no member of the group in {} answers; {start}",
+        "quorate-agent: no member of the group in {} responds; {start}",
         dir.display()
     )?;
     Ok(ExitCode::FAILURE)
 }
 
-/// The exit code when too few members of a group answer to elect a leader. 2 is for wrong arguments.
+/// The exit code when a group has no quorum. 2 is taken by usage errors.
 const EXIT_NO_QUORUM: u8 = 3;
 
-/// A line if the member in `dir` keeps data of a group that disaster recovery has replaced.
+/// Returns a warning if `dir` still holds data of a group that disaster recovery has replaced.
 fn set_aside(dir: &Path) -> String {
     let kept = dir.join(replication::SET_ASIDE_DIR);
     if !kept.read_dir().is_ok_and(|mut groups| groups.next().is_some()) {
@@ -98,7 +99,7 @@ fn set_aside(dir: &Path) -> String {
     )
 }
 
-/// A line for each member that needs help, and for each trouble between members.
+/// Returns a line for each member's alarm, and for each connectivity problem between members.
 pub fn alarms<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String {
     let mut lines = Vec::new();
     let mut troubles = BTreeSet::new();
@@ -106,7 +107,7 @@ pub fn alarms<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String
         let Some(detail) = &member.detail else { continue };
         let alarm = detail.alarm.iter();
         lines.extend(alarm.map(|alarm| format!("{} needs help: {alarm}\n", member.name)));
-        // Most of them are seen by several members.
+        // Several members usually report the same problem, so deduplicate.
         troubles.extend(
             detail
                 .neighbours
@@ -118,8 +119,8 @@ pub fn alarms<'a>(members: impl IntoIterator<Item = &'a MemberStatus>) -> String
     lines.concat()
 }
 
-/// A row for each cache that the members list, and a line for each that is behind or silent. What the member says counts that
-/// heard a cache last.
+/// Returns a table row for each edge cache that the members list, and a warning for each that lags or has stopped
+/// polling. The report of the member that heard from a cache most recently wins.
 fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
     let mut listed: BTreeMap<&str, (&MemberStatus, &ListedCache)> = BTreeMap::new();
     for member in members {
@@ -131,7 +132,7 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
             }
         }
     }
-    // On a cache's own machine, it answers beside the members.
+    // On an edge cache's own machine, the cache already has a row from its own status.
     let has_answered = |name: &str| {
         members
             .iter()
@@ -153,11 +154,11 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
         } = cache;
         match (cache.silent_ms / 1000, lacks_bytes) {
             (seconds @ CACHE_SILENT_SECONDS.., _) => Some(format!(
-                "the cache {name} has not asked for {seconds} s: its line may be down\n"
+                "the edge cache {name} has not polled for {seconds} s: its WAN link may be down\n"
             )),
             (_, 0) => None,
             _ => Some(format!(
-                "the cache {name} has yet to fetch {} KiB\n",
+                "the edge cache {name} has yet to fetch {} KiB\n",
                 lacks_bytes.div_ceil(1024)
             )),
         }
@@ -165,7 +166,7 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
     (rows.collect(), news.collect())
 }
 
-/// Caches ask every minute at least.
+/// An edge cache polls its group at least once a minute.
 const CACHE_SILENT_SECONDS: u64 = 60;
 
 fn without_details(mut members: Vec<MemberStatus>) -> Vec<MemberStatus> {
@@ -173,7 +174,7 @@ fn without_details(mut members: Vec<MemberStatus>) -> Vec<MemberStatus> {
     members
 }
 
-/// Asks every member at once. Those that do not answer are listed without a process id.
+/// Requests every member's status concurrently. Members that do not respond are listed without a process id.
 pub(crate) async fn ask(group: &GroupDescription) -> anyhow::Result<Vec<MemberStatus>> {
     let client = AdminClient::new("", None);
     let answers = join_all(group.members.iter().map(|member| {
@@ -186,7 +187,7 @@ pub(crate) async fn ask(group: &GroupDescription) -> anyhow::Result<Vec<MemberSt
 
 /// One row for every member of the description, in its order.
 fn listing(members: &[MemberAddress], answers: Vec<Option<MemberStatus>>) -> Vec<MemberStatus> {
-    // Another program may have taken the port of a member that is down.
+    // Another process may have taken the port of a member that is down.
     let is_own = |member: &MemberAddress, status: &MemberStatus| {
         status.name == member.name && status.service == member.service
     };
@@ -198,7 +199,7 @@ fn listing(members: &[MemberAddress], answers: Vec<Option<MemberStatus>>) -> Vec
             _ => down(member),
         })
         .collect();
-    // The others know the node id of a member that is down.
+    // The other members know the node id of a member that is down.
     let known: Vec<_> = rows
         .iter()
         .filter_map(|row| Some((row.service, row.term, row.detail.as_ref()?.members.clone())))
@@ -209,7 +210,7 @@ fn listing(members: &[MemberAddress], answers: Vec<Option<MemberStatus>>) -> Vec
             .filter(|(service, ..)| *service == row.service)
             .max_by_key(|(_, term, _)| *term);
         row.node_id = newest.and_then(|(.., members)| {
-            // A member that lost its disk comes back under a new id: the highest one is the present one.
+            // A member that lost its disk rejoins with a new id, so the highest id is the current one.
             members
                 .iter()
                 .filter(|member| member.name == row.name)
@@ -220,7 +221,7 @@ fn listing(members: &[MemberAddress], answers: Vec<Option<MemberStatus>>) -> Vec
     rows
 }
 
-/// The row of a member that does not answer.
+/// The row of a member that does not respond.
 fn down(member: &MemberAddress) -> MemberStatus {
     MemberStatus {
         service: member.service,
@@ -237,7 +238,7 @@ fn down(member: &MemberAddress) -> MemberStatus {
     }
 }
 
-/// How suspicious this member's silence is to the leader; none if nobody says that.
+/// The leader's failure-detector value (phi) for this member; `None` if no leader reports one.
 fn suspicion(members: &[MemberStatus], member: &MemberStatus) -> Option<Phi> {
     let others = members
         .iter()
@@ -250,7 +251,8 @@ fn suspicion(members: &[MemberStatus], member: &MemberStatus) -> Option<Phi> {
     seen.find(|seen| seen.name == member.name).map(|seen| seen.phi)
 }
 
-/// The table for people; also what `local` shows. It has the suspicions if `members` have their details.
+/// Renders the status table, which `local` also shows. It has a PHI column if the statuses include the leader's
+/// details.
 pub fn render(members: &[MemberStatus]) -> String {
     let dash = || "-".to_owned();
     let suspicions: BTreeMap<_, _> = members
@@ -266,7 +268,7 @@ pub fn render(members: &[MemberStatus]) -> String {
         .iter()
         .map(|member| {
             let is_cache = member.role == Role::Cache;
-            // The log of a cache is its own.
+            // An edge cache's term and indexes are unrelated to the group's, so they are not shown.
             let alive = |text: String| {
                 if member.pid.is_some() && !is_cache {
                     text
@@ -411,8 +413,8 @@ mod tests {
         "#]]
         .assert_eq(&render(&rows));
         expect![[r#"
-            the cache edge-1 has yet to fetch 2 KiB
-            the cache edge-2 has not asked for 70 s: its line may be down
+            the edge cache edge-1 has yet to fetch 2 KiB
+            the edge cache edge-2 has not polled for 70 s: its WAN link may be down
         "#]]
         .assert_eq(&news);
     }
@@ -445,7 +447,7 @@ mod tests {
         assert!(!advice::lacks_quorum(&members));
         expect![[r#"
             tftp: the leader has not reached tftp-2 for 40 s: no route to host. If it is gone for good, run `quorate-agent members replace tftp-2 --service tftp`
-            tftp: 2 of 3 voters answer: one more failure or restart stops the group
+            tftp: 2 of 3 voters respond: one more failure or restart stops the group
         "#]].assert_eq(&advice::advice(&members));
         members[0].detail.as_mut().unwrap().serving = false;
         assert!(advice::lacks_quorum(&members));

@@ -2,7 +2,7 @@
 
 use base::printable;
 
-/// Rows of cells as text: columns are as wide as their widest cell, two spaces apart.
+/// Renders a table. Each column is as wide as its widest cell, and columns are two spaces apart.
 pub(crate) fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[String; COLUMNS]]) -> String {
     let rows: Vec<_> = rows
         .iter()
@@ -31,8 +31,8 @@ pub(crate) fn render<const COLUMNS: usize>(head: [&str; COLUMNS], rows: &[[Strin
     text
 }
 
-/// A value as the last column of a row whose columns are separated by tabs. Its own tabs stay, and so do bytes that are not
-/// UTF-8, since programs read these rows too.
+/// Escapes a value for the last column of a tab-separated row. Tabs and invalid UTF-8 are kept, since scripts read
+/// these rows too.
 #[cfg(feature = "kv")]
 pub(crate) fn last_column(value: &[u8]) -> Vec<u8> {
     let mut shown = Vec::with_capacity(value.len());

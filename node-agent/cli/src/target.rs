@@ -1,4 +1,4 @@
-//! Which group a command means: the local one, one in a directory, or the one of a given member.
+//! Selects the group that a command addresses: the newest local one, the one in a directory, or that of a given member.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use operator_api::ServiceKind;
 
 use crate::group;
 
-/// The arguments that name a group.
+/// The command-line options that select a group.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Target {
     /// The directory of a local group; by default that of the newest one with this service.
@@ -26,7 +26,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// The leader of the group that runs `service`.
+    /// Returns a client for the leader of the group that runs `service`.
     pub(crate) fn leader(&self, service: ServiceKind) -> anyhow::Result<Leader> {
         let wait = Duration::from_secs(self.wait.into());
         let given = self.token_file.as_deref().map(base::read_token).transpose()?;

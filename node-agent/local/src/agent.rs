@@ -1,4 +1,4 @@
-//! How the member processes of a local group are run: which program, with which configuration.
+//! Builds the configuration and the command line of each member process of a local group.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -11,21 +11,21 @@ use super::layout::MemberPlace;
 use super::service::Service;
 use super::supervisor::Program;
 
-/// What all members of a group have in common.
+/// The settings that all members of a group share.
 #[derive(Debug)]
 pub(crate) struct Agent {
-    /// The program that is running now.
+    /// The path of the running binary, which the members run too.
     pub program: PathBuf,
     /// The members' election timers.
     pub timing: Timing,
-    /// When a write counts as stored.
+    /// Whether a write is fsynced before it is acknowledged.
     pub durability: Durability,
     /// The log filter, such as `info,tftp=debug`.
     pub log_level: String,
     pub service: Service,
-    /// A backup that the group begins with, if any.
+    /// The backup that the group is restored from, if any.
     pub restore_from: Option<PathBuf>,
-    /// The socket for the leader's clients and, if the service has them, that for HTTP clients. Every member inherits both.
+    /// The client socket, and the HTTP socket if the service has one. Every member inherits both.
     pub sockets: Vec<OwnedFd>,
 }
 
@@ -62,7 +62,7 @@ impl Agent {
         })
     }
 
-    /// How the supervisor runs one member.
+    /// Describes one member's process for the supervisor.
     pub(crate) fn program(&self, place: &MemberPlace, token_file: PathBuf) -> anyhow::Result<Program> {
         let (config, written) = (self.config(place, token_file)?, place.clone());
         Ok(Program {
@@ -83,6 +83,5 @@ pub(super) fn copies(sockets: &[OwnedFd]) -> anyhow::Result<Vec<OwnedFd>> {
         .context("copying the client sockets")
 }
 
-/// Shorter than the 5 s of pods: a person who presses ctrl-C does not want to wait for the transfers of
-/// others.
+/// Shorter than the 5 s of pods: a user who presses Ctrl-C does not want to wait for running transfers.
 const DRAIN_SECONDS: u32 = 1;

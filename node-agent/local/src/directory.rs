@@ -1,4 +1,4 @@
-//! The directory of `local`. It has one owner, one token, and one description for all groups that run in it.
+//! The data directory of `local`. All groups in it share one lock, one token and one `group.json`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -20,13 +20,13 @@ use serde::de::DeserializeOwned;
 pub(crate) struct Directory {
     path: PathBuf,
     is_temporary: bool,
-    /// What `group.json` holds, by service.
+    /// The members in `group.json`, by service.
     described: Mutex<BTreeMap<ServiceKind, Vec<MemberAddress>>>,
     _lock: File,
 }
 
 impl Directory {
-    /// Takes the directory, creating it when it is missing; a fresh temporary one when none is given.
+    /// Creates the directory if necessary, and locks it. Without `dir`, it creates a temporary one.
     pub(crate) fn open(dir: Option<&Path>) -> anyhow::Result<Self> {
         let is_temporary = dir.is_none();
         let path = match dir {
@@ -35,7 +35,7 @@ impl Directory {
         };
         fs::DirBuilder::new()
             .recursive(true)
-            // Only the owner may look inside: it has the token and everybody's files.
+            // Only the owner may look inside: it holds the token and all stored data.
             .mode(0o700)
             .create(&path)
             .with_context(|| format!("creating the directory {}", path.display()))?;
@@ -57,17 +57,17 @@ impl Directory {
         self.is_temporary
     }
 
-    /// The file with the token of every group here.
+    /// The file with the admin token, which all groups here share.
     pub(crate) fn token_file(&self) -> PathBuf {
         self.path.join("token")
     }
 
-    /// The file with the key of the hub's passwords.
+    /// The file with the key that encrypts the hub's passwords.
     pub(crate) fn password_key_file(&self) -> PathBuf {
         self.path.join("adc-password-key")
     }
 
-    /// Makes the token and the key, unless they are there.
+    /// Generates the token and the password key, unless they exist.
     pub(crate) fn make_secrets(&self) -> anyhow::Result<()> {
         for path in [self.token_file(), self.password_key_file()] {
             if !path.exists() {
@@ -78,7 +78,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Writes `group.json`, with these members as those of `service`.
+    /// Sets the members of `service`, and rewrites `group.json`.
     pub(crate) fn describe(&self, service: ServiceKind, members: Vec<MemberAddress>) -> anyhow::Result<()> {
         let mut described = self.described.lock().unwrap_or_else(PoisonError::into_inner);
         described.insert(service, members);
@@ -140,7 +140,7 @@ pub(super) fn write_durably<T: Serialize>(path: &Path, value: &T) -> anyhow::Res
     write_file(path, &serde_json::to_vec_pretty(value)?)
 }
 
-/// Writes a line of text so that it survives a power failure.
+/// Writes one line of text atomically and durably.
 fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     small_file::replace(path, &[bytes, b"\n"].concat(), Fsync::Yes)
         .with_context(|| format!("writing {}", path.display()))
@@ -155,8 +155,7 @@ pub(super) fn remove_dir(dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// As long as a SHA-256 digest, so that nobody guesses the token. The key of the hub's passwords has the same
-/// length.
+/// Random bytes in the token and in the hub's password key: 256 bits.
 const SECRET_BYTES: usize = 32;
 
 #[cfg(test)]

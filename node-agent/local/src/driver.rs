@@ -1,8 +1,8 @@
-//! Runs one local group from its start to ctrl-C. Nothing else decides the order of the steps.
+//! The event loop of one local group, from its start until Ctrl-C.
 //!
-//! One loop waits for the next event: a change of a member's process, the members' answers, the end of a
-//! step, or a signal. What takes long runs in tasks beside it, at most one of each kind. The next step is
-//! decided only on answers that were asked for after the last step had ended.
+//! The loop waits for a process event, a status poll, the end of a membership step, or a signal. Slow work runs in
+//! background tasks, at most one of each kind. The next membership step is planned only from a poll that started after
+//! the previous step ended.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,38 +37,38 @@ pub(crate) struct Driver {
     wanted: Vec<WantedMember>,
     members: BTreeMap<String, Supervised>,
     pids: BTreeMap<String, u32>,
-    /// The last answer of each member.
+    /// The last status that each member reported.
     statuses: BTreeMap<String, MemberStatus>,
     initialization: Initialization,
     offer: Option<Offer>,
     events: (mpsc::UnboundedSender<Event>, mpsc::UnboundedReceiver<Event>),
     began: Instant,
-    /// When something last happened. Soon after that, the members are asked more often.
+    /// The time of the last process event or membership step. Polling is faster for a while after it.
     moved: Instant,
     is_ready: bool,
     note: String,
-    /// The last complaint, so that it is not repeated four times a second.
+    /// The last error of a membership step, so that it is not printed four times a second.
     complaint: String,
-    /// The last text about members that need help, so that it is shown once.
+    /// The alarms that were last printed, so that they are shown once.
     alarms: String,
     tasks: Tasks,
 }
 
-/// Tasks that run beside the loop, at most one of each kind.
+/// The loop's background tasks, at most one of each kind.
 #[derive(Default)]
 struct Tasks {
     look: JoinSet<Answers>,
-    /// Whether the members were asked before the last step ended, so that their answers decide no step.
+    /// Whether the running poll started before the last step ended. No step may be planned from its result.
     is_look_stale: bool,
     step: JoinSet<StepEnd>,
     import: JoinSet<anyhow::Result<String>>,
     has_imported: bool,
 }
 
-/// How a step ended.
+/// The result of a membership step.
 enum StepEnd {
     Asked(Result<Option<Offer>, ClientError>),
-    /// The member's process has ended, so that its disk can be emptied.
+    /// The member's process has exited, so its data can be deleted.
     Stopped {
         name: String,
         for_good: bool,
@@ -147,10 +147,10 @@ impl Driver {
                     self.tasks.is_look_stale = !self.tasks.look.is_empty();
                     self.moved = Instant::now();
                     look_at = self.moved;
-                    end.context("a membership step broke").and_then(|end| self.on_step_end(end))
+                    end.context("a membership task panicked").and_then(|end| self.on_step_end(end))
                 }
                 Some(imported) = self.tasks.import.join_next() => {
-                    self.on_imported(imported.context("the import broke").and_then(|imported| imported));
+                    self.on_imported(imported.context("the import task panicked").and_then(|imported| imported));
                     Ok(())
                 }
                 () = tokio::time::sleep_until(look_at), if self.tasks.look.is_empty() => {
@@ -173,9 +173,9 @@ impl Driver {
     fn greet(&mut self) {
         let directory = self.layout.directory();
         let kept = if directory.is_temporary() {
-            "until it ends; --dir DIR keeps them"
+            "removed on exit; --dir DIR keeps them"
         } else {
-            "for the next start"
+            "kept for the next start"
         };
         self.screen.say(&format!(
             "{} {} members start; their data and logs are in {} ({kept})",
@@ -223,7 +223,7 @@ impl Driver {
         self.tasks.look.spawn(look);
     }
 
-    /// When to ask the members again: soon while the group changes, otherwise as often as people can read.
+    /// The time of the next status poll: soon while the group is forming, otherwise at the display's refresh rate.
     fn next_look(&self) -> Instant {
         let now = Instant::now();
         let is_moving = !self.is_ready && now - self.moved < MOVING;
@@ -280,7 +280,7 @@ impl Driver {
             }
             Step::Stuck { why } => {
                 self.note = format!(
-                    "{why}. Nothing was overwritten. To start anew without the old data, stop this with ctrl-C and \
+                    "{why}. Nothing was overwritten. To start over without the old data, stop this with ctrl-C and \
                      remove {}",
                     self.layout.directory().path().display()
                 );
@@ -345,12 +345,12 @@ impl Driver {
                 }
                 self.complaint.clear();
             }
-            // The next answers show whether the step was done all the same.
+            // The next poll shows whether the step took effect despite the error.
             StepEnd::Asked(Err(error)) => {
                 let complaint = format!("{:#}", anyhow::Error::new(error));
                 if complaint != self.complaint {
                     self.screen
-                        .say(&format!("a membership step is tried again: {complaint}"));
+                        .say(&format!("a membership step failed and is retried: {complaint}"));
                     self.complaint = complaint;
                 }
             }
@@ -436,13 +436,13 @@ impl Driver {
     fn rotate_logs(&mut self) {
         for place in self.places.values() {
             if let Err(error) = place.rotate_log() {
-                self.note = format!("the log of {} cannot be cut: {error}", place.name);
+                self.note = format!("the log of {} cannot be rotated: {error}", place.name);
             }
         }
     }
 
-    /// Stops the followers, then the leader, so that no member has to stand for election meanwhile. A second
-    /// signal kills the members.
+    /// Stops the followers before the leader, so that the shutdown triggers no election. A second signal kills the
+    /// members.
     async fn stop(&mut self, mut order: watch::Receiver<Order>) {
         self.note = "stopping; ctrl-C again kills".to_owned();
         self.show();
@@ -479,16 +479,16 @@ impl Driver {
     }
 }
 
-/// How often members are asked: as often as a person sees a change.
+/// The interval between status polls, which is also the display's refresh rate.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often members are asked while they join: each step waits until the last one shows in the answers.
+/// The interval between status polls while members join. Each step waits until a poll shows the previous one.
 const LOOK_INTERVAL_MOVING: Duration = Duration::from_millis(20);
 
-/// After an event, the group is expected to change further for this long.
+/// How long after an event the group is expected to keep changing.
 const MOVING: Duration = Duration::from_secs(3);
 
-/// How often the size of the logs is checked. In that time a log grows by some thousand lines at most.
+/// How often the log sizes are checked. A log grows by a few thousand lines at most in this time.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the import of a file waits for a leader.

@@ -1,7 +1,8 @@
-//! `--tftp-root`: brings the files of a directory into the group when it starts.
+//! `--tftp-root`: imports a directory into the group at startup.
 //!
-//! The directory is also a source in the members' configuration, which follows its changes from then on. Only files that
-//! came from it are changed. So a restart neither undoes an upload, nor serves files that were deleted from the directory.
+//! The directory is also a file source in the members' configuration, so they watch it from then on. Only files that
+//! came from it are changed. So a restart neither undoes an upload, nor serves files that were deleted from the
+//! directory.
 
 use std::path::PathBuf;
 

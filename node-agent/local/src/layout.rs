@@ -24,8 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::directory::{Directory, read_if_present, remove_dir, write_durably};
 use super::options::Options;
 
-/// The settings that the directory remembers. The ports cannot change, because the group itself stores them
-/// as part of its membership.
+/// The settings that are saved in the directory. The ports cannot change, because the group's membership records them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Settings {
@@ -35,12 +34,12 @@ struct Settings {
     admin_port: u16,
     /// The peer port of the first member; each further member has the next one.
     peer_port: u16,
-    /// Options of the service that this start or an earlier one chose.
+    /// The group's options, from this start or an earlier one.
     #[serde(default)]
     options: Options,
 }
 
-/// What the user chose for this start. For the rest, the directory's settings count, and then the defaults.
+/// The settings from the command line. Missing ones come from the saved settings, and then from the defaults.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Choices {
     /// `--replicas`.
@@ -50,7 +49,7 @@ pub(crate) struct Choices {
     pub admin_port: Option<u16>,
     /// `--peer-port`: the port for the first service, as with `admin_port`.
     pub peer_port: Option<u16>,
-    /// The service's options: those of this start, completed by those that the directory remembers.
+    /// The group's options from the command line, merged with the saved ones.
     pub options: Options,
 }
 
@@ -59,12 +58,12 @@ pub(crate) struct Choices {
 pub(crate) struct Layout {
     directory: Arc<Directory>,
     service: ServiceKind,
-    /// Where the leader serves clients. The members' own ports for clients are counted from this port.
+    /// The address where the leader serves clients. The members' own client ports are offsets from its port.
     client: SocketAddr,
     settings: Settings,
 }
 
-/// Where one member keeps its files, and where it listens.
+/// The addresses and the directory of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemberPlace {
     pub name: String,
@@ -95,7 +94,7 @@ impl MemberPlace {
         self.dir.join("data")
     }
 
-    /// Where the member's standard error goes.
+    /// The file that receives the member's standard error.
     pub(crate) fn log_file(&self) -> PathBuf {
         self.dir.join("log")
     }
@@ -115,8 +114,8 @@ impl MemberPlace {
         write_durably(&self.config_file(), config)
     }
 
-    /// Moves a log that is too large to `log.1`. The member writes in append mode, so that it can go on in
-    /// the emptied file.
+    /// Copies an oversized log to `log.1` and truncates it. The member writes in append mode, so it continues at the
+    /// start of the file.
     pub(crate) fn rotate_log(&self) -> std::io::Result<()> {
         let log = self.log_file();
         if fs::metadata(&log).map_or(0, |metadata| metadata.len()) > LOG_BYTES_MAX {
@@ -128,7 +127,8 @@ impl MemberPlace {
 }
 
 impl Layout {
-    /// Reads the group's settings, and adds the choices. `client` is where the leader serves clients.
+    /// Reads the group's saved settings, and applies `choices`. `client` is the address where the leader serves
+    /// clients.
     pub(crate) fn open(
         directory: &Arc<Directory>,
         service: ServiceKind,
@@ -141,7 +141,7 @@ impl Layout {
         let offset = service.local_member_port_offset().unwrap_or_default();
         if client.port().checked_add(offset + REPLICAS_MAX).is_none() {
             bail!(
-                "the port {} leaves no room for the members' own ones: choose a smaller one",
+                "the port {} leaves no room above it for the members' own ports: choose a lower one",
                 client.port()
             );
         }
@@ -153,8 +153,7 @@ impl Layout {
         })
     }
 
-    /// Writes the settings. This must wait until the ports are known to be free, since a port that is taken
-    /// must not be remembered.
+    /// Saves the settings. Call it only once the ports are known to be free, so that a taken port is never saved.
     pub(crate) fn save(&self) -> anyhow::Result<()> {
         write_durably(&settings_file(&self.directory, self.service), &self.settings)
     }
@@ -173,7 +172,7 @@ impl Layout {
             .collect()
     }
 
-    /// Members that an earlier start with more members left behind.
+    /// The members beyond `replicas` that remain from an earlier start with a larger group.
     pub(crate) fn surplus(&self) -> Vec<MemberPlace> {
         (self.settings.replicas..REPLICAS_MAX)
             .map(|number| self.place(number))
@@ -196,7 +195,7 @@ impl Layout {
         }
     }
 
-    /// The row that is shown for a member. `pid` is its process, if it runs, and `known` is its last answer.
+    /// The table row of a member. `pid` is its process, if it runs, and `known` is its last reported status.
     pub(crate) fn row(
         &self,
         place: &MemberPlace,
@@ -204,7 +203,7 @@ impl Layout {
         pid: Option<u32>,
     ) -> MemberStatus {
         match known {
-            // A member that runs and does not answer at the moment is shown as it last answered.
+            // A running member that does not respond at the moment is shown with its last status.
             Some(status) if pid.is_some() && status.pid == pid => MemberStatus {
                 detail: None,
                 ..status.clone()
@@ -236,18 +235,18 @@ impl Layout {
         self.directory.describe(self.service, members.collect())
     }
 
-    /// Whether the group exists.
+    /// Whether the group has been bootstrapped.
     pub(crate) fn initialization(&self) -> anyhow::Result<Initialization> {
         Ok(read_if_present(&mark_file(&self.directory, self.service))?.unwrap_or(Initialization::Never))
     }
 
-    /// Records whether the group exists; on disk when this returns.
+    /// Records durably whether the group has been bootstrapped.
     pub(crate) fn record_initialization(&self, mark: &Initialization) -> anyhow::Result<()> {
         write_durably(&mark_file(&self.directory, self.service), mark)
     }
 }
 
-/// The options that earlier starts chose for the group of a service.
+/// The options that earlier starts saved for a service's group.
 pub(crate) fn remembered_options(directory: &Directory, service: ServiceKind) -> anyhow::Result<Options> {
     let known: Option<Settings> = read_if_present(&settings_file(directory, service))?;
     Ok(known.map(|known| known.options).unwrap_or_default())
@@ -261,7 +260,7 @@ fn mark_file(directory: &Directory, service: ServiceKind) -> PathBuf {
     directory.path().join(format!("{service}.initialized"))
 }
 
-/// The settings of this start. Fails when a chosen port differs from the one that the directory remembers.
+/// Merges `choices` with the saved settings and the defaults. Fails if a chosen port differs from the saved one.
 fn settle(
     directory: &Directory,
     known: Option<Settings>,
@@ -318,12 +317,12 @@ fn settle(
     Ok(settings)
 }
 
-/// How far the ports of a service are from those of the first service.
+/// The offset of a service's ports from those of the first service.
 const fn port_offset(service: ServiceKind) -> u16 {
     service.local_admin_port() - ServiceKind::ALL[0].local_admin_port()
 }
 
-/// The port of this service. `chosen` is the port for the first service.
+/// Converts `chosen`, a port of the first service, into the corresponding port of `service`.
 fn shifted(option: &str, chosen: Option<u16>, service: ServiceKind) -> anyhow::Result<Option<u16>> {
     chosen
         .map(|port| {
@@ -336,10 +335,10 @@ fn shifted(option: &str, chosen: Option<u16>, service: ServiceKind) -> anyhow::R
 /// A group of three members survives the loss of one.
 const REPLICAS_DEFAULT: u16 = 3;
 
-/// Beyond seven, each further voter costs more than its vote is worth.
+/// More than seven voters cost more in replication than they add in fault tolerance.
 pub(crate) const REPLICAS_MAX: u16 = 7;
 
-/// A log that is larger is moved away. At the level `info` an agent needs some days to write that much.
+/// The size at which a log is rotated. At the level `info`, an agent needs several days to write that much.
 const LOG_BYTES_MAX: u64 = 10 << 20;
 
 #[cfg(test)]

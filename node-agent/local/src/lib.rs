@@ -1,8 +1,8 @@
-//! The embedded default: a whole group of each service on one machine, without Kubernetes.
+//! `quorate-agent local` and `restore`: run a whole group of each service on one machine, without Kubernetes.
 //!
-//! Every member is a real process of this program (`run --config FILE`), so that killing one tests a real
-//! failure. `local` does what a cluster would do: it claims the ports, keeps the processes running, changes
-//! the group's membership, and shows the state of the members. It serves no clients itself.
+//! Every member is a separate process of this binary (`run --config FILE`), so killing one tests a real failure.
+//! `local` plays the orchestrator: it binds the ports, restarts the processes, changes the membership, and shows the
+//! members' status. It serves no clients itself.
 
 mod agent;
 mod directory;
@@ -44,52 +44,51 @@ use services::LocalArgs;
 use signals::Signals;
 use supervisor::Order;
 
-/// What `quorate-agent local` takes.
+/// The arguments of `quorate-agent local`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The services to run; all of them when none is named.
+    /// The services to run; by default all that this binary was built with.
     #[arg(value_name = "SERVICE", value_parser = service_parser())]
     services: Vec<ServiceKind>,
-    /// How many members each group has: 1, 3, 5 or 7. By default what --dir remembers, else 3.
+    /// The number of members in each group: 1, 3, 5 or 7. By default the value saved in --dir, or 3.
     #[arg(long, value_name = "N", value_parser = parse_replicas)]
     replicas: Option<u16>,
-    /// The directory that keeps the members' data; by default a temporary one, which is removed at the end.
+    /// The directory for the members' data; by default a temporary one, which is removed on exit.
     ///
-    /// It also remembers the options of the groups, except --tftp-root and --restore: a later start that
-    /// leaves one out has it as before.
+    /// The groups' options are saved there too, except --tftp-root and --restore, and are the defaults of later starts.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[command(flatten)]
     of_services: LocalArgs,
-    /// The admin port of the first TFTP member. By default 9401, or what --dir remembers.
+    /// The admin port of the first TFTP member. By default the value saved in --dir, or 9401.
     ///
-    /// The other members have the next ports. Those of the key-value store begin 10 higher, those of the hub
-    /// 20 higher. The port of an existing group cannot change.
+    /// The other members use the next ports. The key-value store's ports start 10 higher, and the hub's 20 higher. The
+    /// port of an existing group cannot change.
     #[arg(long, value_name = "PORT")]
     admin_port: Option<u16>,
-    /// The first TFTP member's port for its peers. By default 7401, or what --dir remembers.
+    /// The peer port of the first TFTP member. By default the value saved in --dir, or 7401.
     ///
     /// The other members' ports follow as with --admin-port, and cannot change either.
     #[arg(long, value_name = "PORT")]
     peer_port: Option<u16>,
-    /// When a write counts as stored. By default `strict`, or what --dir remembers.
+    /// When a write is acknowledged. By default the value saved in --dir, or `strict`.
     ///
-    /// `strict`: a majority has synced it to disk, so that it survives power cuts. `relaxed`: a majority has
-    /// written it, so that it survives killed processes.
+    /// `strict`: after a majority has fsynced it, so it survives a power failure. `relaxed`: after a majority has
+    /// written it, so it survives killed processes.
     #[arg(long, value_parser = durability_parser())]
     durability: Option<Durability>,
-    /// The election timers. By default `lan`, or what --dir remembers.
+    /// The election timers. By default the value saved in --dir, or `lan`.
     ///
-    /// `lan`: a new leader after about 0.3 s. `edge`: after about 1 s, for slow or lossy links.
+    /// `lan`: failover in about 0.3 s. `edge`: in about 1 s, for slow or lossy links.
     #[arg(long, value_parser = timing_parser())]
     timing: Option<Timing>,
-    /// Which lines the members write to their logs: `warn`, `info` (the default), `info,tftp=debug`.
+    /// The members' log filter: `warn`, `info` (the default), `info,tftp=debug`.
     #[arg(long, value_name = "FILTER")]
     log_level: Option<String>,
-    /// Forget the options that earlier starts with this --dir chose; its data and its members stay.
+    /// Discard the options saved in --dir. Its data and its members are kept.
     #[arg(long)]
     forget_options: bool,
-    /// A backup, or a snapshot of etcd, with which the group of its service begins; that group must not exist in --dir yet.
+    /// Restore a group from this backup or etcd snapshot. The group of that service must not exist in --dir yet.
     #[arg(long, value_name = "FILE")]
     restore: Option<PathBuf>,
     /// Print one line of JSON for each change instead of the table.
@@ -97,13 +96,12 @@ pub struct Args {
     json: bool,
 }
 
-/// Runs the groups until ctrl-C.
+/// Runs the groups until Ctrl-C.
 pub async fn run(args: Args) -> anyhow::Result<()> {
     validate(&args)?;
-    // Signals are caught before anything else, so that one during the start leaves nothing behind.
+    // Catch signals first, so that a signal during startup leaves nothing behind.
     let mut signals = Signals::catch()?;
-    // The directory comes before the ports: a second start of the same group must fail because the group runs
-    // already, and not because a port is taken.
+    // Lock the directory before binding ports, so that a second start reports the running group, not a taken port.
     let directory = Arc::new(Directory::open(args.dir.as_deref())?);
     let outcome = run_in(&directory, &args, &mut signals).await;
     directory.close().and(outcome)
@@ -139,9 +137,9 @@ async fn run_in(directory: &Arc<Directory>, args: &Args, signals: &mut Signals) 
             ended = groups.join_next() => match ended {
                 None => break,
                 Some(ended) => {
-                    // A group that fails ends the others.
+                    // When one group fails, stop the others.
                     orders.send_modify(|order| *order = (*order).max(Order::Stop));
-                    outcome = outcome.and(ended.context("a group's task broke").flatten());
+                    outcome = outcome.and(ended.context("a group's task panicked").flatten());
                 }
             },
         }
@@ -150,7 +148,7 @@ async fn run_in(directory: &Arc<Directory>, args: &Args, signals: &mut Signals) 
     outcome
 }
 
-/// Claims the ports of a group and its place in the directory.
+/// Binds a group's ports and reads its settings, without starting it.
 fn prepare(
     directory: &Arc<Directory>,
     kind: ServiceKind,
@@ -168,7 +166,7 @@ fn prepare(
     if kind.has_web() {
         match listener::bind_web(client.address, own_args.port_option(listen)) {
             Ok(socket) => sockets.push(socket),
-            Err(error) => screen.say(&format!("{kind} answers no HTTP: {error:#}")),
+            Err(error) => screen.say(&format!("{kind} runs without HTTP: {error:#}")),
         }
     }
     let choices = Choices {
@@ -185,7 +183,7 @@ fn prepare(
         directory.path().display()
     );
     let agent = Agent {
-        program: std::env::current_exe().context("finding this program's file")?,
+        program: std::env::current_exe().context("finding the path of this binary")?,
         timing: options.timing.unwrap_or_default(),
         durability: options.durability.unwrap_or_default(),
         log_level: options.log_level.clone().unwrap_or_else(|| LOG_LEVEL.to_owned()),
@@ -203,7 +201,7 @@ fn prepare(
     Driver::prepare(layout, agent, screen.clone())
 }
 
-/// The backup that the group of the service `kind` begins with, if there is one for it.
+/// The absolute path of `--restore`, if that is a backup of the service `kind`.
 fn restored(kind: ServiceKind, args: &Args) -> anyhow::Result<Option<PathBuf>> {
     let Some(file) = &args.restore else {
         return Ok(None);
@@ -212,14 +210,14 @@ fn restored(kind: ServiceKind, args: &Args) -> anyhow::Result<Option<PathBuf>> {
     cli::services::require(service)?;
     ensure!(
         args.kinds().contains(&service),
-        "--restore {}: it is a backup of a {service} group, and none is started",
+        "--restore {}: it is a backup of a {service} group, but that service is not being started",
         file.display()
     );
     Ok((service == kind).then(|| std::path::absolute(file)).transpose()?)
 }
 
 impl Args {
-    /// The services to run, each once, in the order in which they are listed to people.
+    /// The services to run, without duplicates, in display order.
     fn kinds(&self) -> Vec<ServiceKind> {
         let all = ServiceKind::ALL.into_iter();
         all.filter(|kind| cli::services::is_built(*kind))
@@ -266,7 +264,7 @@ fn parse_replicas(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(replicas) if replicas <= layout::REPLICAS_MAX && replicas % 2 == 1 => Ok(replicas),
         _ => Err(
-            "a group has 1, 3, 5 or 7 members: one more than an odd number survives no more losses"
+            "a group has 1, 3, 5 or 7 members: an even number tolerates no more failures than the odd number below it"
                 .to_owned(),
         ),
     }
@@ -284,7 +282,7 @@ fn timing_parser() -> impl TypedValueParser<Value = Timing> {
     named([("lan", Timing::Lan), ("edge", Timing::Edge)])
 }
 
-/// A parser of values by their names, which `--help` and errors list.
+/// A parser for a fixed set of named values, which `--help` and errors list.
 fn named<T, const N: usize>(values: [(&'static str, T); N]) -> impl TypedValueParser<Value = T>
 where
     T: Clone + Send + Sync + 'static,
@@ -295,7 +293,7 @@ where
     })
 }
 
-/// The log filter of members, unless another one was chosen.
+/// The members' default log filter.
 const LOG_LEVEL: &str = "info";
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! The group's ports, claimed before anything starts.
+//! Binds the group's ports before any member starts.
 //!
-//! `local` binds the client socket of each service once and hands it to every member (`LISTEN_FDS`), but only
-//! the leader reads from it, or accepts connections on it. Between two leaders it stays open: no ICMP
-//! port-unreachable and no refused connection reaches a client, and what clients send meanwhile waits for the
-//! next leader.
+//! `local` binds each service's client socket once and passes it to every member (`LISTEN_FDS`). Only the leader reads
+//! from it or accepts connections. The socket stays open during a failover, so clients get no ICMP port-unreachable and
+//! no refused connection: their traffic queues until the next leader takes over.
 
 use std::io::Error;
 use std::net::{SocketAddr, TcpListener};
@@ -27,13 +26,13 @@ impl ClientSocket {
     fn new(socket: Socket) -> Result<Self, Error> {
         let address = socket.local_addr()?.as_socket();
         Ok(Self {
-            address: address.ok_or_else(|| Error::other("not an address of the Internet protocols"))?,
+            address: address.ok_or_else(|| Error::other("not an IP address"))?,
             socket: socket.into(),
         })
     }
 }
 
-/// Binds the client socket of a service. `option` is the one that chooses another port.
+/// Binds the client socket of a service. Errors suggest the flag `option` for choosing another port.
 pub(crate) fn bind(service: ServiceKind, address: SocketAddr, option: &str) -> anyhow::Result<ClientSocket> {
     match service.protocol() {
         config::Protocol::Udp => bind_udp(address, option),
@@ -41,7 +40,7 @@ pub(crate) fn bind(service: ServiceKind, address: SocketAddr, option: &str) -> a
     }
 }
 
-/// Binds the socket for HTTP clients of a service that has them: the TCP port of the same number.
+/// Binds a service's HTTP socket: the TCP port with the same number as its client port.
 pub(crate) fn bind_web(address: SocketAddr, option: &str) -> anyhow::Result<OwnedFd> {
     bind_tcp(address, option).map(|bound| bound.socket)
 }
@@ -53,7 +52,7 @@ fn bind_udp(address: SocketAddr, option: &str) -> anyhow::Result<ClientSocket> {
             // `[::]` serves IPv4 clients too, whatever this machine's default is.
             socket.set_only_v6(false)?;
         }
-        // The system may grant less. A change of leader under load then costs more retransmissions.
+        // The kernel may grant less. A failover under load then costs more retransmissions.
         socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES).ok();
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;
@@ -62,11 +61,11 @@ fn bind_udp(address: SocketAddr, option: &str) -> anyhow::Result<ClientSocket> {
     bind().map_err(|error: Error| explain(&error, "UDP", address, option))
 }
 
-/// Connections that nobody accepts yet wait in the socket's queue.
+/// Binds and listens. Connections wait in the backlog until a leader accepts them.
 fn bind_tcp(address: SocketAddr, option: &str) -> anyhow::Result<ClientSocket> {
     let bind = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // Old connections that the kernel still remembers must not block the port.
+        // Old connections in TIME_WAIT must not block the port.
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;
@@ -76,7 +75,7 @@ fn bind_tcp(address: SocketAddr, option: &str) -> anyhow::Result<ClientSocket> {
     bind().map_err(|error: Error| explain(&error, "TCP", address, option))
 }
 
-/// Makes sure that the members can bind their ports.
+/// Checks that the members' ports are free.
 pub(crate) fn check_free(members: &[MemberPlace]) -> anyhow::Result<()> {
     for member in members {
         let own = member
@@ -96,10 +95,11 @@ fn explain(error: &Error, protocol: &str, address: SocketAddr, option: &str) -> 
     anyhow!("{reason}; or choose another one with {option}")
 }
 
-/// Room for two thousand windows from clients that wait for the next leader. By default Linux grants less.
+/// Buffers 2,000 windows of client packets during a failover. By default Linux grants less.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-/// Connections that wait for the next leader; Linux grants at most `net.core.somaxconn`, 4096 by default.
+/// The listen backlog, which holds connections during a failover. Linux caps it at `net.core.somaxconn`, 4096 by
+/// default.
 const BACKLOG: i32 = 4096;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Carries out what [`operator_api::membership::plan`] decides: the requests to the members' admin ports.
+//! Executes the steps of [`operator_api::membership::plan`] through the members' admin API.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use operator_api::membership::{Offer, Step};
 
 use super::layout::MemberPlace;
 
-/// The members' places, by name.
+/// The members' addresses and directories, by name.
 pub(crate) type Places = BTreeMap<String, MemberPlace>;
 
-/// What the members answered, by name; `None` from those that did not.
+/// The status of each member, by name; `None` if it did not respond.
 pub(crate) type Answers = BTreeMap<String, Option<MemberStatus>>;
 
-/// Asks every member at once for its status. An answer counts only if it comes from the process in `pids`:
-/// another program may have taken the port of a member that is down.
+/// Requests every member's status concurrently. A response counts only if it comes from the process in `pids`: another
+/// process may have taken the port of a member that is down.
 pub(crate) async fn observe(client: AdminClient, places: Places, pids: BTreeMap<String, u32>) -> Answers {
     let answers = places.into_values().map(|place| {
         let client = client.at(&place.admin.to_string());
@@ -79,6 +79,5 @@ pub(crate) async fn ask(
     Ok(None)
 }
 
-/// A status is computed at once. A member that takes longer is paused or hangs, and must not hold up the
-/// others.
+/// A status request is cheap. A member that takes longer is paused or hung, and must not delay the others.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);

@@ -1,5 +1,4 @@
-//! The options of one group: those of this start, completed by those that an earlier start in the same
-//! directory chose.
+//! The options of one group: those on the command line, merged with those that an earlier start saved.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -10,7 +9,7 @@ use serde_json::{Map, Value};
 use super::Args;
 use crate::services::Chosen;
 
-/// The options that were chosen for a group; `None` stands for the default. The directory remembers them.
+/// The options of a group, as saved in the directory. `None` means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Options {
@@ -20,10 +19,10 @@ pub(crate) struct Options {
     /// The port where the leader serves clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// What only the group's service can choose.
+    /// The service-specific options.
     #[serde(flatten)]
     pub own: Map<String, Value>,
-    /// When a write counts as stored.
+    /// Whether a write is fsynced before it is acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
     /// Election timers.
@@ -35,7 +34,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// The options that the arguments choose for the group of a service.
+    /// Extracts the options for one service's group from the command line.
     pub(crate) fn chosen(kind: ServiceKind, args: &Args) -> anyhow::Result<Self> {
         let Chosen { ip, port, own } = args.of_services.of(kind).choose()?;
         Ok(Self {
@@ -48,7 +47,7 @@ impl Options {
         })
     }
 
-    /// These options, completed by those of `others` where nothing was chosen.
+    /// Fills unset options from `others`.
     pub(crate) fn or(self, others: Self) -> Self {
         let mut own = others.own;
         own.extend(self.own);
@@ -62,7 +61,7 @@ impl Options {
         }
     }
 
-    /// Where the leader serves clients.
+    /// The address where the leader serves clients.
     pub(crate) fn listen(&self, kind: ServiceKind) -> SocketAddr {
         SocketAddr::new(
             self.ip.unwrap_or(LOOPBACK),

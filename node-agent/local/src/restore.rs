@@ -11,10 +11,10 @@ use replication::Backup;
 use crate::directory::Directory;
 use crate::trial;
 
-/// What `quorate-agent restore` takes.
+/// The arguments of `quorate-agent restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// A file that `quorate-agent backup` wrote, or a snapshot of etcd (`etcdctl snapshot save`).
+    /// A file from `quorate-agent backup`, or an etcd snapshot from `etcdctl snapshot save`.
     #[arg(
         value_name = "FILE",
         required_unless_present = "archive",
@@ -23,33 +23,34 @@ pub struct RestoreArgs {
     file: Option<PathBuf>,
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// The backup of this name; by default the newest one of the archive.
+    /// Restore the backup with this name; by default the newest one in the archive.
     #[arg(long, value_name = "NAME", requires = "archive")]
     backup: Option<String>,
-    /// The newest backup that was taken at this time or before: `2026-12-21T09:36:15Z`.
+    /// Restore the newest backup that was taken at or before this time, such as `2026-12-21T09:36:15Z`.
     #[arg(long, value_name = "TIME", requires = "archive")]
     before: Option<String>,
-    /// Only read and verify the whole backup, with all files of a TFTP group, and say what it holds.
+    /// Only verify the whole backup, including all files of a TFTP group, and describe it.
     #[arg(long)]
     check: bool,
-    /// Bootstrap a group from the backup beside all others, wait until it serves, and remove it.
+    /// Test the restore: bootstrap a temporary group from the backup, wait until it serves, and remove it.
     #[arg(long, conflicts_with = "check")]
     trial: bool,
-    /// Accept a snapshot of an etcd with authentication enabled. Its users are lost: every client may read and write every key.
+    /// Accept a snapshot of an etcd with authentication enabled. Its users are dropped, so every client may read and
+    /// write every key.
     #[arg(long, conflicts_with = "archive")]
     drop_users: bool,
     #[command(flatten)]
     local: crate::Args,
 }
 
-/// Starts a group on this machine that begins with the backup.
+/// Runs the command. Without `--check` or `--trial`, the restored group runs until Ctrl-C.
 pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     if let (Some(file), false) = (args.file.clone(), args.drop_users) {
         let backup = backup::load(&file)?;
         backup::verify_contents_beside(&backup, &file).await?;
         return begin_with(args, backup, file).await;
     }
-    // The files of a TFTP group may be large: where the group is to be, there is room.
+    // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
     let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join("restored")).as_deref())?;
     let file = directory.path().join("backup");
     let outcome = async {
@@ -85,24 +86,27 @@ async fn begin_with(mut args: RestoreArgs, backup: Backup, file: PathBuf) -> any
     let service = backup::service_of(&backup.header)?;
     cli::services::require(service)?;
     if args.check {
-        backup::verify_state(service, &backup).context("the backup's state")?;
+        backup::verify_state(service, &backup).context("decoding the backup's state")?;
     }
     writeln!(std::io::stdout(), "{}", backup::describe(&backup.header))?;
-    // An etcd's snapshot is in memory, and the group may run for days.
+    // Free the memory of a converted etcd snapshot: the group may run for days.
     drop(backup);
     if args.check {
         return Ok(());
     }
     if args.trial {
         trial::trial(&file, service).await?;
-        writeln!(std::io::stdout(), "a group began with it, served, and is removed")?;
+        writeln!(
+            std::io::stdout(),
+            "a temporary group was restored from it, served, and was removed"
+        )?;
         return Ok(());
     }
     if args.local.restore.is_some() {
-        bail!("name the backup once: leave --restore out");
+        bail!("the backup is named twice: remove --restore");
     }
     if args.local.services.iter().any(|named| *named != service) {
-        bail!("the backup is one of a {service} group: name no other service");
+        bail!("the backup belongs to a {service} group: name no other service");
     }
     (args.local.services, args.local.restore) = (vec![service], Some(file));
     crate::run(args.local).await

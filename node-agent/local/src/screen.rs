@@ -15,11 +15,11 @@ pub(crate) struct Screen(Arc<Mutex<Drawn>>);
 #[derive(Debug)]
 struct Drawn {
     form: Form,
-    /// What each group last reported: its members, and what it waits for.
+    /// The last report of each group: its members, and a note on what it is waiting for.
     groups: BTreeMap<ServiceKind, (Vec<MemberStatus>, String)>,
     members: Vec<MemberStatus>,
     note: String,
-    /// How many lines of the table stand above the cursor.
+    /// The number of table lines above the cursor.
     drawn: usize,
 }
 
@@ -37,12 +37,12 @@ struct Listing<'a> {
 }
 
 impl Screen {
-    /// JSON when asked for, else the form that suits standard output.
+    /// Selects JSON if requested, else a table on a terminal, else plain lines.
     pub(crate) fn new(json: bool) -> Self {
         let form = if json {
             Form::Json
         } else if std::io::stdout().is_terminal() {
-            // https://no-color.org: present and not empty.
+            // `NO_COLOR` applies if it is set and not empty (https://no-color.org).
             let color = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
             Form::Table { color }
         } else {
@@ -138,7 +138,7 @@ impl Drawn {
     }
 }
 
-/// The table and the note, cut to the window.
+/// The lines of the table and the note, clipped to the terminal's size.
 fn frame(members: &[MemberStatus], note: &str, width: usize, height: usize, color: bool) -> Vec<String> {
     if members.is_empty() {
         return Vec::new();
@@ -148,7 +148,7 @@ fn frame(members: &[MemberStatus], note: &str, width: usize, height: usize, colo
     let rows = table.lines().zip(colors);
     let note = (!note.is_empty()).then_some((note, "33"));
     rows.chain(note)
-        // One row stays free for the cursor, which stands below the table.
+        // One row stays free for the cursor, below the table.
         .take(height.saturating_sub(1))
         .map(|(line, paint)| {
             let line: String = line.chars().take(width).collect();
@@ -161,7 +161,7 @@ fn frame(members: &[MemberStatus], note: &str, width: usize, height: usize, colo
         .collect()
 }
 
-/// The SGR code of a member's row: the leader stands out, and so does a member that is down.
+/// The SGR color code of a member's row: green for the leader, red for a member that is down.
 fn color_of(member: &MemberStatus) -> &'static str {
     match (member.pid, member.role) {
         (None, _) => "31",
@@ -181,7 +181,7 @@ fn changes(before: &[MemberStatus], now: &[MemberStatus]) -> String {
         }
         let line = match (member.pid, member.node_id) {
             (None, _) => format!("{} is down\n", member.name),
-            // The member has not answered yet, or is in no group yet.
+            // The member has not responded yet, or is in no group yet.
             (Some(pid), _) if member.term == 0 => format!("{} runs as process {pid}\n", member.name),
             (Some(pid), None) => format!("{} runs as process {pid} without a node id\n", member.name),
             (Some(pid), Some(id)) => format!(
@@ -206,14 +206,14 @@ fn window() -> (usize, usize) {
         .map_or(WINDOW_DEFAULT, |size| (size.ws_col.into(), size.ws_row.into()))
 }
 
-/// Writes text, and ignores errors: the group goes on when the reader of the output is gone.
+/// Writes text, and ignores errors: the group must keep running when the output is closed.
 fn put(mut out: impl Write, text: &str) {
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
         .unwrap_or(());
 }
 
-/// The size of old terminals, for those that do not tell theirs.
+/// The size assumed for a terminal that does not report one.
 const WINDOW_DEFAULT: (usize, usize) = (80, 24);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The service that a local group runs, with what was chosen for it.
+//! The service of a local group, with its options.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -9,19 +9,19 @@ use serde_json::{Map, Value};
 use super::layout::MemberPlace;
 use crate::services::{self, LocalMember};
 
-/// A service, and the options that were chosen for it.
+/// A service and its resolved options.
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     pub kind: ServiceKind,
-    /// Where the leader serves clients.
+    /// The address where the leader serves clients.
     pub client: SocketAddr,
     /// Whether the members were given a socket for HTTP clients.
     pub has_web: bool,
-    /// A directory whose files the group has, if any.
+    /// The directory of `--tftp-root`, if any.
     pub root: Option<PathBuf>,
-    /// What only this service can choose.
+    /// The service-specific options.
     pub own: Map<String, Value>,
-    /// The file with the key for passwords.
+    /// The file with the key that encrypts the hub's passwords.
     pub password_key_file: PathBuf,
 }
 
@@ -39,8 +39,7 @@ impl Service {
         services::local_config(self.kind, &member)
     }
 
-    /// What a person can do to see that the service works. `keyprint` is the fingerprint of the server's
-    /// certificate, if clients recognize the server by it.
+    /// A hint on how to try the service. `keyprint` is the fingerprint of the server's certificate, if clients pin it.
     pub(crate) fn try_it(&self, keyprint: Option<&str>) -> String {
         let mut at = self.client;
         if at.ip().is_unspecified() {

@@ -18,9 +18,9 @@ use serde_json::{Map, Value};
 /// Generates the items that dispatch on the service.
 macro_rules! services {
     ($($service:ident in $file:ident;)+) => {
-        /// The options of `quorate-agent local` that belong to single services.
+        /// The service-specific options of `quorate-agent local`.
         #[derive(Debug, clap::Args)]
-        // A group would have the name of the type, which those of the services have, too.
+        // clap names an argument group after its type, and each service also has a type `LocalArgs`.
         #[group(skip)]
         pub(crate) struct LocalArgs {
             $(
@@ -38,7 +38,7 @@ macro_rules! services {
             }
         }
 
-        /// The service's part of the configuration of a member of a local group.
+        /// Builds the service configuration of a member of a local group.
         pub(crate) fn local_config(
             service: ServiceKind,
             member: &LocalMember<'_>,
@@ -48,8 +48,8 @@ macro_rules! services {
             }
         }
 
-        /// The configuration of a member on a machine of its own: that of a local group, with these options in the
-        /// place of its own.
+        /// Builds the service configuration of a member on a dedicated machine: the local defaults, overridden by
+        /// `options`.
         pub fn machine_config(
             service: ServiceKind,
             member: &LocalMember<'_>,
@@ -60,8 +60,8 @@ macro_rules! services {
             }
         }
 
-        /// What a person can do to see that the service at `address` works. `keyprint` is the fingerprint of the
-        /// server's certificate, if clients recognize the server by it.
+        /// A hint on how to try the service at `address`. `keyprint` is the fingerprint of the server's certificate, if
+        /// clients pin it.
         pub(crate) fn try_it(service: ServiceKind, address: SocketAddr, keyprint: Option<&str>) -> String {
             match service {
                 $(ServiceKind::$service => $file::try_it(address, keyprint),)+
@@ -76,67 +76,66 @@ services! {
     Adc in adc;
 }
 
-/// What `quorate-agent local` asks of a service's options.
+/// The interface between `quorate-agent local` and one service's command-line options.
 pub(crate) trait LocalOptions {
-    /// What they choose for the group. The directory of the group remembers it.
+    /// Returns the options that were given, in the form in which the group's directory saves them.
     fn choose(&self) -> anyhow::Result<Chosen>;
 
-    /// The option that chooses another port than that of `address`, for error messages.
+    /// The flag that changes the port of `address`, for error messages.
     fn port_option(&self, address: SocketAddr) -> &'static str;
 
-    /// A directory whose files are brought into the group at this start, if any.
+    /// The directory to import into the group at this start, if any.
     fn root(&self) -> Option<&Path> {
         None
     }
 }
 
-/// What the options of a service choose; `None` stands for the default.
+/// The values of a service's command-line options. `None` means the default.
 #[derive(Debug, Default)]
 pub(crate) struct Chosen {
     /// The address where the leader serves clients.
     pub ip: Option<IpAddr>,
     /// The port where the leader serves clients.
     pub port: Option<u16>,
-    /// What only this service can choose, as it is remembered.
+    /// The service-specific options, as they are saved.
     pub own: Map<String, Value>,
 }
 
 impl Chosen {
-    /// Adds what only this service can choose.
+    /// Sets the service-specific options.
     fn with<T: Serialize>(self, own: &T) -> anyhow::Result<Self> {
         match serde_json::to_value(own)? {
             Value::Object(own) => Ok(Self { own, ..self }),
-            other => Err(anyhow!("`{other}` is no object")),
+            other => Err(anyhow!("`{other}` is not a JSON object")),
         }
     }
 }
 
-/// A member of a local group, for the service's part of its configuration.
+/// The inputs for building one member's service configuration.
 #[derive(Debug)]
 pub struct LocalMember<'a> {
-    /// Where the leader serves clients.
+    /// The address where the leader serves clients.
     pub leader: SocketAddr,
     /// The member's own address for clients. `None` when only the leader serves clients.
     pub own: Option<SocketAddr>,
-    /// Where all members answer HTTP clients; `None` if they do not.
+    /// The address where all members serve HTTP; `None` if they do not.
     pub web: Option<SocketAddr>,
-    /// [`Chosen::own`], of this start or an earlier one.
+    /// The service-specific options, from this start or saved by an earlier one.
     pub chosen: &'a Map<String, Value>,
-    /// A directory whose files the group has while it runs, if any.
+    /// A directory to serve as a file source, if any.
     pub root: Option<&'a Path>,
-    /// The file with the key for passwords, the same for all members.
+    /// The file with the key that encrypts the hub's passwords. All members use the same key.
     pub password_key_file: &'a Path,
 }
 
 impl LocalMember<'_> {
-    /// Reads what [`Chosen::with`] was given.
+    /// Deserializes the service-specific options.
     fn chosen<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
-        serde_json::from_value(Value::Object(self.chosen.clone()))
-            .context("in the options that are remembered")
+        serde_json::from_value(Value::Object(self.chosen.clone())).context("in the options saved in --dir")
     }
 }
 
-/// Puts options in the place of those of `config`.
+/// Overrides the top-level fields of `config` with `options`.
 fn with_options(config: &ServiceConfig, options: Map<String, Value>) -> anyhow::Result<ServiceConfig> {
     let mut config = serde_json::to_value(config)?;
     if let Some(fields) = config.as_object_mut() {

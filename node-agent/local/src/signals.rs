@@ -1,4 +1,4 @@
-//! The signals by which a person or a parent process asks `local` to end.
+//! The signals that stop `local`.
 
 use anyhow::Context;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -1,8 +1,7 @@
-//! Keeps one member process running: starts it, starts it again when it dies, stops it when told to.
+//! Supervises one member process: starts it, restarts it when it dies, and stops it on request.
 //!
-//! Each member has a process group of its own, so that a terminal's ctrl-C reaches `local` alone, which then
-//! stops the members in order. `local` also holds the other end of each member's standard input: when `local`
-//! dies, however it dies, its members end too.
+//! Each member has its own process group, so that Ctrl-C reaches only `local`, which then stops the members in order.
+//! `local` also holds the write end of each member's standard input, so the members exit however `local` dies.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -24,10 +23,10 @@ use tokio::time::Instant;
 
 use super::agent::copies;
 
-/// Prepares what a member needs before each start, because its folder may have been deleted meanwhile.
+/// A callback that writes a member's files before each start, because its directory may have been deleted meanwhile.
 pub(crate) type Prepare = Box<dyn Fn() -> anyhow::Result<()> + Send + Sync>;
 
-/// How to run a member.
+/// The command line, log file and sockets of a member process.
 pub(crate) struct Program {
     pub name: String,
     pub file: PathBuf,
@@ -39,7 +38,7 @@ pub(crate) struct Program {
     pub prepare: Prepare,
 }
 
-/// What happened to a member.
+/// A lifecycle event of a member process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Event {
     /// The member's process was started.
@@ -49,11 +48,11 @@ pub(crate) enum Event {
         /// The id of its process.
         pid: u32,
     },
-    /// The member died or could not be started. It is started again after a pause.
+    /// The member died or could not be started. It is restarted after `restart_after`.
     Died {
         /// The member's name.
         name: String,
-        /// How it ended, in words.
+        /// The cause, for the user.
         how: String,
         restart_after: Duration,
     },
@@ -64,13 +63,13 @@ pub(crate) enum Event {
     },
 }
 
-/// What a member is to do. An order is only ever followed by a stricter one.
+/// The desired state of a member process. It only ever advances to a later variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Order {
     Run,
-    /// End in order. The member has [`STOP_TIMEOUT`] for that.
+    /// Shut down gracefully, within [`STOP_TIMEOUT`].
     Stop,
-    /// End at once.
+    /// Kill the process at once.
     Kill,
 }
 
@@ -78,9 +77,9 @@ pub(crate) enum Order {
 #[derive(Debug)]
 pub(crate) struct Supervised {
     orders: watch::Sender<Order>,
-    /// Tells the task that the process hangs, and has to be replaced.
+    /// Notifies the supervising task that the process is hung and must be restarted.
     hangs: Arc<Notify>,
-    /// How often in a row the member did not answer. `None` until the process has answered once.
+    /// The number of consecutive status polls that the member missed. `None` until the process has responded once.
     silent_looks: Option<u32>,
     task: JoinSet<()>,
 }
@@ -100,13 +99,13 @@ impl Supervised {
         }
     }
 
-    /// Notes that a new process was started. It may be silent while it reads its disk.
+    /// Records that a new process has started. It may miss polls while it reads its data.
     pub(crate) fn begins(&mut self) {
         self.silent_looks = None;
     }
 
-    /// Notes whether the member answered. If it has answered before, and then misses more than
-    /// [`SILENT_LOOKS_MAX`] answers in a row, it hangs: it is killed, and started again.
+    /// Records the result of a status poll. A member that has responded before and then misses more than
+    /// [`MISSED_POLLS_MAX`] polls in a row is killed and restarted.
     pub(crate) fn looked_at(&mut self, has_answered: bool) {
         self.silent_looks = match self.silent_looks {
             _ if has_answered => Some(0),
@@ -138,12 +137,12 @@ async fn supervise(
     events: mpsc::UnboundedSender<Event>,
 ) {
     let name = || program.name.clone();
-    // When `local` ends, nobody receives events any more, but the member still has to be stopped.
+    // The receiver is gone while `local` exits, but the member must still be stopped.
     let tell = |event| drop(events.send(event));
     let mut backoff = Backoff::default();
     loop {
         let began = Instant::now();
-        // A notice about the last process must not kill this one.
+        // Discard a pending notification about the previous process.
         hangs.notified().now_or_never();
         let how = match spawn(&program) {
             Ok(mut child) => {
@@ -157,7 +156,7 @@ async fn supervise(
                     status = child.wait() => Some(describe(status, &program.log)),
                     () = hangs.notified() => {
                         child.kill().await.ok();
-                        Some(format!("answered nothing for long and was killed; its log is {}", program.log.display()))
+                        Some(format!("stopped responding and was killed; its log is {}", program.log.display()))
                     }
                     () = ordered(&mut orders, Order::Stop) => None,
                 };
@@ -187,7 +186,7 @@ async fn supervise(
     }
 }
 
-/// Resolves when the order is `least` or stricter, or when nobody can give orders any more.
+/// Resolves when the order is `least` or later, or when all senders are gone.
 pub(crate) async fn ordered(orders: &mut watch::Receiver<Order>, least: Order) {
     orders.wait_for(|order| *order >= least).await.ok();
 }
@@ -205,8 +204,8 @@ fn spawn(program: &Program) -> anyhow::Result<Child> {
     let mut command = std::process::Command::new(&program.file);
     command
         .args(&program.arguments)
-        // See sd_listen_fds(3). `LISTEN_PID` cannot be known before the fork. Without it, the member takes
-        // the socket for its own.
+        // See sd_listen_fds(3). `LISTEN_PID` cannot be known before the fork. If it is unset, the member accepts the
+        // sockets.
         .env("LISTEN_FDS", program.sockets.len().to_string())
         .env_remove("LISTEN_PID")
         .env_remove("LISTEN_FDS_FIRST_FD")
@@ -223,15 +222,15 @@ fn spawn(program: &Program) -> anyhow::Result<Child> {
 
 /// Sends SIGTERM. Sends SIGKILL after [`STOP_TIMEOUT`], or as soon as that is ordered.
 async fn stop(child: &mut Child, orders: &mut watch::Receiver<Order>) {
-    // The child's exit status was not collected yet, so that no other process can have its id.
+    // The child has not been reaped yet, so its process ID cannot have been reused.
     let pid = child
         .id()
         .and_then(|id| i32::try_from(id).ok())
         .and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // The process may have ended by itself a moment ago. `wait` finds that out.
+        // The process may have just exited; `wait` reports that.
         kill_process(pid, Signal::TERM).ok();
-        // A stopped (SIGSTOP) process handles no signal before it goes on.
+        // A process paused by SIGSTOP handles no signal until it is resumed.
         kill_process(pid, Signal::CONT).ok();
     }
     tokio::select! {
@@ -242,7 +241,7 @@ async fn stop(child: &mut Child, orders: &mut watch::Receiver<Order>) {
     child.kill().await.ok();
 }
 
-/// Says how a process ended, with the last line of its log if that was written for people.
+/// Describes how a process exited, with the last line of its log if that is plain text.
 fn describe(status: std::io::Result<ExitStatus>, log: &Path) -> String {
     let status = match status {
         Ok(status) => status.to_string(),
@@ -254,7 +253,7 @@ fn describe(status: std::io::Result<ExitStatus>, log: &Path) -> String {
     }
 }
 
-/// The last line of the log, unless it is a log record.
+/// The last line of the log, unless it is a JSON record.
 fn last_words(log: &Path) -> Option<String> {
     use std::io::{Read, Seek, SeekFrom};
     let mut file = std::fs::File::open(log).ok()?;
@@ -268,10 +267,10 @@ fn last_words(log: &Path) -> Option<String> {
     (!line.is_empty() && !line.starts_with('{')).then(|| line.escape_debug().to_string())
 }
 
-/// The pause before a dead member is started again.
+/// Exponential backoff for restarting a member.
 #[derive(Debug, Default)]
 struct Backoff {
-    /// Deaths in a row, each soon after its start.
+    /// The number of consecutive exits soon after a start.
     quick_deaths: u32,
 }
 
@@ -289,20 +288,19 @@ impl Backoff {
 /// The first inherited descriptor: `SD_LISTEN_FDS_START` of sd_listen_fds(3).
 const FIRST_PASSED_FD: i32 = 3;
 
-/// The first pause before a restart, which doubles with each quick death. So a member that dies at once does
-/// not keep the machine busy.
+/// The first restart delay. It doubles with each quick exit, so that a crash loop does not keep the machine busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause before a restart: short enough to notice soon that the cause has gone.
+/// The longest restart delay: short enough to recover soon after the cause is fixed.
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// A member that lived for this long had started properly.
+/// A member that ran for this long started successfully, which resets the backoff.
 const QUICK_DEATH: Duration = Duration::from_secs(5);
 
-/// Time for handing leadership over, draining transfers (1 s), and a last sync.
+/// Time for the leadership transfer, draining transfers (1 s), and a final fsync.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// About a minute: each request for the status waits half a second, and the next one follows after a quarter.
+/// About a minute: each poll times out after 0.5 s, and the next one starts 0.25 s later.
 const SILENT_LOOKS_MAX: u32 = 80;
 
 /// How much of the log's end is read to find its last line. This is enough for two long lines.

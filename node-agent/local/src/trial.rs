@@ -1,4 +1,4 @@
-//! Tries a backup: a group of one member is founded from it on this machine, beside all others, and removed.
+//! `restore --trial`: bootstraps a temporary one-member group from a backup, on free ports, and removes it again.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::directory::Directory;
 use crate::services::{self, LocalMember};
 
-/// Waits until the group serves with what is in the backup. Nobody but this machine reaches it.
+/// Restores the backup, and waits until the group serves. The group listens on loopback only.
 pub(super) async fn trial(file: &Path, service: ServiceKind) -> anyhow::Result<()> {
     let directory = Directory::open(None)?;
     let tried = found(&directory, file, service).await;
@@ -30,9 +30,9 @@ async fn found(directory: &Directory, file: &Path, service: ServiceKind) -> anyh
     let path = directory.path().join("trial.json");
     std::fs::write(&path, serde_json::to_vec(&config)?)
         .with_context(|| format!("writing {}", path.display()))?;
-    let mut member = Command::new(std::env::current_exe().context("finding this program's file")?)
+    let mut member = Command::new(std::env::current_exe().context("finding the path of this binary")?)
         .args(["run".as_ref(), "--config".as_ref(), path.as_os_str()])
-        // It ends when this end of its input is closed, so also when this process dies.
+        // The member exits when its standard input closes, so it cannot outlive this process.
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .kill_on_drop(true)
@@ -43,7 +43,7 @@ async fn found(directory: &Directory, file: &Path, service: ServiceKind) -> anyh
     drop(member.stdin.take());
     let ended = tokio::time::timeout(END_MAX, member.wait()).await;
     if ended.is_err() {
-        member.kill().await.context("ending the member")?;
+        member.kill().await.context("killing the member")?;
     }
     served
 }
@@ -56,7 +56,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
     let mut is_founded = false;
     loop {
         let outcome = match is_founded {
-            // Safe to repeat.
+            // The request is idempotent.
             false => client.initialize(&group).await.map(|_| is_founded = true),
             true => match client.status().await {
                 Ok(status) => match status.detail {
@@ -71,8 +71,11 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
         {
             return Err(error.into());
         }
-        let ended = member.try_wait().context("looking after the member")?;
-        ensure!(ended.is_none(), "the member that is to found the group ended");
+        let ended = member.try_wait().context("checking the member's process")?;
+        ensure!(
+            ended.is_none(),
+            "the member exited before the restored group served"
+        );
         ensure!(
             Instant::now() < give_up,
             "the group does not serve after {} s",
@@ -122,9 +125,9 @@ fn config(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::R
     })
 }
 
-/// Ports of this machine that nobody uses at the moment, by TCP or UDP.
+/// Finds four loopback ports that are free for both TCP and UDP.
 fn free_ports() -> anyhow::Result<[SocketAddr; 4]> {
-    // All are held until the last one is found, so that none comes twice.
+    // Keep all sockets open until the last port is found, so that no port is returned twice.
     let mut held = Vec::new();
     while held.len() < 4 {
         let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding free ports")?;
@@ -137,13 +140,13 @@ fn free_ports() -> anyhow::Result<[SocketAddr; 4]> {
     addresses
         .try_into()
         .ok()
-        .context("there are as many ports as were asked for")
+        .context("exactly four ports were collected")
 }
 
 /// How long the group may take until it serves. The files of a large TFTP group are hashed first.
 const TRIAL_MAX: Duration = Duration::from_secs(1800);
 
-/// How long the member may take to end.
+/// How long the member may take to exit.
 const END_MAX: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);

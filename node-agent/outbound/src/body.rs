@@ -1,4 +1,4 @@
-//! The bodies of requests and responses, with a watch on their progress.
+//! Request and response bodies that detect a stalled transfer.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -60,8 +60,8 @@ impl Body {
     }
 }
 
-/// The failure of a request without progress. Its connection is taken out of the pool: with HTTP/2, the retry would
-/// use it again.
+/// The failure of a stalled request. It also removes the connection from the pool, since an HTTP/2 retry would reuse
+/// it.
 pub(crate) fn stalled(connection: &CaptureConnection, waited: Duration) -> Failure {
     if let Some(connection) = &*connection.connection_metadata() {
         connection.poison();
@@ -76,7 +76,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    /// Also returns the number of bytes that the connection has not taken yet.
+    /// Creates the body, and a watch on the number of bytes that the connection has not consumed yet.
     pub(crate) fn new(content: Bytes) -> (Self, watch::Receiver<usize>) {
         let (unsent, receiver) = watch::channel(content.len());
         (

@@ -1,4 +1,4 @@
-//! Opens the connection on which a request, or its TLS handshake, is sent: to the server or to a proxy.
+//! Opens connections to a server, directly or through a proxy.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use super::Proxies;
 #[derive(Clone)]
 pub(crate) struct Connector {
     proxies: Arc<Proxies>,
-    /// For a proxy with an `https` URL. It offers no HTTP/2.
+    /// The TLS configuration for a proxy with an `https` URL. It does not offer HTTP/2.
     tls: Arc<ClientConfig>,
 }
 
@@ -45,7 +45,7 @@ impl Connector {
         };
         let to_proxy = HttpsConnector::from((service_fn(tcp), self.tls.clone()));
         let link = if server.scheme_str() == Some("https") {
-            // RFC 9110 §9.3.6
+            // An HTTP CONNECT tunnel (RFC 9110 §9.3.6).
             let mut tunnel = Tunnel::new(proxy.uri.clone(), to_proxy);
             if let Some(authorization) = &proxy.authorization {
                 tunnel = tunnel.with_auth(authorization.clone());
@@ -93,7 +93,7 @@ fn tcp(server: Uri) -> BoxFuture<'static, io::Result<TokioIo<TcpStream>>> {
     })
 }
 
-/// Orders addresses so that IPv4 and IPv6 take turns (RFC 8305 §4), and keeps the first [`ADDRESSES_MAX`].
+/// Interleaves IPv4 and IPv6 addresses (RFC 8305 §4), and keeps the first [`ADDRESSES_MAX`].
 fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let preferred = addresses.first().map(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) = addresses
@@ -129,7 +129,7 @@ pub(crate) async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<Tc
 /// A byte stream to the server, or to a proxy that forwards plain requests.
 pub(crate) struct Link {
     io: Box<dyn Io>,
-    /// Whether requests name their whole URL, as a proxy needs it (RFC 9112 §3.2.2).
+    /// Whether requests carry an absolute URL, as a proxy requires (RFC 9112 §3.2.2).
     is_to_proxy: bool,
 }
 
@@ -176,19 +176,20 @@ impl Write for Link {
     }
 }
 
-/// How long one address may take to accept. Linux sends at least four SYNs in this time.
+/// The connect timeout for one address. Linux sends at least four SYNs in this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay that RFC 8305 §5 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Twice as many addresses as Amazon S3 has for a name.
+/// Maximum number of addresses tried: twice as many as Amazon S3 has for a name.
 const ADDRESSES_MAX: usize = 16;
 
-/// Unsent bytes that the kernel takes. Without a limit it takes megabytes, and hides a slow link's progress.
+/// Limit for unsent bytes in the kernel's buffer. Without it the kernel buffers megabytes, which hides a slow link's
+/// progress.
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
-/// Finds a dead link within a minute, and keeps NAT entries alive, while a server works on a request for minutes.
+/// Detects a dead link within a minute, and keeps NAT entries alive while a server works on a request for minutes.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(20))
     .with_interval(Duration::from_secs(10))

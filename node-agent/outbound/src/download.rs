@@ -8,11 +8,11 @@ use hyper::{Response, StatusCode};
 
 use super::{Backoff, Body, Client, Failure};
 
-/// The body of a 200 response to a GET. After a transient failure, `get_again` must send that GET once more, with
-/// the given headers added. Each new byte renews the retries, so a download ends only when it stops making progress.
+/// Streams the body of a 200 response to a GET. After a transient failure, `get_again` must send that GET again with
+/// the given headers added. Progress resets the retry budget, so a download fails only when it stops making progress.
 ///
-/// The stream ends with an error if the file has changed meanwhile, or if the server named no validator with which to
-/// tell.
+/// The stream ends with an error if the file has changed meanwhile, or if the server sent no ETag or Last-Modified to
+/// detect that.
 pub fn resuming<G, F>(
     client: &Client,
     first: Response<Body>,
@@ -41,7 +41,7 @@ where
 struct Download<G> {
     validator: Option<(HeaderName, HeaderValue)>,
     length: Option<u64>,
-    /// `None` after a failure.
+    /// The body of the current response; `None` after a failure.
     body: Option<Body>,
     /// The offset in the file of the next byte of `body`. It is less than `delivered` if the server ignored the range.
     position: u64,
@@ -87,7 +87,7 @@ where
                 return Ok(Some(chunk));
             }
         }
-        // A server may send less than the range that was asked for.
+        // A server may send less than the requested range.
         match self.position < self.length.unwrap_or(self.delivered) {
             true => Err(Failure::Transient(anyhow!("the response ended early"))),
             false => Ok(None),
@@ -112,14 +112,14 @@ where
         self.position = match is_partial {
             true => first_byte(response.headers())
                 .filter(|first| *first <= self.delivered)
-                .context("the server sent another range than the requested one")?,
+                .context("the server sent a different range than requested")?,
             false => 0,
         };
         Ok(response.into_body())
     }
 }
 
-/// The header that tells versions of the file apart. `If-Range` takes no weak ETag (RFC 9110 §13.1.5).
+/// The header that identifies the file's version. `If-Range` does not allow a weak ETag (RFC 9110 §13.1.5).
 fn validator(headers: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
     [header::ETAG, header::LAST_MODIFIED]
         .into_iter()

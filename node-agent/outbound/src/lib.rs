@@ -70,12 +70,12 @@ pub struct Client {
     has_succeeded: Arc<AtomicBool>,
 }
 
-/// How long a client waits.
+/// The timeout and the retry delay of a client.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// The longest time in which a request sends and receives nothing.
+    /// A request fails if it sends and receives nothing for this long.
     pub stall: Duration,
-    /// The pause before the first retry. It doubles with each further one.
+    /// The delay before the first retry. It doubles with each further retry.
     pub first_pause: Duration,
 }
 
@@ -88,7 +88,7 @@ impl Default for Timing {
     }
 }
 
-/// An extension of a request: the server may work for this much longer before it begins its response.
+/// A request extension that allows the server this much extra processing time before it responds.
 #[derive(Debug, Clone, Copy)]
 pub struct WorkTime(pub Duration);
 
@@ -126,7 +126,7 @@ impl Client {
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Body>, Failure> {
         let (mut head, content) = request.into_parts();
         head.headers.insert(header::USER_AGENT, USER_AGENT);
-        // An https request travels in a tunnel, where the server would get this header.
+        // Only for plain http: an https request is tunnelled, so the server would receive this header.
         if let Some(proxy) = self.proxies.for_uri(&head.uri)?
             && let Some(authorization) = &proxy.authorization
             && head.uri.scheme_str() == Some("http")
@@ -159,7 +159,7 @@ impl Client {
         Ok(response.map(|incoming| Body::new(incoming, connection, self.timing.stall)))
     }
 
-    /// The retries of one request.
+    /// Creates the retry state for one request.
     pub fn backoff(&self) -> Backoff {
         Backoff::new(
             self.timing.first_pause,
@@ -188,9 +188,9 @@ const USER_AGENT: HeaderValue =
 /// How long an unused connection is kept. Amazon S3 closes one after about 20 s, and NAT routers forget it silently.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 
-/// Bytes of an upload that hyper takes before they are sent. With more, a slow link would look like a stalled one.
-/// It is also the limit for the head of an HTTP/1.1 response.
+/// Limit for the upload bytes that hyper buffers. With more, a slow link would look stalled. It also limits the head of
+/// an HTTP/1.1 response.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A proxy may take a whole upload at once, and pass it on slowly. The wait for the response allows for this rate.
+/// A proxy may buffer a whole upload and forward it slowly. The response timeout allows for forwarding at this rate.
 const DRAINED_BYTES_PER_SECOND: u64 = 32 << 10;

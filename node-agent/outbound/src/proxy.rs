@@ -9,7 +9,7 @@ use hyper_util::client::proxy::matcher::Matcher;
 
 use super::{Environment, userinfo};
 
-/// Decides which proxy a request takes. The default takes none.
+/// Selects the proxy for a request. The default uses no proxy.
 #[derive(Debug, Default)]
 pub struct Proxies {
     http: Option<Setting>,
@@ -19,13 +19,13 @@ pub struct Proxies {
 /// An HTTP proxy.
 #[derive(Debug)]
 pub(crate) struct Proxy {
-    /// Without credentials.
+    /// The proxy's URI, without credentials.
     pub(crate) uri: Uri,
     /// The value of `Proxy-Authorization`.
     pub(crate) authorization: Option<HeaderValue>,
 }
 
-/// What one variable says.
+/// The parsed value of `HTTP_PROXY` or `HTTPS_PROXY`.
 #[derive(Debug)]
 struct Setting {
     /// An unusable value fails the requests that need it. It must not keep a member from starting.
@@ -61,7 +61,7 @@ impl Proxies {
         }
     }
 
-    /// The proxy for a server. Loopback addresses take none: they would mean the proxy's own machine.
+    /// The proxy for a server. Loopback addresses bypass the proxy, which would resolve them to its own machine.
     pub(crate) fn for_uri(&self, server: &Uri) -> anyhow::Result<Option<&Proxy>> {
         let setting = match server.scheme_str() {
             Some("https") => &self.https,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 
-/// Why one attempt failed. `?` makes a permanent failure of any other error.
+/// Why one attempt failed. `?` converts any other error into a permanent failure.
 #[derive(Debug)]
 pub enum Failure {
     /// The same request may succeed later.
@@ -65,10 +65,10 @@ impl Backoff {
         }
     }
 
-    /// Waits until the next attempt is due.
+    /// Sleeps until the next attempt is due.
     ///
     /// # Errors
-    /// The failure's own, if it is permanent or no attempt is left.
+    /// Returns the error of `failure` if it is permanent, or if no attempt is left.
     pub async fn after(&mut self, failure: Failure) -> anyhow::Result<()> {
         self.attempts += 1;
         let error = match failure {
@@ -90,10 +90,12 @@ impl Backoff {
     }
 }
 
-/// Attempts until a client's first success. Their pauses add up to 4 to 8 s, so a wrong address is reported soon.
+/// Maximum attempts before a client's first success. The delays add up to 4 to 8 s, so a wrong address is reported
+/// soon.
 const FIRST_ATTEMPTS_MAX: u32 = 5;
 
-/// Attempts afterwards. Their pauses add up to 1 to 2 minutes, in which a router or a server restarts.
+/// Maximum attempts after a client's first success. The delays add up to 1 to 2 minutes, enough for a router or a
+/// server to restart.
 const ATTEMPTS_MAX: u32 = 10;
 
 const PAUSE_MAX: Duration = Duration::from_secs(30);

@@ -18,7 +18,8 @@ pub const QUICK: Timing = Timing {
     first_pause: Duration::from_micros(100),
 };
 
-/// Takes one request on each connection, sends the next response, and closes. Afterwards it refuses connections.
+/// A mock server. It reads one request per connection, sends the next response, and closes. After the last response it
+/// refuses connections.
 pub struct Scripted {
     /// The address that the server listens on.
     pub address: SocketAddr,
@@ -64,7 +65,7 @@ impl Scripted {
     }
 }
 
-/// A whole response. `head` is the status code, and after it lines of headers.
+/// Builds a complete response. `head` is the status code, followed by header lines.
 pub fn response(head: &str, body: &str) -> String {
     cut_short(head, body, body.len())
 }

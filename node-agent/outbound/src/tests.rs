@@ -342,7 +342,7 @@ async fn download_never_joins_bytes_that_do_not_belong_together() {
             "200\netag: 1",
             "206\netag: 1\ncontent-range: bytes 3-5/6",
             "def",
-            "another range",
+            "different range",
         ),
         (
             "200\netag: 1",

@@ -1,4 +1,4 @@
-//! Which server certificates are accepted, and what to tell the administrator about the others.
+//! Verification of server certificates, with advice for the administrator when it fails.
 
 use std::error::Error;
 use std::io;
@@ -19,7 +19,7 @@ pub struct Trust {
     roots: Arc<RootCertStore>,
     /// The certificates of the CA file. A server may present one of them as its own.
     listed: Arc<[CertificateDer<'static>]>,
-    /// Where the administrator names a CA file, for error messages.
+    /// The setting that configures the CA file, for error messages.
     pub(crate) setting: &'static str,
 }
 
@@ -78,7 +78,7 @@ static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     Arc::new(roots)
 });
 
-/// If a connection failed because the certificate was refused: why, and what helps.
+/// If `error` is a certificate failure, returns it with advice on how to fix it.
 pub(crate) fn refusal(error: &(dyn Error + 'static), setting: &str) -> Option<anyhow::Error> {
     let mut cause = error;
     let reason = loop {
@@ -102,8 +102,8 @@ pub(crate) fn refusal(error: &(dyn Error + 'static), setting: &str) -> Option<an
     })
 }
 
-/// rustls's own checks, but a certificate that is itself in the CA file needs no issuer, as with curl. `openssl req
-/// -x509` marks a self-signed certificate as a CA, and rustls refuses such a one for a server.
+/// rustls's checks, except that a certificate which is itself in the CA file needs no issuer, as with curl.
+/// `openssl req -x509` marks a self-signed certificate as a CA, and rustls rejects a CA certificate for a server.
 #[derive(Debug)]
 struct Verifier {
     trust: Trust,
@@ -156,7 +156,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Whether a certificate failed only for its place in a chain. webpki reports an expired one before either of these.
+/// Whether a certificate failed only because it has no trusted issuer, or is a CA. webpki reports expiry before either
+/// of these.
 fn lacks_issuer(reason: &CertificateError) -> bool {
     match reason {
         CertificateError::UnknownIssuer => true,

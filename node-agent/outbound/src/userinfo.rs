@@ -10,8 +10,8 @@ use url::{Position, Url};
 /// Parses an `http` or `https` URL. An error does not repeat the text, which may hold a password.
 pub fn parse(text: &str) -> anyhow::Result<Url> {
     let url = Url::parse(text).context(match text.contains('@') {
-        true => "it is no valid URL (percent-encode `/`, `?` and `#` in a password)",
-        false => "it is no valid URL",
+        true => "it is not a valid URL (percent-encode `/`, `?` and `#` in a password)",
+        false => "it is not a valid URL",
     })?;
     ensure!(
         matches!(url.scheme(), "http" | "https"),
@@ -39,7 +39,7 @@ pub fn take(url: &mut Url) -> Option<(Vec<u8>, Vec<u8>)> {
     (!user.is_empty() || !password.is_empty()).then_some((user, password))
 }
 
-/// As [`take`], but returns the value of a header for Basic authentication (RFC 7617).
+/// Like [`take`], but returns a header value for Basic authentication (RFC 7617).
 pub fn take_basic(url: &mut Url) -> Option<HeaderValue> {
     let (user, password) = take(url)?;
     let encoded = BASE64_STANDARD.encode([user, password].join(&b':'));

@@ -1,7 +1,7 @@
-//! Finds the credentials for a bucket: fixed keys, or the temporary ones of a role.
+//! Finds the credentials for a bucket: static keys, or the temporary credentials of an IAM role.
 //!
-//! The variables are those of Amazon's SDKs. No instance metadata service is asked: a credential service is contacted
-//! only if the environment names a role or its URL.
+//! The environment variables are those of Amazon's SDKs. The instance metadata service is never queried: a credential
+//! service is contacted only if the environment names a role or its URL.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub(super) enum Provider {
     Role(Box<Role>),
 }
 
-/// A service that issues temporary credentials, and the last ones that it issued.
+/// A service that issues temporary credentials for a role, and the cached credentials.
 pub(super) struct Role {
     url: Url,
     client: Client,
@@ -39,7 +39,8 @@ pub(super) struct Role {
     issued: Mutex<Option<Issued>>,
 }
 
-/// What the service is shown. Token files are read for each request, because they are rotated.
+/// How this process authenticates to the credential service. Token files are read for each request, because they are
+/// rotated.
 enum Proof {
     /// STS `AssumeRoleWithWebIdentity`, with the token of a ServiceAccount.
     WebIdentity {
@@ -47,7 +48,7 @@ enum Proof {
         role: String,
         session: String,
     },
-    /// The container credential provider, as in EKS Pod Identity. The file comes before the token.
+    /// The container credential provider, as in EKS Pod Identity. `token_file` takes precedence over `token`.
     Container {
         token_file: Option<PathBuf>,
         token: Option<String>,
@@ -60,7 +61,8 @@ struct Issued {
 }
 
 impl Provider {
-    /// The first of: the directory's keys, the endpoint's, and without a directory those of the environment.
+    /// Finds static keys: in `dir`, else in the endpoint's URL, else in the environment, which is only used without a
+    /// `dir`.
     pub(super) fn fixed(
         dir: Option<&Path>,
         in_url: Option<Credentials>,
@@ -82,7 +84,7 @@ impl Provider {
             .map(Self::Keys))
     }
 
-    /// The role that the environment names, if any. `trust` is the bucket's.
+    /// The role that the environment configures, if any. `trust` holds the bucket's CAs.
     pub(super) fn of_role(
         region: &str,
         trust: &Trust,
@@ -102,7 +104,7 @@ impl Provider {
                     .context("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?,
                 session: environment("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "quorate".to_owned()),
             };
-            // The bucket's endpoint is no default: its owner could assume the role at Amazon with the token.
+            // Never default to the bucket's endpoint: its owner could use the token to assume the role at Amazon.
             let (url, trust) = match url_in("AWS_ENDPOINT_URL_STS")? {
                 Some(url) => (url, trust.clone()),
                 None => (
@@ -164,7 +166,7 @@ impl Role {
         }
         let (credentials, expires) = self.fetch().await.map_err(|failure| {
             let is_transient = matches!(failure, Failure::Transient(_));
-            // As text only: callers must not take this service's status for the bucket's.
+            // Keep only the text: callers must not mistake this service's HTTP status for the bucket's.
             Failure::new(
                 is_transient,
                 anyhow!("getting credentials from {self:?}: {:#}", failure.into_error()),
@@ -178,7 +180,7 @@ impl Role {
         Ok(credentials)
     }
 
-    /// New credentials, and when they expire.
+    /// Requests new credentials. Returns them with their expiry.
     async fn fetch(&self) -> Result<(Credentials, Timestamp), Failure> {
         let (head, body) = self.client.send(self.request()?).await?.into_parts();
         let text = body.text(RESPONSE_BYTES_MAX).await?;

@@ -5,7 +5,8 @@ use operator_api::config::ArchiveConfig;
 use outbound::{Environment, userinfo};
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 
-/// The bucket, and the keys that its endpoint held as `https://KEY:SECRET@host`. No error shows the endpoint.
+/// Returns the bucket, and the keys from its endpoint if that has the form `https://KEY:SECRET@host`. No error shows
+/// the endpoint.
 pub(super) fn locate(
     name: &str,
     config: &ArchiveConfig,
@@ -34,7 +35,7 @@ pub(super) fn locate(
         "the endpoint: percent-encode `/`, `?` and `#` in its secret key"
     );
     let bucket = Bucket::new(url, style, name.to_owned(), region)
-        .map_err(|error| anyhow!("the endpoint and the name of the bucket make no URL: {error}"))?;
+        .map_err(|error| anyhow!("the endpoint and the bucket name do not form a valid URL: {error}"))?;
     Ok((bucket, keys))
 }
 
@@ -49,8 +50,8 @@ fn is_dns_label(name: &str) -> bool {
         .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
 }
 
-/// The region of servers that have none.
+/// The default region, which servers without regions accept.
 const REGION: &str = "us-east-1";
 
-/// Stands before the host of an endpoint that wants virtual-hosted buckets: `https://{bucket}.s3.example`.
+/// The marker in an endpoint that selects virtual-hosted buckets: `https://{bucket}.s3.example`.
 const IN_HOST: &str = "{bucket}.";

@@ -18,7 +18,7 @@ use url::{Position, Url};
 use super::credentials::Provider;
 use super::{endpoint, xml};
 
-/// The server of one bucket.
+/// An S3 client for one bucket.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) bucket: rusty_s3::Bucket,
@@ -26,13 +26,13 @@ pub(super) struct Server {
     credentials: Provider,
 }
 
-/// One request. It may be sent several times, so it must be safe to repeat.
+/// One S3 request. It may be retried, so it must be idempotent.
 #[derive(Clone)]
 pub(super) struct Call {
     method: Method,
-    /// Empty for the bucket itself.
+    /// The object key; empty for a request to the bucket itself.
     key: String,
-    // The signature needs both maps in the order of their names.
+    // The signature needs both maps sorted by name.
     query: BTreeMap<&'static str, String>,
     signed_headers: BTreeMap<&'static str, String>,
     unsigned_headers: HeaderMap,
@@ -47,7 +47,7 @@ pub(super) struct Call {
 #[error("the server responded {status}: {reason}")]
 pub(super) struct Refusal {
     pub(super) status: StatusCode,
-    /// Such as `NoSuchKey`. Empty if the response has none.
+    /// The error code, such as `NoSuchKey`. Empty if the response has none.
     pub(super) code: String,
     reason: String,
 }
@@ -82,20 +82,20 @@ impl Call {
         self
     }
 
-    /// Sets the body and its checksum. The server refuses a body that changed on the way with `BadDigest`.
+    /// Sets the body and its checksum. The server rejects a body that was corrupted in transit with `BadDigest`.
     pub(super) fn body(mut self, body: Bytes) -> Self {
         let checksum = BASE64_STANDARD.encode(Md5::digest(&body));
         self.body = body;
         self.header("content-md5", &checksum)
     }
 
-    /// Lets the server work for this long before it begins its response.
+    /// Allows the server this much processing time before the first byte of its response.
     pub(super) const fn working_for(mut self, time: Duration) -> Self {
         self.work_time = time;
         self
     }
 
-    /// Takes a response for a success only if it holds this element. S3 may send 200, and fail afterwards.
+    /// Counts a response as a success only if it contains this XML element. S3 may send status 200 and fail afterwards.
     pub(super) const fn expecting(mut self, element: &'static str) -> Self {
         self.result = Some(element);
         self
@@ -146,7 +146,7 @@ impl Server {
         .await
     }
 
-    /// As [`Self::call`], but returns when the response begins.
+    /// Like [`Self::call`], but returns as soon as the response headers arrive.
     pub(super) async fn begin(&self, call: &Call) -> anyhow::Result<Response<Body>> {
         self.retrying(|| self.attempt(call)).await
     }
@@ -231,11 +231,12 @@ impl Server {
     /// Names the server and the bucket, for errors.
     pub(super) fn about(&self) -> String {
         let host = self.bucket.base_url().host_str().unwrap_or_default();
-        format!("asking {host} for the bucket {}", self.bucket.name())
+        format!("request to {host} for the bucket {}", self.bucket.name())
     }
 }
 
-/// Where a 307 leads, unless that is from https to http. Amazon S3 sends it for a bucket that is new to its DNS.
+/// The target of a 307 redirect, unless it downgrades https to http. Amazon S3 redirects while a new bucket's DNS entry
+/// propagates.
 fn redirect(from: &Url, response: &Response<Body>) -> Option<Url> {
     let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
     let mut target = from.join(location).ok()?;
@@ -255,7 +256,7 @@ impl Refusal {
         Self { status, code, reason }
     }
 
-    /// The response of the bucket's server that caused an error, if one did.
+    /// The S3 error response that caused `error`, if any.
     pub(super) fn of(error: &anyhow::Error) -> Option<&Self> {
         error.downcast_ref()
     }
@@ -270,7 +271,7 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// Errors that a retry may cure, and that come with a status of 4xx or inside a 200.
+/// S3 error codes that are transient although they come with a 4xx status, or inside a 200 response.
 const TRANSIENT_CODES: [&str; 10] = [
     "BadDigest",
     "ConditionalRequestConflict",
@@ -284,10 +285,10 @@ const TRANSIENT_CODES: [&str; 10] = [
     "Throttling",
 ];
 
-/// How long after its signing a request may begin.
+/// How long a request's signature is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(900);
 
-/// A list of a thousand objects, in bytes.
+/// Size limit of a response document: enough for a listing of 1,000 objects.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Amazon S3 redirects once.

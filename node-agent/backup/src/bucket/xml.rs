@@ -18,7 +18,8 @@ pub(super) fn text(document: &str, name: &str) -> Option<String> {
     )
 }
 
-/// As [`text`], for an error message: on one line, and cut after [`SHOWN_CHARS_MAX`]. Empty without the element.
+/// Like [`text`], but for error messages: on one line, and truncated to [`SHOWN_CHARS_MAX`]. Empty if the element is
+/// missing.
 pub(super) fn shown(document: &str, name: &str) -> String {
     let text = text(document, name).unwrap_or_default();
     text.replace(char::is_control, " ")

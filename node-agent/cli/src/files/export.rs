@@ -1,4 +1,4 @@
-//! `quorate-agent files export`: the group's files as a directory or an archive.
+//! `quorate-agent files export`: downloads the group's files into a directory or a tar archive.
 
 use std::fs;
 use std::path::{Component, Path};
@@ -10,15 +10,15 @@ use operator_api::admin::FileInfo;
 
 use super::{FILTERED, get_into_file};
 
-/// What was written.
+/// The totals of an export.
 #[derive(Debug, Default)]
 pub(super) struct Exported {
     pub(super) files: usize,
     pub(super) bytes: u64,
 }
 
-/// Writes the files whose names begin with `prefix` to `target`. Each is whole, but one may be newer than another that was
-/// written before. A file that is removed meanwhile is an error.
+/// Downloads the files whose names start with `prefix` to `target`. Each file is consistent, but the set is not a
+/// snapshot. A file that is removed during the export is an error.
 pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyhow::Result<Exported> {
     let (files, is_filtered) = leader
         .ask(|client, _| async move { client.files().await })
@@ -30,7 +30,7 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
         .collect();
     ensure!(
         !files.is_empty(),
-        "the group has no file whose name begins with `{prefix}`"
+        "the group has no file with the prefix `{prefix}`"
     );
     if target.extension().is_some_and(|end| end == "tar") {
         into_archive(leader, target, &files).await?;
@@ -38,7 +38,7 @@ pub(super) async fn export(leader: &Leader, target: &Path, prefix: &str) -> anyh
         for file in &files {
             let place = target.join(inside(&file.path)?);
             let directory = place.parent().unwrap_or(target);
-            // Two names may need one place on a disk: `a` and `a/b`.
+            // This fails if two names collide on disk, such as `a` and `a/b`.
             fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
             get_into_file(leader, &file.path, &place).await?;
         }
@@ -68,13 +68,13 @@ async fn into_archive(leader: &Leader, target: &Path, files: &[FileInfo]) -> any
     archive.commit(target, Fsync::IfSupported).with_context(writing)
 }
 
-/// The name as a path that cannot lead out of its directory, whatever the member says.
+/// Converts a name from the member into a relative path that cannot escape its directory.
 fn inside(name: &str) -> anyhow::Result<&Path> {
     let path = Path::new(name);
     let is_inside = path.components().all(|part| matches!(part, Component::Normal(_)));
     ensure!(
         is_inside && !name.is_empty(),
-        "`{}` is no name of a file",
+        "`{}` is not a valid file name",
         name.escape_debug()
     );
     Ok(path)

@@ -1,7 +1,7 @@
-//! Brings the files of a directory into the group: `files import`, and `local --tftp-root`.
+//! Uploads a directory to the group, for `files import` and `local --tftp-root`.
 //!
-//! Files that the group has already are not sent again. A file that cannot be served or stored does not keep
-//! the others out: the result names it, with the reason.
+//! Unchanged files are not uploaded again. A file that cannot be served or stored does not stop the import: the result
+//! lists it, with the reason.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,29 +18,29 @@ use operator_api::config::LOCAL_ROOT;
 use sha2::{Digest, Sha256};
 use tftp::files::{Import, ImportedFile};
 
-/// What an import did.
+/// The result of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Imported {
-    /// Files that were stored.
+    /// The number of files that were uploaded.
     pub stored: usize,
-    /// Files that the group had already.
+    /// The number of unchanged files.
     pub same: usize,
-    /// Bytes of the files that were stored, and of those that the group had already.
+    /// The total size of the uploaded and the unchanged files.
     pub bytes: u64,
-    /// For a source: files that were removed, because the source brought them before and has them no more.
+    /// With a source: the number of its files that were removed because they are no longer in the directory.
     pub removed: usize,
-    /// For a source: names under which somebody else put other files. They stay as they are.
+    /// With a source: the names of files that it does not own. They are not overwritten.
     pub kept: Vec<String>,
-    /// For a source whose directory has no files: how many it brought before. They stay, because its disk may
-    /// only be missing.
+    /// With a source whose directory is empty: the number of its files in the group. They are kept, because the disk
+    /// may only be unmounted.
     pub orphans: usize,
-    /// Files that were left out, each with the reason.
+    /// The files that were skipped, each with the reason.
     pub left_out: Vec<String>,
-    /// How many files and directories could not be read, or were not taken by the group.
+    /// The number of files and directories that could not be read, or that the group rejected.
     pub failed: usize,
 }
 
-/// What happened to one file.
+/// The result of importing one file.
 enum Brought {
     Stored(u64),
     Same(u64),
@@ -48,11 +48,11 @@ enum Brought {
     Failed(String),
 }
 
-/// Stores every file below `dir` that the group does not have with the same bytes. For a source, only files
-/// that came from it are replaced, and those that are missing from the directory are removed.
+/// Uploads every file below `dir` that is new or changed. With a `source`, only that source's files are replaced, and
+/// those that are missing from the directory are removed.
 ///
 /// # Errors
-/// When the directory cannot be read, or the group does not answer.
+/// When the directory cannot be read, or the group does not respond.
 pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -> anyhow::Result<Imported> {
     let known = leader
         .ask(|client, _| async move { Ok(client.files().await?.0) })
@@ -88,7 +88,7 @@ pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -
     Ok(imported)
 }
 
-/// Stores one file, unless the group has it. An error is not about this file, and ends the import.
+/// Uploads one file, unless it is unchanged. A problem with this file alone is a result; an error aborts the import.
 async fn bring(
     leader: &Leader,
     file: &ImportedFile,
@@ -98,7 +98,8 @@ async fn bring(
     let name = file.path.as_str();
     let failed = |error: &anyhow::Error| Brought::Failed(left_out_as(&file.source, &format!("{error:#}")));
     if let Some(known) = known {
-        // A file that remained a source's would be removed with that source. Those of `local` stay without their directory.
+        // A manual import takes over a source's file, which would otherwise be removed with that source. Files from
+        // `--tftp-root` outlive their source anyway.
         let takes_over = source.is_none() && known.source.as_deref().is_some_and(|of| of != LOCAL_ROOT);
         if known.size == file.size && !takes_over {
             match digest_of(file.source.clone()).await {
@@ -174,7 +175,7 @@ impl Imported {
         }
     }
 
-    /// The result in a sentence, for `local`.
+    /// A one-line summary, for `local`.
     pub fn sentence(&self, root: &Path) -> String {
         let mut text = format!(
             "{} {} imported from {}",
@@ -186,17 +187,17 @@ impl Imported {
             text.push_str(&format!(", {} unchanged", self.same));
         }
         if self.removed > 0 {
-            text.push_str(&format!(", {} removed that it has no more", self.removed));
+            text.push_str(&format!(", {} removed that it no longer has", self.removed));
         }
         if self.orphans > 0 {
             text.push_str(&format!(
-                "; the {} that came from it before stay: is its disk mounted? `quorate-agent files rm` removes them",
+                "; the directory is empty, so the {} files imported from it earlier are kept: is its disk mounted? `quorate-agent files rm` removes them",
                 self.orphans
             ));
         }
         if !self.kept.is_empty() {
             text.push_str(&format!(
-                "; {} left as somebody else put them: {}; after `quorate-agent files rm`, those of the directory take their place",
+                "; {} not overwritten because they came from elsewhere: {}; after `quorate-agent files rm`, the directory's files replace them",
                 self.kept.len(),
                 first_of(&self.kept)
             ));
@@ -210,8 +211,7 @@ impl Imported {
 }
 
 fn left_out_as(file: &Path, reason: &str) -> String {
-    // Rust's notation with quotes and escapes: a name can hold any character, and people must be able to find
-    // the file.
+    // Quote and escape the path: it may contain any character, and the user must be able to find the file.
     format!("{file:?} ({reason})")
 }
 
@@ -240,10 +240,10 @@ async fn digest_of(file: PathBuf) -> anyhow::Result<String> {
         .context("computing a digest")?
 }
 
-/// Enough to keep the group's commits full, few enough to leave a member's disk to its clients.
+/// Concurrent uploads: enough to fill the group's commit batches, few enough to leave disk bandwidth for clients.
 const FILES_AT_ONCE: usize = 8;
 
-/// How many files of each kind a sentence names.
+/// Maximum number of file names in each list of the summary.
 const NAMED_MAX: usize = 20;
 
 #[cfg(test)]
@@ -274,8 +274,8 @@ mod tests {
             ..Imported::default()
         };
         let text = imported.sentence(Path::new("root"));
-        let expected = "1 file imported from root, 2 unchanged, 3 removed that it has no more; 1 left as somebody else put \
-                        them: switch.cfg; after `quorate-agent files rm`, those of the directory take their place; \
+        let expected = "1 file imported from root, 2 unchanged, 3 removed that it no longer has; 1 not \
+                        overwritten because they came from elsewhere: switch.cfg; after `quorate-agent files rm`, the directory's files replace them; \
                         22 left out: \"0\\t\" (why), ";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.ends_with("\"19\\t\" (why) and 2 more"), "{text}");

@@ -1,4 +1,4 @@
-//! What `quorate-agent kv` can be asked for.
+//! The subcommands of `quorate-agent kv`.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -23,9 +23,9 @@ pub(super) enum Command {
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// Print the keys that begin with a prefix, with their values.
+    /// Print the keys with a prefix, and their values.
     Range {
-        /// The beginning of the keys; an empty one stands for all keys.
+        /// The key prefix; if it is empty, all keys match.
         #[arg(default_value = "")]
         prefix: String,
         /// Print only the keys that sort after this one.
@@ -38,33 +38,33 @@ pub(super) enum Command {
         #[arg(long)]
         keys_only: bool,
     },
-    /// Compare keys, then read and change several of them in one step.
+    /// Run a transaction: compare keys, then read and change several of them atomically.
     Txn {
         /// The transaction, as for `POST /v1/txn`: `{"compare":[…],"then":[…],"else":[…]}`; read from
         /// standard input if it is missing or `-`.
         #[arg(value_name = "JSON")]
         transaction: Option<String>,
     },
-    /// Read a server's whole log from standard input, and print the lines that nobody was handed before.
+    /// Read a server's whole log from standard input, and print only the lines that no earlier call returned.
     Extract {
         /// The server's name.
         server: String,
-        /// Leave a last line that has no line break yet for the next call.
+        /// Hold back an unterminated last line until the next call.
         #[arg(long)]
         whole_lines: bool,
     },
-    /// Grant, show, renew and end leases.
+    /// Grant, show, renew and revoke leases.
     Lease {
         #[command(subcommand)]
         command: Lease,
     },
     #[command(flatten)]
     Hold(Hold),
-    /// Replace a value if it is the expected one, and print the value that the key has afterwards.
+    /// Compare and swap: replace a value if it is the expected one, and print the resulting value.
     Swap {
         /// The key.
         key: String,
-        /// The expected value; an empty one also stands for an absent key.
+        /// The expected value; an empty one also matches an absent key.
         old: String,
         /// The new value; read from standard input if it is `-`.
         new: String,
@@ -75,35 +75,35 @@ pub(super) enum Command {
     Delete {
         /// The key.
         key: String,
-        /// Remove all keys that begin with KEY, and print how many there were. Keys that are stored meanwhile
-        /// may stay.
+        /// Remove all keys with the prefix KEY, and print how many there were. Keys that are written concurrently may
+        /// remain.
         #[arg(long)]
         recurse: bool,
     },
-    /// Say what became of a request whose outcome was unknown.
+    /// Look up the outcome of a request that ended as unknown.
     Outcome {
         /// The request's ticket, SESSION.SEQ, which was printed when its outcome was unknown.
         ticket: Ticket,
     },
-    /// Cancel a request whose outcome is unknown, unless it took place already.
+    /// Cancel a request whose outcome is unknown, unless it has already taken effect.
     Cancel {
         /// The request's ticket, SESSION.SEQ, which was printed when its outcome was unknown.
         ticket: Ticket,
     },
-    /// Print the changes of the keys that begin with a prefix, as they are made.
+    /// Watch the keys with a prefix, and print each change.
     ///
     /// Each line has `put` or `delete`, the key and the value, separated by tabs.
     Watch {
-        /// The beginning of the keys; an empty one stands for all keys.
+        /// The key prefix; if it is empty, all keys match.
         #[arg(default_value = "")]
         prefix: String,
-        /// Watch only the key that is named exactly so.
+        /// Treat PREFIX as a whole key, and watch only that key.
         #[arg(long)]
         exact: bool,
-        /// Begin with the change of this revision; by default only changes from now on are printed.
+        /// Start at this revision; by default only future changes are printed.
         #[arg(long, value_name = "REVISION")]
         from: Option<u64>,
-        /// End after this many changes.
+        /// Exit after this many changes.
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
@@ -118,7 +118,7 @@ pub(super) enum Command {
     Entries {
         /// The journal's name.
         journal: String,
-        /// Begin with the entry of this number; by default with the oldest that is kept.
+        /// Start at the entry with this number; by default at the oldest retained entry.
         #[arg(long, value_name = "NUMBER")]
         from: Option<u64>,
         /// Print at most this many entries, 1 to 1000; by default 100.
@@ -132,63 +132,65 @@ pub(super) enum Command {
         /// The message; read from standard input if it is missing or `-`.
         message: Option<String>,
     },
-    /// Print the messages to an address, as they come.
+    /// Subscribe to an address, and print its messages.
     ///
-    /// If the sender waits for a reply, the line begins with a token for `kv reply` and a tab.
+    /// If the sender waits for a reply, the line starts with a token for `kv reply` and a tab.
     Subscribe {
         /// The address.
         address: String,
-        /// End after this many messages.
+        /// Exit after this many messages.
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
-    /// Send a message to one subscriber of an address, each in turn, and print its reply.
+    /// Send a message to one subscriber of an address, chosen round-robin, and print its reply.
     Send {
         /// The address.
         address: String,
         /// The message; read from standard input if it is missing or `-`.
         message: Option<String>,
     },
-    /// Reply to a message whose sender waits.
+    /// Reply to a message from `kv send`.
     Reply {
         /// The token that `kv subscribe` printed before the message.
         token: String,
         /// The reply; read from standard input if it is missing or `-`.
         reply: Option<String>,
     },
-    /// Print the writes that a member remembers and no quorum has stored yet, as JSON.
+    /// Print a member's queued offline writes, which no quorum has stored yet, as JSON.
     ///
-    /// The first member that answers is asked.
+    /// The first member that responds is used.
     Outbox,
 }
 
-/// What holds a place until it is told to stop.
+/// The subcommands that hold a lock or a leadership until they are stopped.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(super) enum Hold {
-    /// Run a command while holding a lock, which nobody else has meanwhile.
+    /// Run a command while holding an exclusive lock.
     ///
-    /// It waits for the lock as long as it takes, or for --timeout-ms. Clients of etcd's API that lock the same name wait, too.
-    /// The command finds its key in QUORATE_LOCK_KEY. SIGINT and SIGTERM are passed on to it. Exit status: that of the
-    /// command; 124 if the lock was lost, and the command was ended; 3 if --timeout-ms passed before the lock was free.
+    /// Waits for the lock indefinitely, or for --timeout-ms. The lock also excludes etcd clients that lock the same
+    /// name. The command gets the lock's key in QUORATE_LOCK_KEY. SIGINT and SIGTERM are forwarded to it. Exit status:
+    /// that of the command; 124 if the lock was lost and the command was terminated; 3 if --timeout-ms passed before
+    /// the lock was acquired.
     Lock {
         /// The name of the lock.
         name: String,
         #[command(flatten)]
         holding: Holding,
-        /// The command and its arguments. Without one, the key is printed, and the lock held until this is told to stop.
+        /// The command and its arguments. Without one, the lock's key is printed, and the lock is held until SIGINT or
+        /// SIGTERM.
         #[arg(last = true, value_name = "COMMAND")]
         command: Vec<OsString>,
     },
-    /// Wait until nobody else leads, then print the own key and lead until told to stop.
+    /// Campaign in a leader election. Once elected, print the candidate's key, and lead until SIGINT or SIGTERM.
     ///
-    /// Clients of etcd's API can take part in the same election.
+    /// etcd clients can take part in the same election.
     Elect {
         /// The name of the election.
         name: String,
-        /// What others see while this leads; read from standard input if it is `-`.
+        /// The value that observers see while this candidate leads; read from standard input if it is `-`.
         #[arg(required_unless_present = "listen", conflicts_with = "listen")]
         value: Option<String>,
-        /// Print who leads, and each change: key and value, or an empty line when nobody leads any more.
+        /// Only observe: print the leader's key and value at each change, or an empty line when there is no leader.
         #[arg(long, short)]
         listen: bool,
         #[command(flatten)]
@@ -196,21 +198,21 @@ pub(super) enum Hold {
     },
 }
 
-/// How a lock is held.
+/// The options shared by `kv lock` and `kv elect`.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Holding {
-    /// How long others wait if this process dies, or reaches no quorum: seconds, 1 to 315360000.
+    /// The lease's TTL in seconds, 1 to 315360000: how long others wait if this process dies or cannot reach a quorum.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     pub ttl: u32,
 }
 
-/// When a value ends by itself.
+/// The options that make a key expire.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Lifetime {
-    /// Remove the value when the lease with this number ends.
+    /// Attach the key to this lease: it is removed when the lease expires or is revoked.
     #[arg(long, value_name = "ID")]
     lease: Option<u64>,
-    /// Remove the value after so many seconds, 1 to 315360000.
+    /// Remove the key after this many seconds, 1 to 315360000.
     #[arg(long, value_name = "SECONDS", conflicts_with = "lease")]
     ttl: Option<u32>,
 }
@@ -227,24 +229,24 @@ impl From<Lifetime> for kv_client::Lifetime {
 
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(super) enum Lease {
-    /// Grant a lease, and print its number.
+    /// Grant a lease, and print its ID.
     Grant {
-        /// Seconds until the lease ends unless it is renewed, 1 to 315360000.
+        /// The lease's TTL in seconds, 1 to 315360000.
         seconds: u32,
     },
-    /// Print the keys of a lease, with their values; with --json also the time that is left.
+    /// Print the keys of a lease, with their values; with --json also the remaining TTL.
     Show {
-        /// The lease's number.
+        /// The lease's ID.
         id: u64,
     },
-    /// Renew a lease: it gets its whole time again.
+    /// Renew a lease for its full TTL.
     Keepalive {
-        /// The lease's number.
+        /// The lease's ID.
         id: u64,
     },
-    /// End a lease, and remove its keys.
+    /// Revoke a lease, and remove its keys.
     Revoke {
-        /// The lease's number.
+        /// The lease's ID.
         id: u64,
     },
 }

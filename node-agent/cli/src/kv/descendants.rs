@@ -1,6 +1,7 @@
-//! The processes that a command has started. A shell that is told to stop leaves them running.
+//! Tracks the descendant processes of a command. A shell that gets SIGTERM leaves its children running.
 //!
-//! They are found by their parents, not by a process group: in a group of its own, a command could not read the terminal.
+//! They are found by parent ID, not by process group: in a process group of its own, the command could not read the
+//! terminal.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -8,15 +9,15 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-/// How often [`Descendants::ended`] looks.
+/// How often [`Descendants::ended`] polls.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Processes, held by descriptors: their ids may be given to others once they have ended.
+/// A set of processes, held by pidfd because a process ID may be reused after the process exits.
 #[derive(Default)]
 pub(super) struct Descendants(Vec<OwnedFd>);
 
 impl Descendants {
-    /// Adds all that descend from `ancestor` now. Once it has ended, they have another parent and are not found.
+    /// Adds the current descendants of `ancestor`. Call it before `ancestor` exits: they are reparented then.
     pub(super) fn add(&mut self, ancestor: Pid) {
         let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = processes.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
@@ -32,12 +33,12 @@ impl Descendants {
 
     pub(super) fn send(&self, signal: Signal) {
         for process in &self.0 {
-            // It fails if the process has ended, or belongs to another user now.
+            // This fails if the process has exited, or now belongs to another user.
             pidfd_send_signal(process, signal).ok();
         }
     }
 
-    /// Resolves when all have ended.
+    /// Resolves when all processes have exited.
     pub(super) async fn ended(&self) {
         for process in &self.0 {
             while poll(
@@ -51,7 +52,7 @@ impl Descendants {
     }
 }
 
-/// proc(5): `PPid:   1234`.
+/// Reads the parent ID from the line `PPid:` of the process's status file (proc(5)).
 fn parent(process: Pid) -> Option<Pid> {
     let status = std::fs::read(format!("/proc/{}/status", process.as_raw_nonzero())).ok()?;
     let status = String::from_utf8_lossy(&status);

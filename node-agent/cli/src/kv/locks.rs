@@ -1,4 +1,4 @@
-//! `kv lock` and `kv elect`: they hold a place while a command runs, or until somebody ends them.
+//! `kv lock` and `kv elect`: hold a lock or a leadership while a command runs, or until a signal arrives.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -18,31 +18,32 @@ use tokio::time::{sleep, timeout};
 use super::descendants::Descendants;
 use super::{EXIT_TIMEOUT, given};
 
-/// The lock was lost, and the command was ended. `timeout` ends so, too, when it has ended a command.
+/// The lock was lost, and the command was terminated. timeout(1) uses the same status.
 const EXIT_LOST: u8 = 124;
-/// The command could not be run, or was not found: what shells say.
+/// The statuses that shells use when a command cannot be run, or is not found.
 const EXIT_NOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
-/// What shells add to the number of the signal that ended a command.
+/// Shells add this to the number of the signal that killed a command.
 const EXIT_SIGNAL: i32 = 128;
-/// How long a command and its children may take to end when the lock is lost, until they are killed.
+/// The grace period between SIGTERM and SIGKILL for a command and its descendants.
 const KILL_AFTER: Duration = Duration::from_secs(5);
-/// The command finds its key and the key's revision in these variables.
+/// The environment variables that pass the lock's key and revision to the command.
 const KEY_VARIABLE: &str = "QUORATE_LOCK_KEY";
 const REVISION_VARIABLE: &str = "QUORATE_LOCK_REVISION";
 
-/// How `kv lock` and `kv elect` wait.
+/// The options for acquiring a lock or a leadership.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Waiting {
-    /// How long the place stays when this process dies.
+    /// The lease's TTL: how long the lock stays held if this process dies.
     pub ttl: Duration,
-    /// How long to wait for the turn; without it, as long as it takes.
+    /// How long to wait for the lock; `None` waits indefinitely.
     pub patience: Option<Duration>,
-    /// Those of the first request. It fails soon where there is no store.
+    /// The options of the first request, which grants the lease. By default it fails quickly if the store is
+    /// unreachable.
     pub terms: Terms,
 }
 
-/// Holds a lock while a command runs; without a command, until this process is told to stop.
+/// Holds a lock while a command runs; without a command, until SIGINT or SIGTERM.
 pub(super) async fn lock(
     client: &Client,
     name: &str,
@@ -69,7 +70,7 @@ pub(super) async fn lock(
     outcome
 }
 
-/// Leads in an election until this process is told to stop.
+/// Campaigns in an election, and leads until SIGINT or SIGTERM.
 pub(super) async fn elect(
     client: &Client,
     name: &str,
@@ -92,7 +93,7 @@ pub(super) async fn elect(
     outcome
 }
 
-/// Prints who leads in an election, and each change; an empty line when nobody leads any more.
+/// Prints the leader of an election at each change, or an empty line when there is none.
 pub(super) async fn listen(client: &Client, name: &str, json: bool) -> anyhow::Result<ExitCode> {
     let mut leaders = client.leaders(name).await?;
     loop {
@@ -114,7 +115,8 @@ pub(super) async fn listen(client: &Client, name: &str, json: bool) -> anyhow::R
     }
 }
 
-/// Waits for a place. An exit status says that this ended before.
+/// Waits until the lock or leadership is acquired. Returns an exit status instead if a signal or the timeout comes
+/// first.
 async fn turn<'a>(
     place: impl Future<Output = Result<Place<'a>, kv_client::Error>>,
     waiting: Waiting,
@@ -130,24 +132,24 @@ async fn turn<'a>(
         place = place => Ok(Ok(place?)),
         signal = stops.next() => Ok(Err(code(EXIT_SIGNAL + signal.as_raw()))),
         () = patience => {
-            say("somebody else had it all the time")?;
+            say("timed out: another client holds the lock or leads the election")?;
             Ok(Err(ExitCode::from(EXIT_TIMEOUT)))
         }
     }
 }
 
-/// Holds a place until this process is told to stop.
+/// Holds a lock or a leadership until SIGINT or SIGTERM, or until it is lost.
 async fn hold(place: &mut Place<'_>, stops: &mut Stops) -> anyhow::Result<ExitCode> {
     tokio::select! {
         _ = stops.next() => Ok(ExitCode::SUCCESS),
         why = place.lost() => {
-            say(&format!("it is lost: {why}"))?;
+            say(&format!("the lock or leadership was lost: {why}"))?;
             Ok(ExitCode::from(EXIT_LOST))
         }
     }
 }
 
-/// Runs a command to its end, or ends it when the lock is lost.
+/// Runs a command until it exits, or terminates it when the lock is lost.
 async fn run_holding(
     lock: &mut Place<'_>,
     program: &OsString,
@@ -180,13 +182,13 @@ async fn run_holding(
             }
             why = lock.lost() => {
                 send(&child, Signal::TERM, &mut descendants);
-                // A log that cannot be written must not keep the command alive.
-                say(&format!("the lock is lost, so the command is ended: {why}")).ok();
+                // A failure to write this message must not keep the command alive.
+                say(&format!("the lock is lost, so the command is terminated: {why}")).ok();
                 break ExitCode::from(EXIT_LOST);
             }
         }
     };
-    // The command goes first, since it may want to end its children by itself.
+    // Wait for the command first, since it may stop its children itself.
     let ended = async {
         child.wait().await.ok();
         descendants.send(Signal::TERM);
@@ -200,35 +202,35 @@ async fn run_holding(
     Ok(exit)
 }
 
-/// Gives everything up that the lease holds.
+/// Revokes the lease, which releases its lock or leadership.
 async fn end(lease: KeptLease) -> anyhow::Result<()> {
     let ttl = lease.ttl();
     if let Err(error) = lease.end().await {
         say(&format!(
-            "it could not be given up, and ends by itself within {} s: {error}",
+            "the lease could not be revoked, and expires within {} s: {error}",
             ttl.as_secs()
         ))?;
     }
     Ok(())
 }
 
-/// Whether the command has the signal already: a terminal sends Ctrl-C to all processes in its foreground.
+/// Whether the command has already received the signal: a terminal sends Ctrl-C to its whole foreground process group.
 fn is_from_terminal(signal: Signal) -> bool {
     let foreground = || tcgetpgrp(File::open("/dev/tty").ok()?).ok();
     signal == Signal::INT && foreground() == Some(getpgrp())
 }
 
-/// Sends the command a signal, and notes what it may leave behind when it ends.
+/// Records the command's descendants, which may outlive it, and then sends it a signal.
 fn send(child: &Child, signal: Signal, descendants: &mut Descendants) {
     let id = child.id().and_then(|id| id.try_into().ok());
     if let Some(process) = id.and_then(Pid::from_raw) {
         descendants.add(process);
-        // It fails only if the command has ended.
+        // This fails only if the command has exited.
         kill_process(process, signal).ok();
     }
 }
 
-/// The number by which shells tell how a command ended.
+/// Converts an exit status into the number that a shell would report.
 fn number(status: ExitStatus) -> i32 {
     let signal = status.signal().map(|signal| EXIT_SIGNAL + signal);
     status.code().or(signal).unwrap_or(EXIT_SIGNAL)
@@ -248,7 +250,7 @@ fn say(words: &str) -> std::io::Result<()> {
     writeln!(std::io::stderr(), "quorate-agent: {words}")
 }
 
-/// The signals by which this process is told to stop.
+/// Listens for SIGINT and SIGTERM.
 struct Stops {
     interrupt: unix::Signal,
     terminate: unix::Signal,

@@ -1,4 +1,4 @@
-//! Commands that run until somebody ends them: watching keys, and listening to an address.
+//! The streaming commands `kv watch` and `kv subscribe`.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use kv_client::{Error, Subscription, Watch};
 
 use crate::table::last_column;
 
-/// Prints changes, one in a line.
+/// Prints one line for each change.
 pub(super) async fn changes(mut watch: Watch, count: Option<u64>, json: bool) -> anyhow::Result<ExitCode> {
     let mut out = std::io::stdout();
     for _ in 0..count.unwrap_or(u64::MAX) {
@@ -28,7 +28,7 @@ pub(super) async fn changes(mut watch: Watch, count: Option<u64>, json: bool) ->
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints messages, one in a line.
+/// Prints one line for each message.
 pub(super) async fn messages(
     mut subscription: Subscription,
     count: Option<u64>,

@@ -1,9 +1,9 @@
-//! What `quorate-agent status` says about a group's quorum, and which command repairs it. Pure.
+//! The advice of `quorate-agent status` about a group's quorum, with the command that repairs it. No I/O.
 
 use operator_api::membership::recovery::{Quorum, quorum};
 use operator_api::{MemberStatus, ServiceKind};
 
-/// Lines on the quorum of each group that these members belong to; empty while all is well.
+/// Returns warnings about the quorum of each group of these members; empty if all groups are healthy.
 pub(super) fn advice(members: &[MemberStatus]) -> String {
     let lines = ServiceKind::ALL.into_iter().flat_map(|service| {
         let answers = || members.iter().filter(move |member| member.service == service);
@@ -21,7 +21,7 @@ pub(super) fn advice(members: &[MemberStatus]) -> String {
     lines.collect()
 }
 
-/// Whether too few voters of a group answer to elect a leader.
+/// Whether too few voters of any group respond to elect a leader.
 pub(super) fn lacks_quorum(members: &[MemberStatus]) -> bool {
     ServiceKind::ALL.into_iter().any(|service| {
         let answers = members.iter().filter(|member| member.service == service);
@@ -29,7 +29,7 @@ pub(super) fn lacks_quorum(members: &[MemberStatus]) -> bool {
     })
 }
 
-/// The members that a leader cannot reach, and whether its group survives another failure.
+/// Returns warnings about members that the leader cannot reach, and if the group cannot survive another failure.
 fn risks(leader: &MemberStatus) -> Vec<String> {
     let members = || leader.detail.iter().flat_map(|detail| &detail.members);
     let away = members().filter_map(|member| {
@@ -49,7 +49,7 @@ fn risks(leader: &MemberStatus) -> Vec<String> {
         lines.push("the group has two voters, and stops when either one does: add a third member".to_owned());
     } else if voters > 2 && live <= voters / 2 + 1 {
         lines.push(format!(
-            "{live} of {voters} voters answer: one more failure or restart stops the group"
+            "{live} of {voters} voters respond: one more failure or restart stops the group"
         ));
     }
     lines

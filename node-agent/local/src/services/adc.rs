@@ -1,4 +1,4 @@
-//! The ADC hub under `quorate-agent local`.
+//! The ADC hub's options in `quorate-agent local`, and its member configuration.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -13,20 +13,20 @@ use crate::services::{Chosen, LocalMember, LocalOptions, make_absolute};
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct LocalArgs {
-    /// The TCP port for ADC clients. By default 1511, or what --dir remembers.
+    /// The TCP port for ADC clients. By default the value saved in --dir, or 1511.
     ///
-    /// It is on 127.0.0.1, or on the address of `listen` in --adc-options. The members' own ports begin 10
+    /// It is bound on 127.0.0.1, or on the address of `listen` in --adc-options. The members' own ports start 10
     /// higher: 1521, 1522, 1523.
     #[arg(long, value_name = "PORT")]
     adc_port: Option<u16>,
     /// A JSON file with options of the hub, such as `{"name": "My hub"}`; docs/reference/adc-options.md lists them.
     ///
-    /// With `"listen": "0.0.0.0:1511"` users from other machines get in, too.
+    /// With `"listen": "0.0.0.0:1511"`, users can connect from other machines.
     #[arg(long, value_name = "FILE")]
     adc_options: Option<PathBuf>,
 }
 
-/// What was chosen.
+/// The hub-specific options that are saved in the directory.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Own {
@@ -41,7 +41,7 @@ impl LocalOptions for LocalArgs {
         let read = file.map(|file| read(file).with_context(|| format!("--adc-options {}", file.display())));
         let (listen, adc) = read.transpose()?.unzip();
         let chosen = Chosen {
-            // A file without `listen` cancels the address that an earlier file chose.
+            // A file without `listen` resets a saved address to loopback.
             ip: listen.map(|listen| listen.map_or(LOOPBACK, |listen| listen.ip())),
             port: self.adc_port.or(listen.flatten().map(|listen| listen.port())),
             ..Chosen::default()
@@ -84,10 +84,12 @@ pub(crate) fn try_it(address: SocketAddr, keyprint: Option<&str>) -> String {
     }
 }
 
-/// Reads the hub's options from a file. Returns `listen`, if it is there, apart from the others.
+/// Reads and validates the hub's options. Returns `listen` separately from the others.
 fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Value)> {
     let mut options: Value = serde_json::from_slice(&base::read_text(file)?)?;
-    let fields = options.as_object_mut().context("it must hold an object")?;
+    let fields = options
+        .as_object_mut()
+        .context("the file must hold a JSON object")?;
     let listen = fields.remove("listen").map(serde_json::from_value);
     let listen: Option<SocketAddr> = listen.transpose().context("field listen")?;
     make_absolute(
@@ -98,12 +100,14 @@ fn read(file: &Path) -> anyhow::Result<(Option<SocketAddr>, Value)> {
     Ok((listen, options))
 }
 
-/// The options as the configuration of a hub that serves clients at `listen`.
+/// Builds the configuration of a hub that serves clients at `listen`.
 fn parse(mut options: Value, listen: SocketAddr) -> anyhow::Result<AdcConfig> {
-    let fields = options.as_object_mut().context("they must be an object")?;
+    let fields = options
+        .as_object_mut()
+        .context("the options must be a JSON object")?;
     fields.insert("listen".to_owned(), listen.to_string().into());
     if listen.ip().is_loopback() {
-        // All users are on this machine, so that they share one address.
+        // All users connect from loopback, so disable the per-address limit by default.
         fields
             .entry("connectionsPerAddressMax")
             .or_insert_with(|| 0.into());

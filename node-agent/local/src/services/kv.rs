@@ -1,4 +1,4 @@
-//! The key-value service under `quorate-agent local`.
+//! The key-value store's options in `quorate-agent local`, and its member configuration.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use crate::services::{Chosen, LocalMember, LocalOptions, with_options};
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct LocalArgs {
-    /// The TCP port for key-value clients, on 127.0.0.1. By default 2390, or what --dir remembers.
+    /// The TCP port for key-value clients, on 127.0.0.1. By default the value saved in --dir, or 2390.
     ///
     /// The members' own ports follow it: 2391, 2392, 2393.
     #[arg(long, value_name = "PORT")]

@@ -1,4 +1,4 @@
-//! The TFTP service under `quorate-agent local`.
+//! The TFTP service's options in `quorate-agent local`, and its member configuration.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -14,14 +14,13 @@ use crate::services::{Chosen, LocalMember, LocalOptions, make_absolute, with_opt
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct LocalArgs {
-    /// A directory whose files the TFTP service has. It follows changes.
+    /// A directory to serve over TFTP. It is watched for changes.
     #[arg(long, value_name = "DIR")]
     tftp_root: Option<PathBuf>,
-    /// Let TFTP clients upload and replace files whose names begin with this prefix; may be given several
-    /// times.
+    /// Let TFTP clients upload and replace files whose names have this prefix. May be repeated.
     #[arg(long, value_name = "PREFIX")]
     tftp_uploads: Vec<String>,
-    /// The largest TFTP block that clients get, 8 to 65464 bytes. By default 65464, or what --dir remembers.
+    /// The largest TFTP block size to grant, 8 to 65464 bytes. By default the value saved in --dir, or 65464.
     ///
     /// Blocks larger than the network's MTU travel as IP fragments; 1428 avoids them on Ethernet (MTU 1500).
     #[arg(long, value_name = "BYTES", value_parser = block_size)]
@@ -29,7 +28,7 @@ pub(crate) struct LocalArgs {
     /// A JSON file with options of the server, such as `{"ignoreCase": true}`; docs/reference/configuration.md lists them.
     #[arg(long, value_name = "FILE")]
     tftp_options: Option<PathBuf>,
-    /// The UDP port for TFTP clients, on 127.0.0.1. By default 6969, or what --dir remembers.
+    /// The UDP port for TFTP clients, on 127.0.0.1. By default the value saved in --dir, or 6969.
     ///
     /// The TCP port of the same number serves the same files over HTTP.
     #[arg(long, value_name = "PORT")]
@@ -39,7 +38,7 @@ pub(crate) struct LocalArgs {
     tftp_listen: Option<SocketAddr>,
 }
 
-/// What was chosen; `None` stands for the default.
+/// The TFTP-specific options that are saved in the directory. `None` means the default.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Own {

@@ -76,14 +76,14 @@ async fn member_that_stopped_answering_is_replaced() {
     let (sender, mut events) = mpsc::unbounded_channel();
     let mut member = Supervised::start(program(dir.path(), "exec sleep 60"), sender);
     let first = started(&mut events).await;
-    // A member that has not answered yet may be reading its disk. It is not killed, however long that takes.
+    // A member that has never responded may still be reading its data. It is not killed, however long that takes.
     (0..3 * SILENT_LOOKS_MAX).for_each(|_| member.looked_at(false));
     member.looked_at(true);
     (0..=SILENT_LOOKS_MAX).for_each(|_| member.looked_at(false));
     let Event::Died { how, .. } = next(&mut events).await else {
         panic!("not dead");
     };
-    assert!(how.contains("answered nothing"), "{how}");
+    assert!(how.contains("stopped responding"), "{how}");
     assert_ne!(started(&mut events).await, first);
     member.stop().await;
 }
@@ -178,7 +178,7 @@ async fn member_that_ignores_sigterm_is_killed_when_ordered() {
 async fn member_that_is_paused_can_be_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let (sender, mut events) = mpsc::unbounded_channel();
-    // As the agent does, it handles the signal; without a handler it would die at once, paused or not.
+    // Like the agent, the script handles SIGTERM. Without a handler it would die at once, paused or not.
     let script = "trap 'exit 0' TERM; echo on; while :; do sleep 0.05; done";
     let member = Supervised::start(program(dir.path(), script), sender);
     let pid = started(&mut events).await;
@@ -204,8 +204,8 @@ async fn standard_input_of_a_member_ends_with_its_supervisor() {
         .unwrap()
         .unwrap();
     assert!(status.success());
-    // Standard input stays open while the supervisor lives: `timeout` ends `cat` (124), and not the end of
-    // the input (0).
+    // Standard input stays open while the supervisor lives, so `cat` is killed by `timeout` (124) instead of reaching
+    // EOF (0).
     program.arguments = vec![
         "-c".into(),
         "timeout 0.3 cat; echo \"status $?\"; exec sleep 60".into(),
