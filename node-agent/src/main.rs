@@ -145,9 +145,9 @@ fn runtime(command: &Command) -> anyhow::Result<tokio::runtime::Runtime> {
         // The stacks of idle threads would count against the worker's memory limit.
         return Ok(tokio::runtime::Builder::new_current_thread().build()?);
     }
-    let processors = std::thread::available_parallelism().map_or(RUNTIME_THREADS_MIN, NonZero::get);
+    let cpus = std::thread::available_parallelism().map_or(RUNTIME_THREADS_MIN, NonZero::get);
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(processors.max(RUNTIME_THREADS_MIN))
+        .worker_threads(cpus.max(RUNTIME_THREADS_MIN))
         .enable_all()
         .build()
         .context("starting the runtime")

@@ -9,8 +9,7 @@
 //! meta/*.lock                                  the writer's lock (`lock.rs`)
 //! ```
 //!
-//! A backup of a TFTP group needs the content of its files. So the content goes first when a backup is written, and
-//! last when backups are removed.
+//! A TFTP backup refers to the content of its files. So content is written before the backup, and removed after it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -19,11 +18,11 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use operator_api::config::ArchiveConfig;
 
-use super::chunks::{Pieces, peek};
+use super::chunks::{ChunkStream, peek};
 use super::contents::ContentDigest;
-use super::encryption::{self, Fingerprint, Key, OpenError};
-use super::lock::{Lock, Times};
-use super::names::Name;
+use super::encryption::{self, ArchiveKey, Fingerprint, OpenError};
+use super::lock::{Lock, LockTimers};
+use super::names::BackupName;
 use super::storage::Storage;
 
 /// The command-line options that select an archive.
@@ -33,12 +32,12 @@ pub struct ArchiveArgs {
     #[arg(long, value_name = "PLACE")]
     archive: Option<String>,
     #[command(flatten)]
-    access: Access,
+    access: ArchiveAccess,
 }
 
 /// The command-line options for access to an archive: S3 settings and the encryption key.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Access {
+pub(super) struct ArchiveAccess {
     /// The URL of an S3-compatible server, such as `https://minio.example:9000`; by default Amazon S3.
     #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true)]
     s3_endpoint: Option<String>,
@@ -63,7 +62,7 @@ impl ArchiveArgs {
     }
 }
 
-impl Access {
+impl ArchiveAccess {
     /// The configuration of the archive at `place`, a directory or an `s3://` URL.
     pub(super) fn config(&self, place: String) -> ArchiveConfig {
         ArchiveConfig {
@@ -81,7 +80,7 @@ impl Access {
 pub struct Archive {
     pub(super) storage: Arc<Storage>,
     /// The first key encrypts, and all keys decrypt. Empty if the archive is not encrypted.
-    keys: Vec<Key>,
+    keys: Vec<ArchiveKey>,
 }
 
 /// Which key a file is encrypted with; `None` if it is not encrypted.
@@ -90,7 +89,7 @@ pub(super) type KeyId = Option<Fingerprint>;
 impl Archive {
     /// Reads the keys and checks the configuration. Sends no request, and creates no directory.
     pub fn open(config: &ArchiveConfig) -> anyhow::Result<Self> {
-        let keys = config.key_file.as_deref().map(Key::read_all).transpose()?;
+        let keys = config.key_file.as_deref().map(ArchiveKey::read_all).transpose()?;
         Ok(Self {
             storage: Arc::new(Storage::open(config)?),
             keys: keys.unwrap_or_default(),
@@ -103,12 +102,12 @@ impl Archive {
 
     /// The key that encrypts new files.
     pub(super) fn key(&self) -> KeyId {
-        self.keys.first().map(Key::fingerprint)
+        self.keys.first().map(ArchiveKey::fingerprint)
     }
 
     /// The fingerprints of all keys in the key file.
     pub(super) fn keys(&self) -> impl Iterator<Item = Fingerprint> {
-        self.keys.iter().map(Key::fingerprint)
+        self.keys.iter().map(ArchiveKey::fingerprint)
     }
 
     /// Runs `write` while no other process writes to the archive.
@@ -116,7 +115,7 @@ impl Archive {
         &self,
         write: impl AsyncFnOnce(&Lock) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let lock = Lock::take(Arc::clone(&self.storage), Times::USUAL).await?;
+        let lock = Lock::take(Arc::clone(&self.storage), LockTimers::DEFAULT).await?;
         self.storage.remove_partials("", |file| file.ends_with(BACKUP));
         for key in self.keys().map(Some).chain([None]) {
             self.storage.remove_partials(&folder(key), |_| true);
@@ -127,7 +126,7 @@ impl Archive {
     }
 
     /// The names of all backups, in no order.
-    pub(super) async fn backups(&self) -> anyhow::Result<Vec<Name>> {
+    pub(super) async fn backups(&self) -> anyhow::Result<Vec<BackupName>> {
         let files = self.storage.list("").await?;
         let names = files
             .iter()
@@ -137,39 +136,39 @@ impl Archive {
 
     /// Opens a backup for a restore. If the archive has a key, the backup must be encrypted: otherwise write access to
     /// the archive would be enough to plant a backup.
-    pub(super) async fn backup(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
-        let (key, pieces) = self.inspect(name).await?;
+    pub(super) async fn backup(&self, name: &BackupName) -> anyhow::Result<(KeyId, ChunkStream)> {
+        let (key, chunks) = self.inspect(name).await?;
         ensure!(
             key.is_some() || self.keys.is_empty(),
             "the backup {name} is not encrypted, although the archive has a key: if it is older than the key, restore it \
              without one"
         );
-        Ok((key, pieces))
+        Ok((key, chunks))
     }
 
     /// Opens a backup, encrypted or not; its magic bytes show which. The error may be an [`OpenError`].
-    pub(super) async fn inspect(&self, name: &Name) -> anyhow::Result<(KeyId, Pieces)> {
+    pub(super) async fn inspect(&self, name: &BackupName) -> anyhow::Result<(KeyId, ChunkStream)> {
         let file = format!("{name}{BACKUP}");
-        let pieces = self.storage.read(&file).await?;
+        let chunks = self.storage.read(&file).await?;
         let opened = async {
-            let (head, pieces) = peek(pieces, encryption::MAGIC.len())
+            let (head, chunks) = peek(chunks, encryption::MAGIC.len())
                 .await
                 .map_err(OpenError::Read)?;
             if !head.starts_with(encryption::MAGIC) {
-                return Ok::<_, OpenError>((None, pieces));
+                return Ok::<_, OpenError>((None, chunks));
             }
-            let (key, pieces) = encryption::open(&self.keys, &file, pieces).await?;
-            Ok((Some(key), pieces))
+            let (key, chunks) = encryption::open(&self.keys, &file, chunks).await?;
+            Ok((Some(key), chunks))
         };
         opened.await.with_context(|| self.storage.reading(&file))
     }
 
-    pub(super) async fn put_backup(&self, name: &Name, pieces: Pieces) -> anyhow::Result<()> {
+    pub(super) async fn put_backup(&self, name: &BackupName, chunks: ChunkStream) -> anyhow::Result<()> {
         let file = format!("{name}{BACKUP}");
-        self.storage.write(&file, self.sealed(&file, pieces)).await
+        self.storage.write(&file, self.sealed(&file, chunks)).await
     }
 
-    pub(super) async fn remove_backup(&self, lock: &Lock, name: &Name) -> anyhow::Result<()> {
+    pub(super) async fn remove_backup(&self, lock: &Lock, name: &BackupName) -> anyhow::Result<()> {
         lock.confirm().await?;
         self.storage.remove(&format!("{name}{BACKUP}")).await
     }
@@ -182,20 +181,20 @@ impl Archive {
 
     /// Opens file content of a backup that has this key. Only `key` decides whether to decrypt, because a user's file
     /// may start with any bytes, including our magic.
-    pub(super) async fn content(&self, key: KeyId, hash: ContentDigest) -> anyhow::Result<Pieces> {
+    pub(super) async fn content(&self, key: KeyId, hash: ContentDigest) -> anyhow::Result<ChunkStream> {
         let file = format!("{}/{hash}", folder(key));
-        let pieces = self.storage.read(&file).await?;
+        let chunks = self.storage.read(&file).await?;
         if key.is_none() {
-            return Ok(pieces);
+            return Ok(chunks);
         }
-        let opened = encryption::open(&self.keys, &hash.to_string(), pieces).await;
+        let opened = encryption::open(&self.keys, &hash.to_string(), chunks).await;
         Ok(opened.with_context(|| self.storage.reading(&file))?.1)
     }
 
-    pub(super) async fn put_content(&self, hash: ContentDigest, pieces: Pieces) -> anyhow::Result<()> {
+    pub(super) async fn put_content(&self, hash: ContentDigest, chunks: ChunkStream) -> anyhow::Result<()> {
         let file = format!("{}/{hash}", folder(self.key()));
         self.storage
-            .write(&file, self.sealed(&hash.to_string(), pieces))
+            .write(&file, self.sealed(&hash.to_string(), chunks))
             .await
     }
 
@@ -209,10 +208,10 @@ impl Archive {
         self.storage.remove(&format!("{}/{hash}", folder(key))).await
     }
 
-    fn sealed(&self, file: &str, pieces: Pieces) -> Pieces {
+    fn sealed(&self, file: &str, chunks: ChunkStream) -> ChunkStream {
         match self.keys.first() {
-            Some(key) => encryption::seal(key, file, pieces),
-            None => pieces,
+            Some(key) => encryption::seal(key, file, chunks),
+            None => chunks,
         }
     }
 }

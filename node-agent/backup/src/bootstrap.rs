@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use operator_api::config::{AgentConfig, ArchivedBackup};
 
-use super::archive::Access;
+use super::archive::ArchiveAccess;
 use super::fetch::time;
 
 /// The backup to restore if this member bootstraps the group. A member that is already in a group ignores these
@@ -29,7 +29,7 @@ pub struct BootstrapArgs {
     #[arg(long, requires = "restore_archive")]
     restore_optional: bool,
     #[command(flatten)]
-    access: Access,
+    access: ArchiveAccess,
 }
 
 impl BootstrapArgs {

@@ -22,13 +22,13 @@ use percent_encoding::percent_decode_str;
 use rusty_s3::Method;
 use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
 
-use super::chunks::{Pieces, cut};
-use requests::{Call, Refusal, Server};
+use super::chunks::{ChunkStream, cut};
+use requests::{S3Client, S3ErrorResponse, S3Request};
 
 /// The objects of a bucket under `prefix`. Every method retries transient failures.
 #[derive(Debug)]
 pub(super) struct Bucket {
-    server: Arc<Server>,
+    server: Arc<S3Client>,
     /// The key prefix. It is empty, or ends with a slash.
     prefix: String,
 }
@@ -50,7 +50,7 @@ impl Bucket {
         // An empty variable counts as unset, as manifests and shell scripts often intend.
         let environment = |name: &str| environment(name).filter(|value| !value.is_empty());
         Ok(Self {
-            server: Arc::new(Server::new(name, config, &environment, timing)?),
+            server: Arc::new(S3Client::new(name, config, &environment, timing)?),
             prefix: match prefix.trim_matches('/') {
                 "" => String::new(),
                 prefix => format!("{prefix}/"),
@@ -66,7 +66,7 @@ impl Bucket {
         };
         let (mut names, mut next) = (Vec::new(), None::<String>);
         for _ in 0..PAGES_MAX {
-            let mut call = Call::new(Method::Get, "")
+            let mut call = S3Request::new(Method::Get, "")
                 .query("list-type", "2")
                 .query("encoding-type", "url")
                 .query("delimiter", "/")
@@ -96,8 +96,8 @@ impl Bucket {
     }
 
     /// Reads an object. The download resumes when its connection breaks.
-    pub(super) async fn get(&self, name: &str) -> anyhow::Result<Pieces> {
-        let call = Call::new(Method::Get, &self.key(name));
+    pub(super) async fn get(&self, name: &str) -> anyhow::Result<ChunkStream> {
+        let call = S3Request::new(Method::Get, &self.key(name));
         let first = self.server.begin(&call).await?;
         let server = self.server.clone();
         let get_again = move |headers: HeaderMap| {
@@ -112,9 +112,9 @@ impl Bucket {
     }
 
     /// Writes an object. It becomes visible once it is complete. The server verifies the checksum of each part.
-    pub(super) async fn put(&self, name: &str, pieces: Pieces) -> anyhow::Result<()> {
+    pub(super) async fn put(&self, name: &str, chunks: ChunkStream) -> anyhow::Result<()> {
         let key = self.key(name);
-        let mut parts = Box::pin(cut(pieces, PART_BYTES));
+        let mut parts = Box::pin(cut(chunks, PART_BYTES));
         let (first, is_last) = parts
             .try_next()
             .await?
@@ -122,11 +122,11 @@ impl Bucket {
         if is_last {
             return self
                 .server
-                .call(&Call::new(Method::Put, &key).body(first))
+                .call(&S3Request::new(Method::Put, &key).body(first))
                 .await
                 .map(drop);
         }
-        let begin = Call::new(Method::Post, &key)
+        let begin = S3Request::new(Method::Post, &key)
             .query("uploads", "")
             .expecting("InitiateMultipartUploadResult");
         let begun = self.server.call(&begin).await?;
@@ -136,7 +136,7 @@ impl Bucket {
         let sent = self.put_parts(&key, begun.upload_id(), parts).await;
         if sent.is_err() {
             // Abort the multipart upload: orphaned parts cost storage fees.
-            let abort = Call::new(Method::Delete, &key).query("uploadId", begun.upload_id());
+            let abort = S3Request::new(Method::Delete, &key).query("uploadId", begun.upload_id());
             tokio::time::timeout(ABORT_TIMEOUT, self.server.call(&abort))
                 .await
                 .ok();
@@ -156,7 +156,7 @@ impl Bucket {
                 tags.len() < PARTS_MAX,
                 "it is larger than {PARTS_MAX} parts of {PART_BYTES} bytes"
             );
-            let call = Call::new(Method::Put, key)
+            let call = S3Request::new(Method::Put, key)
                 .query("partNumber", &(tags.len() + 1).to_string())
                 .query("uploadId", upload)
                 .body(part);
@@ -176,7 +176,7 @@ impl Bucket {
             self.server
                 .bucket
                 .complete_multipart_upload(None, key, upload, tags.iter().map(String::as_str));
-        let call = Call::new(Method::Post, key)
+        let call = S3Request::new(Method::Post, key)
             .query("uploadId", upload)
             .body(action.body().into())
             .working_for(COMPLETE_TIME)
@@ -185,8 +185,8 @@ impl Bucket {
             return Ok(());
         };
         // If the response to an attempt that succeeded is lost, the retry finds the upload gone.
-        if Refusal::of(&error).is_some_and(|refusal| refusal.code == "NoSuchUpload")
-            && let Ok(object) = self.server.call(&Call::new(Method::Head, key)).await
+        if S3ErrorResponse::of(&error).is_some_and(|refusal| refusal.code == "NoSuchUpload")
+            && let Ok(object) = self.server.call(&S3Request::new(Method::Head, key)).await
             && let Some(expected) = joined_etag(tags)
             && etag(object.headers()).is_some_and(|tag| tag.trim_matches('"') == expected)
         {
@@ -197,7 +197,7 @@ impl Bucket {
 
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         self.server
-            .call(&Call::new(Method::Delete, &self.key(name)))
+            .call(&S3Request::new(Method::Delete, &self.key(name)))
             .await
             .map(drop)
     }

@@ -13,24 +13,24 @@ use replication::{BackupCheck, BackupError};
 use serde::{Deserialize, Serialize};
 
 use super::archive::Archive;
-use super::chunks::{of, peek, whole};
+use super::chunks::{from_bytes, peek, read_to_end};
 use super::encryption::{Fingerprint, OpenError};
-use super::history::{Entry, History, Origin, Unreadable};
-use super::names::Name;
+use super::history::{ArchiveEntry, BackupOrigin, History, Unreadable};
+use super::names::BackupName;
 use super::note;
 use super::storage::META;
 
 /// The origin of each backup in an archive, or the reason why it is unreadable.
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
-    stored: Stored,
-    unreadable: BTreeMap<Name, Unreadable>,
+    stored: CatalogFile,
+    unreadable: BTreeMap<BackupName, Unreadable>,
 }
 
 /// The content of `meta/catalog.json`. Unknown fields are ignored, so that later versions can add some.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Stored {
-    backups: BTreeMap<Name, Origin>,
+struct CatalogFile {
+    backups: BTreeMap<BackupName, BackupOrigin>,
     /// Fingerprints of all keys that the archive has used. With them, a key's content folder can be pruned after its
     /// last backup is gone, even without the key.
     keys: BTreeSet<Fingerprint>,
@@ -71,12 +71,12 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, name: Name, origin: Origin) {
+    pub(super) fn add(&mut self, name: BackupName, origin: BackupOrigin) {
         self.stored.keys.extend(origin.key);
         self.stored.backups.insert(name, origin);
     }
 
-    pub(super) fn forget(&mut self, name: &Name) {
+    pub(super) fn forget(&mut self, name: &BackupName) {
         self.stored.backups.remove(name);
         self.unreadable.remove(name);
     }
@@ -88,7 +88,7 @@ impl Catalog {
             let text = serde_json::to_vec(&self.stored)?;
             archive
                 .storage
-                .write(&format!("{META}/{FILE}"), of(text.into()))
+                .write(&format!("{META}/{FILE}"), from_bytes(text.into()))
                 .await
         };
         if let Err(error) = saved.await {
@@ -110,7 +110,7 @@ impl Catalog {
             .iter()
             .map(|(name, origin)| (name, Ok(origin.clone())));
         let unknown = self.unreadable.iter().map(|(name, why)| (name, Err(why.clone())));
-        let entries = known.chain(unknown).map(|(name, origin)| Entry {
+        let entries = known.chain(unknown).map(|(name, origin)| ArchiveEntry {
             name: name.clone(),
             origin,
         });
@@ -129,17 +129,19 @@ pub(super) fn unreadable(error: &anyhow::Error) -> Unreadable {
     }
 }
 
-async fn load(archive: &Archive) -> anyhow::Result<Stored> {
-    let pieces = archive.storage.read(&format!("{META}/{FILE}")).await?;
-    Ok(serde_json::from_slice(&whole(pieces, FILE_BYTES_MAX).await?)?)
+async fn load(archive: &Archive) -> anyhow::Result<CatalogFile> {
+    let chunks = archive.storage.read(&format!("{META}/{FILE}")).await?;
+    Ok(serde_json::from_slice(
+        &read_to_end(chunks, FILE_BYTES_MAX).await?,
+    )?)
 }
 
-async fn read_origin(archive: &Archive, name: &Name) -> anyhow::Result<Origin> {
-    let (key, pieces) = archive.inspect(name).await?;
-    let (head, _) = peek(pieces, HEAD_BYTES).await.context("reading its header")?;
+async fn read_origin(archive: &Archive, name: &BackupName) -> anyhow::Result<BackupOrigin> {
+    let (key, chunks) = archive.inspect(name).await?;
+    let (head, _) = peek(chunks, HEAD_BYTES).await.context("reading its header")?;
     let mut check = BackupCheck::default();
     check.take(&head);
-    Ok(Origin::new(&check.unverified_header()?, key))
+    Ok(BackupOrigin::new(&check.unverified_header()?, key))
 }
 
 const FILE: &str = "catalog.json";
@@ -160,9 +162,9 @@ mod tests {
     #[test]
     fn stored_text() {
         let text = r#"{"backups":{"20261221T093615.000Z":{"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","index":9,"key":"024c4c3a"}},"keys":["024c4c3a"]}"#;
-        let stored: Stored = serde_json::from_str(text).unwrap();
+        let stored: CatalogFile = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), text);
         // A fingerprint becomes part of a path.
-        assert!(serde_json::from_str::<Stored>(&text.replace("024c4c3a", "/../../.")).is_err());
+        assert!(serde_json::from_str::<CatalogFile>(&text.replace("024c4c3a", "/../../.")).is_err());
     }
 }

@@ -11,84 +11,87 @@ use replication::{BackupCheck, BackupHeader};
 use uuid::Uuid;
 
 /// A stream of byte chunks. An error means that the stream is incomplete.
-pub(super) type Pieces = BoxStream<'static, io::Result<Bytes>>;
+pub(super) type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Splits a stream into chunks of `length` bytes. The last chunk may be shorter, and is marked with `true`. An empty
 /// stream yields one empty chunk.
-pub(super) fn cut(pieces: Pieces, length: usize) -> impl Stream<Item = io::Result<(Bytes, bool)>> + Send {
-    let state = Some((pieces, BytesMut::new()));
+pub(super) fn cut(
+    chunks: ChunkStream,
+    length: usize,
+) -> impl Stream<Item = io::Result<(Bytes, bool)>> + Send {
+    let state = Some((chunks, BytesMut::new()));
     stream::try_unfold(state, move |state| async move {
-        let Some((mut pieces, mut pending)) = state else {
+        let Some((mut chunks, mut pending)) = state else {
             return Ok(None);
         };
         // Buffer one extra byte, to know whether another chunk follows.
         while pending.len() <= length {
-            match pieces.next().await.transpose()? {
-                Some(piece) => pending.extend_from_slice(&piece),
+            match chunks.next().await.transpose()? {
+                Some(chunk) => pending.extend_from_slice(&chunk),
                 None => return Ok(Some(((pending.freeze(), true), None))),
             }
         }
-        let piece = pending.split_to(length).freeze();
-        Ok(Some(((piece, false), Some((pieces, pending)))))
+        let chunk = pending.split_to(length).freeze();
+        Ok(Some(((chunk, false), Some((chunks, pending)))))
     })
 }
 
 /// Collects a stream. Fails if it has more than `bytes_max` bytes.
-pub(super) async fn whole(mut pieces: Pieces, bytes_max: usize) -> io::Result<Bytes> {
+pub(super) async fn read_to_end(mut chunks: ChunkStream, bytes_max: usize) -> io::Result<Bytes> {
     let mut all = BytesMut::new();
-    while let Some(piece) = pieces.next().await.transpose()? {
-        if all.len() + piece.len() > bytes_max {
+    while let Some(chunk) = chunks.next().await.transpose()? {
+        if all.len() + chunk.len() > bytes_max {
             return Err(io::Error::other(format!(
                 "the data exceeds the limit of {bytes_max} bytes"
             )));
         }
-        all.extend_from_slice(&piece);
+        all.extend_from_slice(&chunk);
     }
     Ok(all.freeze())
 }
 
 /// Reads a stream to its end and discards the bytes, to see whether it fails.
-pub(super) async fn drain(pieces: Pieces) -> io::Result<()> {
-    pieces.try_for_each(|_| std::future::ready(Ok(()))).await
+pub(super) async fn drain(chunks: ChunkStream) -> io::Result<()> {
+    chunks.try_for_each(|_| std::future::ready(Ok(()))).await
 }
 
 /// Returns at least the first `length` bytes of a stream (all, if it is shorter), and the unconsumed stream.
-pub(super) async fn peek(pieces: Pieces, length: usize) -> io::Result<(Bytes, Pieces)> {
-    let (mut pieces, mut head) = (pieces.fuse(), BytesMut::new());
+pub(super) async fn peek(chunks: ChunkStream, length: usize) -> io::Result<(Bytes, ChunkStream)> {
+    let (mut chunks, mut head) = (chunks.fuse(), BytesMut::new());
     while head.len() < length
-        && let Some(piece) = pieces.try_next().await?
+        && let Some(chunk) = chunks.try_next().await?
     {
-        head.extend_from_slice(&piece);
+        head.extend_from_slice(&chunk);
     }
     let head = head.freeze();
-    Ok((head.clone(), of(head).chain(pieces).boxed()))
+    Ok((head.clone(), from_bytes(head).chain(chunks).boxed()))
 }
 
 /// A stream of one chunk.
-pub(super) fn of(bytes: Bytes) -> Pieces {
+pub(super) fn from_bytes(bytes: Bytes) -> ChunkStream {
     stream::iter([Ok(bytes)]).boxed()
 }
 
 /// The header and size of a backup. They are set once its stream has been read to the end and verified.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen(Arc<OnceLock<(BackupHeader, u64)>>);
+pub(super) struct VerifiedHeader(Arc<OnceLock<(BackupHeader, u64)>>);
 
-impl Seen {
+impl VerifiedHeader {
     /// Returns the header and the size in bytes. Fails if the stream has not been read to its end.
-    pub(super) fn whole(&self) -> anyhow::Result<(BackupHeader, u64)> {
+    pub(super) fn get(&self) -> anyhow::Result<(BackupHeader, u64)> {
         self.0.get().cloned().context("the backup is incomplete")
     }
 }
 
 /// Passes a stream through, and ends it with an error unless it is a complete backup of `group`.
-pub(super) fn checked(pieces: Pieces, group: Uuid) -> (Pieces, Seen) {
-    let seen = Seen::default();
-    let state = Some((pieces, BackupCheck::default(), 0, seen.clone()));
-    let pieces = stream::try_unfold(state, move |state| async move {
-        let Some((mut pieces, mut check, length, seen)) = state else {
+pub(super) fn checked(chunks: ChunkStream, group: Uuid) -> (ChunkStream, VerifiedHeader) {
+    let verified = VerifiedHeader::default();
+    let state = Some((chunks, BackupCheck::default(), 0, verified.clone()));
+    let chunks = stream::try_unfold(state, move |state| async move {
+        let Some((mut chunks, mut check, length, verified)) = state else {
             return Ok(None);
         };
-        let Some(piece) = pieces.try_next().await? else {
+        let Some(chunk) = chunks.try_next().await? else {
             let header = check.end().map_err(io::Error::other)?;
             if header.group_id != group {
                 let found = header.group_id;
@@ -96,14 +99,14 @@ pub(super) fn checked(pieces: Pieces, group: Uuid) -> (Pieces, Seen) {
                     "the backup belongs to the group {found}, expected {group}"
                 )));
             }
-            seen.0.set((header, length)).ok();
+            verified.0.set((header, length)).ok();
             return Ok(None);
         };
-        check.take(&piece);
-        let length = length + piece.len() as u64;
-        Ok(Some((piece, Some((pieces, check, length, seen)))))
+        check.take(&chunk);
+        let length = length + chunk.len() as u64;
+        Ok(Some((chunk, Some((chunks, check, length, verified)))))
     });
-    (pieces.boxed(), seen)
+    (chunks.boxed(), verified)
 }
 
 #[cfg(test)]
@@ -111,7 +114,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_last_piece_is_shorter_and_marked() {
+    async fn only_the_last_chunk_is_shorter_and_marked() {
         for (text, expected) in [
             ("", vec![("", true)]),
             ("a", vec![("a", true)]),

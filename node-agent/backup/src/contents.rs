@@ -10,9 +10,9 @@ use operator_api::ServiceKind;
 use replication::Backup;
 use sha2::{Digest, Sha256};
 
-use super::chunks::{Pieces, drain};
+use super::chunks::{ChunkStream, drain};
 use super::services::tftp_contents;
-use super::storage::file_pieces;
+use super::storage::file_chunks;
 
 /// The SHA-256 of a file's content. Its 64 lowercase hexadecimal digits are the content's name in an archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,14 +51,14 @@ pub(super) fn contents(backup: &Backup) -> anyhow::Result<BTreeMap<ContentDigest
 }
 
 /// Passes a stream through, and ends it with an error unless its SHA-256 is `hash`.
-pub(super) fn exactly(hash: ContentDigest, pieces: Pieces) -> Pieces {
+pub(super) fn verify_digest(hash: ContentDigest, chunks: ChunkStream) -> ChunkStream {
     let checked = stream::try_unfold(
-        (pieces, Sha256::new()),
-        move |(mut pieces, mut hasher)| async move {
-            match pieces.try_next().await? {
-                Some(piece) => {
-                    hasher.update(&piece);
-                    Ok(Some((piece, (pieces, hasher))))
+        (chunks, Sha256::new()),
+        move |(mut chunks, mut hasher)| async move {
+            match chunks.try_next().await? {
+                Some(chunk) => {
+                    hasher.update(&chunk);
+                    Ok(Some((chunk, (chunks, hasher))))
                 }
                 None if ContentDigest(hasher.finalize().into()) == hash => Ok(None),
                 None => Err(io::Error::other(format!(
@@ -72,7 +72,11 @@ pub(super) fn exactly(hash: ContentDigest, pieces: Pieces) -> Pieces {
 
 /// Reads a file, and fails unless it has this hash.
 pub(super) async fn verify_file(hash: ContentDigest, file: &Path) -> io::Result<()> {
-    drain(exactly(hash, file_pieces(tokio::fs::File::open(file).await?))).await
+    drain(verify_digest(
+        hash,
+        file_chunks(tokio::fs::File::open(file).await?),
+    ))
+    .await
 }
 
 /// Size limit for a TFTP backup that is read into memory. No group's state reaches it, since it excludes file content.

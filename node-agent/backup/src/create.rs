@@ -11,12 +11,12 @@ use replication::{Backup, BackupHeader};
 
 use super::archive::Archive;
 use super::catalog::Catalog;
-use super::chunks::{checked, drain, of, whole};
-use super::contents::{ContentDigest, STATE_BYTES_MAX, contents, exactly};
-use super::history::{Keep, Origin};
+use super::chunks::{checked, drain, from_bytes, read_to_end};
+use super::contents::{ContentDigest, STATE_BYTES_MAX, contents, verify_digest};
+use super::history::{BackupOrigin, Retention};
 use super::lock::Lock;
-use super::members::Givers;
-use super::names::{self, Name};
+use super::members::SourceMembers;
+use super::names::{self, BackupName};
 use super::{note, prune};
 
 /// The command-line options for a new backup in an archive.
@@ -26,7 +26,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "NAME", requires = "archive", value_parser = names::checked)]
     name: Option<String>,
     #[command(flatten)]
-    keep: Keep,
+    keep: Retention,
     /// Write into an archive that holds backups of another group. Retention never removes those; only --remove does.
     #[arg(long, requires = "archive")]
     adopt_archive: bool,
@@ -37,10 +37,10 @@ pub struct CreateArgs {
 
 impl CreateArgs {
     /// Writes a backup to the archive, then removes the backups that retention has expired.
-    pub(super) async fn run(&self, archive: &Archive, givers: &Givers) -> anyhow::Result<BackupDone> {
+    pub(super) async fn run(&self, archive: &Archive, members: &SourceMembers) -> anyhow::Result<BackupDone> {
         let admit = |catalog: &Catalog| match self.adopt_archive {
             true => Ok(()),
-            false => catalog.history().admit(givers.group, archive.place()),
+            false => catalog.history().admit(members.group, archive.place()),
         };
         // Check before locking, so that a refused group writes nothing to the archive.
         let mut catalog = Catalog::read(archive).await?;
@@ -48,11 +48,11 @@ impl CreateArgs {
         let write = async |lock: &Lock| {
             catalog.refresh(archive).await?;
             admit(&catalog)?;
-            let name = Name::new(Timestamp::now(), self.name.clone());
-            let (header, bytes) = self.take(archive, lock, givers, &name).await?;
-            catalog.add(name.clone(), Origin::new(&header, archive.key()));
+            let name = BackupName::new(Timestamp::now(), self.name.clone());
+            let (header, bytes) = self.take(archive, lock, members, &name).await?;
+            catalog.add(name.clone(), BackupOrigin::new(&header, archive.key()));
             catalog.save(archive).await;
-            let expired = catalog.history().expired(self.keep, givers.group, &name);
+            let expired = catalog.history().expired(self.keep, members.group, &name);
             prune::remove(archive, lock, &mut catalog, &expired)
                 .await
                 .with_context(|| format!("the backup {name} was taken, but retention failed"))?;
@@ -60,7 +60,7 @@ impl CreateArgs {
             let others = history
                 .entries()
                 .iter()
-                .filter(|entry| !entry.is_of(givers.group));
+                .filter(|entry| !entry.is_of(members.group));
             if let others @ 1.. = others.count() {
                 note(format_args!(
                     "retention skipped {others} backups that are unreadable or belong to other groups: see --list and --remove"
@@ -70,9 +70,9 @@ impl CreateArgs {
                 name: name.to_string(),
                 index: header.index,
                 bytes,
-                removed: expired.iter().map(Name::to_string).collect(),
+                removed: expired.iter().map(BackupName::to_string).collect(),
                 removed_count: expired.len(),
-                oldest_kept: history.scheduled(givers.group).min().map(Name::to_string),
+                oldest_kept: history.scheduled(members.group).min().map(BackupName::to_string),
             }))
         };
         archive.locked(write).await
@@ -83,26 +83,26 @@ impl CreateArgs {
         &self,
         archive: &Archive,
         lock: &Lock,
-        givers: &Givers,
-        name: &Name,
+        members: &SourceMembers,
+        name: &BackupName,
     ) -> anyhow::Result<(BackupHeader, u64)> {
-        let taken = if givers.service.state_is_everything() {
-            let put = givers.state(async |pieces, seen| {
-                archive.put_backup(name, pieces).await?;
-                seen.whole()
+        let taken = if members.service.state_is_everything() {
+            let put = members.state(async |chunks, verified| {
+                archive.put_backup(name, chunks).await?;
+                verified.get()
             });
             put.await?
         } else {
-            let (bytes, backup) = self.state_with_contents(archive, givers).await?;
+            let (bytes, backup) = self.state_with_contents(archive, members).await?;
             let size = bytes.len() as u64 + contents(&backup)?.values().map(|one| one.bytes).sum::<u64>();
             // If the lock was lost, another writer may have pruned the new content as unused.
             lock.confirm().await?;
-            archive.put_backup(name, of(bytes)).await?;
+            archive.put_backup(name, from_bytes(bytes)).await?;
             (backup.header, size)
         };
         let read_back = async {
-            let (_, pieces) = archive.backup(name).await?;
-            anyhow::Ok(drain(checked(pieces, givers.group).0).await?)
+            let (_, chunks) = archive.backup(name).await?;
+            anyhow::Ok(drain(checked(chunks, members.group).0).await?)
         };
         if let Err(error) = read_back.await {
             // A restore would choose this unreadable backup, because it is the newest.
@@ -118,7 +118,7 @@ impl CreateArgs {
     async fn state_with_contents(
         &self,
         archive: &Archive,
-        givers: &Givers,
+        members: &SourceMembers,
     ) -> anyhow::Result<(Bytes, Backup)> {
         let there = &archive.contents(archive.key()).await?;
         let mut sound = match self.trust_content {
@@ -126,13 +126,13 @@ impl CreateArgs {
             false => BTreeSet::new(),
         };
         for _ in 0..ATTEMPTS_MAX {
-            let state = givers.state(async |pieces, _| Ok(whole(pieces, STATE_BYTES_MAX).await?));
+            let state = members.state(async |chunks, _| Ok(read_to_end(chunks, STATE_BYTES_MAX).await?));
             let bytes = state.await?;
             let backup = Backup::decode(&bytes)?;
             let mut wanted = contents(&backup)?;
             wanted.retain(|hash, _| !sound.contains(hash));
             let stored = stream::iter(&wanted).map(|(hash, content)| async move {
-                let stored = store(archive, givers, *hash, there.contains(hash)).await;
+                let stored = store(archive, members, *hash, there.contains(hash)).await;
                 let stored = stored.with_context(|| format!("the file {}", content.path))?;
                 anyhow::Ok(stored.then_some(*hash))
             });
@@ -153,20 +153,21 @@ impl CreateArgs {
 /// either.
 async fn store(
     archive: &Archive,
-    givers: &Givers,
+    members: &SourceMembers,
     hash: ContentDigest,
     is_there: bool,
 ) -> anyhow::Result<bool> {
     if is_there {
-        let verified =
-            async { anyhow::Ok(drain(exactly(hash, archive.content(archive.key(), hash).await?)).await?) };
+        let verified = async {
+            anyhow::Ok(drain(verify_digest(hash, archive.content(archive.key(), hash).await?)).await?)
+        };
         match verified.await {
             Ok(()) => return Ok(true),
             Err(error) => note(format_args!("repairing content in the archive: {error:#}")),
         }
     }
-    let put = async |pieces| archive.put_content(hash, exactly(hash, pieces)).await;
-    givers.content(hash, put).await
+    let put = async |chunks| archive.put_content(hash, verify_digest(hash, chunks)).await;
+    members.content(hash, put).await
 }
 
 /// Truncates the list of removed backups so that the report fits a pod's termination message.
@@ -191,7 +192,7 @@ mod tests {
 
     #[test]
     fn largest_report_fits_a_termination_message() {
-        let name = |given| Name::new(Timestamp::MAX, given).to_string();
+        let name = |given| BackupName::new(Timestamp::MAX, given).to_string();
         let done = fit_report(BackupDone {
             name: name(Some("n".repeat(253))),
             index: u64::MAX,

@@ -8,19 +8,19 @@ use base::atomic::{FileMode, Fsync, StagedFile, parent, sync_parent};
 use futures::TryStreamExt;
 use tokio::io::AsyncWriteExt;
 
-use super::chunks::Pieces;
+use super::chunks::ChunkStream;
 
 /// Writes a file atomically, and creates its parent directories. Only the owner may read it, because a backup holds
 /// secrets.
-pub(super) async fn write_file(file: &Path, mut pieces: Pieces) -> io::Result<()> {
+pub(super) async fn write_file(file: &Path, mut chunks: ChunkStream) -> io::Result<()> {
     let dir = parent(file);
     create_dirs(dir)?;
     // Two writers of one file must not share the temporary one.
     let temporary = file.with_added_extension(format!("{:08x}{PARTIAL}", rand::random::<u32>()));
     let (staged, out) = StagedFile::create_new(temporary, FileMode::OwnerOnly)?;
     let mut out = tokio::fs::File::from_std(out);
-    while let Some(piece) = pieces.try_next().await? {
-        out.write_all(&piece).await?;
+    while let Some(chunk) = chunks.try_next().await? {
+        out.write_all(&chunk).await?;
     }
     // Tokio writes in the background. Only `flush` reports that the last write failed; `sync_all` does not.
     out.flush().await?;
@@ -78,15 +78,15 @@ const PARTIAL: &str = ".partial";
 mod tests {
     use futures::{StreamExt, stream};
 
-    use super::super::chunks::of;
+    use super::super::chunks::from_bytes;
     use super::*;
 
     #[tokio::test]
     async fn failed_write_leaves_the_old_file_and_nothing_else() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a/b/kv.backup");
-        write_file(&file, of("old".into())).await.unwrap();
-        let broken = of("new".into()).chain(stream::iter([Err(io::Error::other("broke off"))]));
+        write_file(&file, from_bytes("old".into())).await.unwrap();
+        let broken = from_bytes("new".into()).chain(stream::iter([Err(io::Error::other("broke off"))]));
         write_file(&file, broken.boxed()).await.unwrap_err();
         assert_eq!(fs::read(&file).unwrap(), b"old");
         assert_eq!(list(parent(&file)).unwrap(), ["kv.backup"]);

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!  8 bytes      32 bytes  up to 65,552 bytes each
-//! | "QRSEAL01" | salt    | piece | piece | ...
+//! | "QRSEAL01" | salt    | chunk | chunk | ...
 //! ```
 //!
-//! Each piece is up to 65,536 bytes of the file, encrypted with AES-256-GCM, and its tag of 16 bytes. The key of a file is
-//! made of the archive's key and the salt by HKDF-SHA-256 (RFC 5869). The nonce of a piece is its number (11 bytes, big
-//! endian) and 1 for the last piece, 0 for others: so no piece can be left out, moved or cut off unnoticed (the construction
-//! "STREAM" of Hoang, Reyhanitabar, Rogaway and Vizár, 2015).
+//! Each chunk is up to 65,536 bytes of the file, encrypted with AES-256-GCM, followed by its 16-byte tag. The file's
+//! key is derived from the archive's key and the salt with HKDF-SHA-256 (RFC 5869). A chunk's nonce is its number (11
+//! bytes, big endian), followed by 1 for the last chunk and 0 for the others. So dropping, reordering or truncating
+//! chunks is detected (the STREAM construction of Hoang, Reyhanitabar, Rogaway and Vizár, 2015).
 //!
 //! The salt binds the file's name, so that an old backup cannot be renamed to be the newest:
 //!
@@ -32,7 +32,7 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::chunks::{Pieces, cut, of, peek};
+use super::chunks::{ChunkStream, cut, from_bytes, peek};
 
 /// The first bytes of an encrypted file.
 pub(super) const MAGIC: &[u8; 8] = b"QRSEAL01";
@@ -42,11 +42,11 @@ const RANDOM_BYTES: usize = 16;
 const SALT_BYTES: usize = 32;
 const HEAD_BYTES: usize = MAGIC.len() + SALT_BYTES;
 /// Plaintext bytes per encrypted chunk.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// An encryption key of an archive.
 #[derive(Clone)]
-pub(super) struct Key(Vec<u8>);
+pub(super) struct ArchiveKey(Vec<u8>);
 
 /// Identifies a key without revealing it. Written as 8 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -90,13 +90,13 @@ impl TryFrom<String> for Fingerprint {
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for ArchiveKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key")
     }
 }
 
-impl Key {
+impl ArchiveKey {
     /// Reads a file with one key on each line, of at least [`KEY_CHARS_MIN`] characters. Blank lines are skipped.
     pub(super) fn read_all(file: &Path) -> anyhow::Result<Vec<Self>> {
         let about = || format!("the archive's key file {}", file.display());
@@ -151,13 +151,13 @@ impl Key {
 }
 
 /// Encrypts a file. `name` excludes folders, so that an archive can be moved.
-pub(super) fn seal(key: &Key, name: &str, pieces: Pieces) -> Pieces {
+pub(super) fn seal(key: &ArchiveKey, name: &str, chunks: ChunkStream) -> ChunkStream {
     let salt = key.salt(&rand::random::<[u8; RANDOM_BYTES]>(), name);
     let of_file = key.of_file(&salt);
     let head = Bytes::from([MAGIC.as_slice(), &salt].concat());
-    let sealed = numbered(cut(pieces, PIECE_BYTES)).map(move |piece| {
-        let (number, piece, is_last) = piece?;
-        let mut bytes = piece.to_vec();
+    let sealed = numbered(cut(chunks, CHUNK_BYTES)).map(move |chunk| {
+        let (number, chunk, is_last) = chunk?;
+        let mut bytes = chunk.to_vec();
         of_file
             .seal_in_place_append_tag(nonce(number, is_last), Aad::empty(), &mut bytes)
             .map_err(|_| io::Error::other("a chunk could not be encrypted"))?;
@@ -169,11 +169,11 @@ pub(super) fn seal(key: &Key, name: &str, pieces: Pieces) -> Pieces {
 /// Decrypts the file `name` with the key among `keys` that authenticates its first chunk. Corruption in a later chunk
 /// ends the stream with an error.
 pub(super) async fn open(
-    keys: &[Key],
+    keys: &[ArchiveKey],
     name: &str,
-    pieces: Pieces,
-) -> Result<(Fingerprint, Pieces), OpenError> {
-    let (head, pieces) = peek(pieces, HEAD_BYTES).await.map_err(OpenError::Read)?;
+    chunks: ChunkStream,
+) -> Result<(Fingerprint, ChunkStream), OpenError> {
+    let (head, chunks) = peek(chunks, HEAD_BYTES).await.map_err(OpenError::Read)?;
     if !head.starts_with(MAGIC) {
         return Err(OpenError::NotEncrypted);
     }
@@ -182,8 +182,8 @@ pub(super) async fn open(
     }
     let salt = head.get(MAGIC.len()..HEAD_BYTES).ok_or(OpenError::CutOff)?;
     // The stream from `peek` yields `head` as its first chunk.
-    let sealed = of(head.slice(HEAD_BYTES..)).chain(pieces.skip(1)).boxed();
-    let mut sealed = numbered(cut(sealed, PIECE_BYTES + MAX_TAG_LEN)).boxed();
+    let sealed = from_bytes(head.slice(HEAD_BYTES..)).chain(chunks.skip(1)).boxed();
+    let mut sealed = numbered(cut(sealed, CHUNK_BYTES + MAX_TAG_LEN)).boxed();
     let first = sealed.try_next().await.map_err(OpenError::Read)?;
     let first = first.ok_or(OpenError::CutOff)?;
     let opens = keys
@@ -197,12 +197,12 @@ pub(super) async fn open(
         return Err(OpenError::Renamed);
     }
     let of_file = key.of_file(salt);
-    let rest = sealed.map(move |piece| decrypt(&of_file, &piece?));
-    Ok((key.fingerprint(), of(first).chain(rest).boxed()))
+    let rest = sealed.map(move |chunk| decrypt(&of_file, &chunk?));
+    Ok((key.fingerprint(), from_bytes(first).chain(rest).boxed()))
 }
 
-fn decrypt(key: &LessSafeKey, (number, piece, is_last): &(u64, Bytes, bool)) -> io::Result<Bytes> {
-    let mut bytes = piece.to_vec();
+fn decrypt(key: &LessSafeKey, (number, chunk, is_last): &(u64, Bytes, bool)) -> io::Result<Bytes> {
+    let mut bytes = chunk.to_vec();
     let opened = key.open_in_place(nonce(*number, *is_last), Aad::empty(), &mut bytes);
     let length = opened
         .map_err(|_| io::Error::other("decryption failed: the file was modified or truncated"))?
@@ -212,12 +212,12 @@ fn decrypt(key: &LessSafeKey, (number, piece, is_last): &(u64, Bytes, bool)) -> 
 }
 
 fn numbered(
-    pieces: impl Stream<Item = io::Result<(Bytes, bool)>> + Send,
+    chunks: impl Stream<Item = io::Result<(Bytes, bool)>> + Send,
 ) -> impl Stream<Item = io::Result<(u64, Bytes, bool)>> + Send {
     let numbers = stream::iter(0..);
     numbers
-        .zip(pieces)
-        .map(|(number, piece)| piece.map(|(piece, is_last)| (number, piece, is_last)))
+        .zip(chunks)
+        .map(|(number, chunk)| chunk.map(|(chunk, is_last)| (number, chunk, is_last)))
         .into_stream()
 }
 
@@ -236,16 +236,16 @@ const KEYS_MAX: usize = 100;
 
 #[cfg(test)]
 mod tests {
-    use super::super::chunks::whole;
+    use super::super::chunks::read_to_end;
     use super::*;
 
-    fn key(byte: u8) -> Key {
-        Key(vec![byte; 32])
+    fn key(byte: u8) -> ArchiveKey {
+        ArchiveKey(vec![byte; 32])
     }
 
-    async fn opened(keys: &[Key], sealed: &Bytes) -> anyhow::Result<Bytes> {
-        let (_, pieces) = open(keys, "name", of(sealed.clone())).await?;
-        Ok(whole(pieces, usize::MAX).await?)
+    async fn opened(keys: &[ArchiveKey], sealed: &Bytes) -> anyhow::Result<Bytes> {
+        let (_, chunks) = open(keys, "name", from_bytes(sealed.clone())).await?;
+        Ok(read_to_end(chunks, usize::MAX).await?)
     }
 
     #[tokio::test]
@@ -253,13 +253,13 @@ mod tests {
         for length in [
             0,
             1,
-            PIECE_BYTES - 1,
-            PIECE_BYTES,
-            PIECE_BYTES + 1,
-            3 * PIECE_BYTES,
+            CHUNK_BYTES - 1,
+            CHUNK_BYTES,
+            CHUNK_BYTES + 1,
+            3 * CHUNK_BYTES,
         ] {
             let file = Bytes::from(vec![7; length]);
-            let sealed = whole(seal(&key(1), "name", of(file.clone())), usize::MAX)
+            let sealed = read_to_end(seal(&key(1), "name", from_bytes(file.clone())), usize::MAX)
                 .await
                 .unwrap();
             assert_eq!(
@@ -279,7 +279,7 @@ mod tests {
 
     #[tokio::test]
     async fn renamed_file_is_refused_also_without_the_mark_in_its_salt() {
-        let sealed = whole(seal(&key(1), "other", of("abc".into())), usize::MAX)
+        let sealed = read_to_end(seal(&key(1), "other", from_bytes("abc".into())), usize::MAX)
             .await
             .unwrap();
         let error = opened(&[key(1)], &sealed).await.unwrap_err();
@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn key_file_has_a_key_on_each_line() {
         let (new, old) = ("n".repeat(32), "o".repeat(32));
-        let keys = Key::parse_all(&format!("\r\n{new} \r\n\r\n{old}\r\n\r\n")).unwrap();
+        let keys = ArchiveKey::parse_all(&format!("\r\n{new} \r\n\r\n{old}\r\n\r\n")).unwrap();
         let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
         assert_eq!(keys, [new.as_bytes(), old.as_bytes()]);
         for (text, why) in [
@@ -300,26 +300,28 @@ mod tests {
             (format!("{new}\nshort"), "line 2 has 5 characters"),
             (format!("{new} {old}"), "line 1 must be one key"),
         ] {
-            let error = Key::parse_all(&text).unwrap_err().to_string();
+            let error = ArchiveKey::parse_all(&text).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains(&new), "{error}");
         }
     }
 
     #[tokio::test]
     async fn change_anywhere_is_noticed() {
-        let file = Bytes::from(vec![7; 2 * PIECE_BYTES + 9]);
-        let sealed = whole(seal(&key(1), "name", of(file)), usize::MAX).await.unwrap();
-        let piece = PIECE_BYTES + MAX_TAG_LEN;
+        let file = Bytes::from(vec![7; 2 * CHUNK_BYTES + 9]);
+        let sealed = read_to_end(seal(&key(1), "name", from_bytes(file)), usize::MAX)
+            .await
+            .unwrap();
+        let chunk = CHUNK_BYTES + MAX_TAG_LEN;
         let head = MAGIC.len() + SALT_BYTES;
         let mut flipped = sealed.to_vec();
         flipped[head + 5] ^= 1;
         let swapped = [
             &sealed[..head],
-            &sealed[head + piece..head + 2 * piece],
-            &sealed[head..head + piece],
-            &sealed[head + 2 * piece..],
+            &sealed[head + chunk..head + 2 * chunk],
+            &sealed[head..head + chunk],
+            &sealed[head + 2 * chunk..],
         ];
-        let cut_off = &sealed[..head + 2 * piece];
+        let cut_off = &sealed[..head + 2 * chunk];
         for changed in [flipped, swapped.concat(), cut_off.to_vec()] {
             assert!(opened(&[key(1)], &changed.into()).await.is_err());
         }

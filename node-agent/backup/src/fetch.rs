@@ -12,8 +12,8 @@ use replication::Backup;
 use super::archive::{Archive, CONTENT, KeyId};
 use super::catalog::Catalog;
 use super::chunks::drain;
-use super::contents::{ContentDigest, contents, exactly, verify_file};
-use super::names::Name;
+use super::contents::{ContentDigest, contents, verify_digest, verify_file};
+use super::names::BackupName;
 use super::{disk, note};
 
 /// What a backup is fetched for.
@@ -60,10 +60,10 @@ pub fn discard(file: &Path) {
     }
 }
 
-async fn download(archive: &Archive, name: &Name, file: &Path, purpose: Purpose) -> anyhow::Result<()> {
-    let (key, pieces) = archive.backup(name).await?;
+async fn download(archive: &Archive, name: &BackupName, file: &Path, purpose: Purpose) -> anyhow::Result<()> {
+    let (key, chunks) = archive.backup(name).await?;
     disk::remove_partials_of(file);
-    let written = disk::write_file(file, pieces).await;
+    let written = disk::write_file(file, chunks).await;
     written.with_context(|| format!("copying it to {}", file.display()))?;
     let wanted = contents(&Backup::read(file)?)?;
     let beside = file.with_file_name(CONTENT);
@@ -100,12 +100,12 @@ async fn fetch_content(
     dir: Option<&Path>,
 ) -> anyhow::Result<()> {
     let Some(file) = dir.map(|dir| dir.join(hash.to_string())) else {
-        return Ok(drain(exactly(hash, archive.content(key, hash).await?)).await?);
+        return Ok(drain(verify_digest(hash, archive.content(key, hash).await?)).await?);
     };
     if verify_file(hash, &file).await.is_ok() {
         return Ok(());
     }
-    let written = disk::write_file(&file, exactly(hash, archive.content(key, hash).await?)).await;
+    let written = disk::write_file(&file, verify_digest(hash, archive.content(key, hash).await?)).await;
     written.with_context(|| format!("copying it to {}", file.display()))
 }
 

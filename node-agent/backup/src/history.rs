@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::archive::KeyId;
-use super::names::Name;
+use super::names::BackupName;
 
 /// The group that wrote a backup, the backup's log index, and its encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Origin {
+pub(super) struct BackupOrigin {
     pub(super) service: String,
     pub(super) group_id: Uuid,
     /// The last log index that the backup holds.
@@ -39,18 +39,18 @@ pub(super) enum Unreadable {
 
 /// One backup of an archive.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
-    pub(super) name: Name,
-    pub(super) origin: Result<Origin, Unreadable>,
+pub(super) struct ArchiveEntry {
+    pub(super) name: BackupName,
+    pub(super) origin: Result<BackupOrigin, Unreadable>,
 }
 
 /// All backups of an archive, oldest first.
 #[derive(Debug)]
-pub(super) struct History(Vec<Entry>);
+pub(super) struct History(Vec<ArchiveEntry>);
 
 /// The retention policy. The new backup, named backups and backups of other groups are always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
-pub(super) struct Keep {
+pub(super) struct Retention {
     /// Keep at most this many backups, and remove the oldest. Backups with a --name are always kept.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) keep_last: Option<u32>,
@@ -59,7 +59,7 @@ pub(super) struct Keep {
     pub(super) keep_days: Option<u32>,
 }
 
-impl Origin {
+impl BackupOrigin {
     pub(super) fn new(header: &BackupHeader, key: KeyId) -> Self {
         Self {
             service: header.service.clone(),
@@ -76,7 +76,7 @@ impl Origin {
     }
 }
 
-impl Entry {
+impl ArchiveEntry {
     /// Whether the backup is known to belong to the lineage of `group`: the groups that restores connect with it.
     pub(super) fn is_of(&self, group: Uuid) -> bool {
         self.origin
@@ -89,15 +89,15 @@ impl History {
     /// Sorts backups by the time in their names, except where the log index proves a clock wrong: a backup is never
     /// newer than one of the same group with a higher index. A backup dated after `now` is also compared with the
     /// group's successors.
-    pub(super) fn new(mut entries: Vec<Entry>, now: Timestamp) -> Self {
-        let index = |entry: &Entry| entry.origin.as_ref().map_or(0, |origin| origin.index);
+    pub(super) fn new(mut entries: Vec<ArchiveEntry>, now: Timestamp) -> Self {
+        let index = |entry: &ArchiveEntry| entry.origin.as_ref().map_or(0, |origin| origin.index);
         entries.sort_by_cached_key(|entry| Reverse((index(entry), entry.name.clone())));
         // For each group, the earliest time among its backups with a higher index.
         let mut earliest = BTreeMap::<Uuid, Timestamp>::new();
         let mut times = BTreeMap::new();
-        for Entry { name, origin } in &entries {
+        for ArchiveEntry { name, origin } in &entries {
             let mut time = name.taken();
-            if let Ok(Origin { group_id, .. }) = origin {
+            if let Ok(BackupOrigin { group_id, .. }) = origin {
                 let bounds = earliest.iter().filter(|(other, _)| {
                     *other == group_id || (name.taken() > now && same_lineage(**other, *group_id))
                 });
@@ -110,7 +110,7 @@ impl History {
         Self(entries)
     }
 
-    pub(super) fn entries(&self) -> &[Entry] {
+    pub(super) fn entries(&self) -> &[ArchiveEntry] {
         &self.0
     }
 
@@ -120,9 +120,9 @@ impl History {
         if self.0.iter().any(|entry| entry.is_of(group)) {
             return Ok(());
         }
-        for Entry { name, origin } in self.0.iter().rev() {
+        for ArchiveEntry { name, origin } in self.0.iter().rev() {
             match origin {
-                Ok(Origin { group_id, .. }) => bail!(
+                Ok(BackupOrigin { group_id, .. }) => bail!(
                     "the archive {place} holds backups of another group ({group_id}; the newest is {name}), and this group \
                      ({group}) was not restored from one of them: restore one, use another archive, or add --adopt-archive"
                 ),
@@ -148,7 +148,7 @@ impl History {
     ) -> anyhow::Result<Self> {
         ensure!(!self.0.is_empty(), "the archive {place} has no backup");
         self.0.retain(|entry| {
-            name.is_none_or(|name| entry.name.is_meant(name))
+            name.is_none_or(|name| entry.name.matches(name))
                 && before.is_none_or(|before| entry.name.taken() <= before)
         });
         let of_name = name.map_or_else(String::new, |name| format!(" `{}`", name.escape_debug()));
@@ -160,14 +160,14 @@ impl History {
         Ok(self)
     }
 
-    pub(super) fn newest(&self) -> anyhow::Result<&Name> {
+    pub(super) fn newest(&self) -> anyhow::Result<&BackupName> {
         Ok(&self.0.last().context("there is no backup")?.name)
     }
 
     /// Fails if the newest backup may not be the one that the user wants: its group was bootstrapped empty, and the
     /// archive also has backups of another group. This happens when a lost group is bootstrapped again by mistake.
     pub(super) fn expect_one_choice(&self) -> anyhow::Result<()> {
-        let Some(Entry {
+        let Some(ArchiveEntry {
             name: newest,
             origin: Ok(origin),
         }) = self.0.last()
@@ -178,7 +178,7 @@ impl History {
             return Ok(());
         }
         let others = self.0.iter().rev().filter(|entry| !entry.is_of(origin.group_id));
-        for Entry { name, origin: other } in others {
+        for ArchiveEntry { name, origin: other } in others {
             match other {
                 Ok(other) => bail!(
                     "the newest backup, {newest}, belongs to the group {}, which was bootstrapped empty; {name} is the newest of the earlier \
@@ -198,13 +198,13 @@ impl History {
     }
 
     /// The unnamed backups of the lineage of `group`, oldest first.
-    pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &Name> {
+    pub(super) fn scheduled(&self, group: Uuid) -> impl DoubleEndedIterator<Item = &BackupName> {
         let own = self.0.iter().filter(move |entry| entry.is_of(group));
         own.map(|entry| &entry.name).filter(|name| !name.is_given())
     }
 
     /// The backups that retention removes after `group` took the backup `new`, oldest first.
-    pub(super) fn expired(&self, keep: Keep, group: Uuid, new: &Name) -> Vec<Name> {
+    pub(super) fn expired(&self, keep: Retention, group: Uuid, new: &BackupName) -> Vec<BackupName> {
         let mut newest_first: Vec<_> = self.scheduled(group).rev().collect();
         // The new backup counts as the newest, even if the clock is wrong.
         newest_first.sort_by_key(|name| *name != new);
@@ -213,7 +213,7 @@ impl History {
             let hours = i64::from(days) * 24;
             new.taken().checked_sub(hours.hours()).ok()
         });
-        let is_old = |name: &Name| oldest.is_some_and(|oldest| name.taken() < oldest);
+        let is_old = |name: &BackupName| oldest.is_some_and(|oldest| name.taken() < oldest);
         // Without a leader, the new backup may come from a lagging member. It must not displace backups with a higher
         // log index.
         let of_group = self.0.iter().filter_map(|entry| {
@@ -221,7 +221,8 @@ impl History {
             (origin.group_id == group).then_some((&entry.name, origin.index))
         });
         let indexes: BTreeMap<_, _> = of_group.collect();
-        let holds_more = |name: &Name| indexes.contains_key(new) && indexes.get(name) > indexes.get(new);
+        let holds_more =
+            |name: &BackupName| indexes.contains_key(new) && indexes.get(name) > indexes.get(new);
         let gone = newest_first.into_iter().enumerate().skip(1).rev();
         gone.filter(|(newer, name)| (*newer >= last || is_old(name)) && !holds_more(name))
             .map(|(_, name)| name.clone())
@@ -243,14 +244,14 @@ mod tests {
     const RESTORED: u64 = 1_800_000_000_000_000;
 
     /// Builds a backup name from `YYYYMMDD` or `YYYYMMDD_NAME`.
-    fn name(day: &str) -> Name {
+    fn name(day: &str) -> BackupName {
         format!("{}T000000.000Z{}", &day[..8], &day[8..]).parse().unwrap()
     }
 
     fn history(all: &[(&str, Uuid, u64)]) -> History {
-        let entries = all.iter().map(|(day, group_id, index)| Entry {
+        let entries = all.iter().map(|(day, group_id, index)| ArchiveEntry {
             name: name(day),
-            origin: Ok(Origin {
+            origin: Ok(BackupOrigin {
                 service: "kv".to_owned(),
                 group_id: *group_id,
                 index: *index,
@@ -261,7 +262,7 @@ mod tests {
     }
 
     fn expired(history: &History, keep: (Option<u32>, Option<u32>), new: &str) -> Vec<String> {
-        let keep = Keep {
+        let keep = Retention {
             keep_last: keep.0,
             keep_days: keep.1,
         };
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_of_a_group_that_began_empty_beside_another_must_be_named() {
+    fn backup_of_a_group_bootstrapped_empty_beside_another_must_be_named() {
         let with = |index| history(&[("20261201", LOST, 5), ("20261202", OTHER, index)]);
         let error = with(7).expect_one_choice().unwrap_err().to_string();
         assert!(

@@ -45,7 +45,7 @@ use catalog::Catalog;
 pub use create::CreateArgs;
 pub use fetch::{Purpose, discard, fetch};
 use lock::Lock;
-use members::Givers;
+use members::SourceMembers;
 pub use restore::{convert_etcd_snapshot, load, read, reader, service_of, verify_contents_beside};
 pub use services::verify_state;
 
@@ -54,15 +54,15 @@ pub use services::verify_state;
 /// Call [`check_file_target`] first. If the group has a leader, the backup includes every write that was acknowledged
 /// before the call.
 pub async fn save_to_file(group: &Leader, file: &Path) -> anyhow::Result<(BackupHeader, u64)> {
-    let givers = Givers::of(group).await?;
+    let members = SourceMembers::of(group).await?;
     // --admin may point to a group of another service.
-    expect_no_files(givers.service)?;
+    expect_no_files(members.service)?;
     disk::remove_partials_of(file);
-    let written = givers.state(async |pieces, seen| {
-        disk::write_file(file, pieces)
+    let written = members.state(async |chunks, verified| {
+        disk::write_file(file, chunks)
             .await
             .with_context(|| format!("writing {}", file.display()))?;
-        seen.whole()
+        verified.get()
     });
     written.await
 }
@@ -79,7 +79,7 @@ pub async fn save_to_archive(
     archive: &Archive,
     args: &CreateArgs,
 ) -> anyhow::Result<BackupDone> {
-    args.run(archive, &Givers::of(group).await?).await
+    args.run(archive, &SourceMembers::of(group).await?).await
 }
 
 /// Prints the archive's backups to standard output, oldest first.

@@ -5,7 +5,7 @@ use std::io::Write;
 use replication::same_lineage;
 use serde_json::{Value, json};
 
-use super::history::{Entry, History};
+use super::history::{ArchiveEntry, History};
 
 /// Prints the names, oldest first. The headings go to standard error, because scripts read one name from each line.
 pub(super) fn print(history: &History) -> std::io::Result<()> {
@@ -23,7 +23,7 @@ pub(super) fn print(history: &History) -> std::io::Result<()> {
 
 /// Prints one line of JSON for each backup, oldest first.
 pub(super) fn print_json(history: &History) -> anyhow::Result<()> {
-    for Entry { name, origin } in history.entries() {
+    for ArchiveEntry { name, origin } in history.entries() {
         let mut line = match origin {
             Ok(origin) => serde_json::to_value(origin)?,
             Err(why) => json!({"unreadable": why.to_string()}),
@@ -34,7 +34,7 @@ pub(super) fn print_json(history: &History) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn heading(history: &History, entry: &Entry) -> String {
+fn heading(history: &History, entry: &ArchiveEntry) -> String {
     let origin = match &entry.origin {
         Ok(origin) => origin,
         Err(why) => return format!("unreadable: {why}"),
@@ -46,7 +46,7 @@ fn heading(history: &History, entry: &Entry) -> String {
     let mut earlier = all
         .map(|other| other.group_id)
         .take_while(|other| *other != origin.group_id);
-    let began = match earlier.find(|other| same_lineage(*other, origin.group_id)) {
+    let descent = match earlier.find(|other| same_lineage(*other, origin.group_id)) {
         Some(first) => format!(", a successor of {first}"),
         None if origin.is_restored() => ", restored from a backup".to_owned(),
         None => String::new(),
@@ -55,7 +55,7 @@ fn heading(history: &History, entry: &Entry) -> String {
         .key
         .map_or_else(|| "not encrypted".to_owned(), |key| format!("key {key}"));
     format!(
-        "{} group {}{began}; {key}",
+        "{} group {}{descent}; {key}",
         origin.service.escape_debug(),
         origin.group_id
     )

@@ -4,7 +4,7 @@
 //! is there. This needs neither file locks nor conditional requests, which many file servers and S3 servers lack.
 //!
 //! The holder renews the lock: it creates `ID-1.lock`, checks that `ID-0.lock` is still there, and removes that. A waiting
-//! writer removes a file that it has seen for [`Times::expiry`], so the machines' clocks need not agree. A holder that was
+//! writer removes a file that it has seen for [`LockTimers::expiry`], so the machines' clocks need not agree. A holder that was
 //! only paused then misses its file, and knows that it has lost the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,20 +17,20 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::chunks::of;
+use super::chunks::from_bytes;
 use super::note;
 use super::storage::{META, Storage};
 
 /// The lock of an archive. If it is dropped without [`Lock::release`], it expires.
 #[derive(Debug)]
 pub(super) struct Lock {
-    holder: Arc<Holder>,
+    holder: Arc<LockHolder>,
     renewing: JoinSet<()>,
 }
 
 /// The timers of a lock.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Times {
+pub(super) struct LockTimers {
     /// The pause between two renewals.
     renewal: Duration,
     /// How long a waiting writer sees no renewal before it takes the lock.
@@ -39,9 +39,9 @@ pub(super) struct Times {
     wait_max: Duration,
 }
 
-impl Times {
+impl LockTimers {
     /// Five renewals may fail in a row. The wait outlasts most backups, and ends before cron piles up hourly ones.
-    pub(super) const USUAL: Self = Self {
+    pub(super) const DEFAULT: Self = Self {
         renewal: Duration::from_secs(5),
         expiry: Duration::from_secs(30),
         wait_max: Duration::from_secs(600),
@@ -49,15 +49,15 @@ impl Times {
 }
 
 #[derive(Debug)]
-struct Holder {
+struct LockHolder {
     storage: Arc<Storage>,
-    times: Times,
+    timers: LockTimers,
     id: String,
-    lease: Mutex<Lease>,
+    lease: Mutex<LockLease>,
 }
 
 #[derive(Debug)]
-struct Lease {
+struct LockLease {
     /// The number in the name of the holder's file.
     number: u64,
     /// A time shortly before the holder's file was created.
@@ -65,13 +65,13 @@ struct Lease {
 }
 
 impl Lock {
-    /// Waits for the lock, for at most [`Times::wait_max`].
-    pub(super) async fn take(storage: Arc<Storage>, times: Times) -> anyhow::Result<Self> {
-        let holder = Arc::new(Holder {
+    /// Waits for the lock, for at most [`LockTimers::wait_max`].
+    pub(super) async fn take(storage: Arc<Storage>, timers: LockTimers) -> anyhow::Result<Self> {
+        let holder = Arc::new(LockHolder {
             storage,
-            times,
+            timers,
             id: uuid::Uuid::new_v4().simple().to_string(),
-            lease: Mutex::new(Lease {
+            lease: Mutex::new(LockLease {
                 number: 0,
                 since: Instant::now(),
             }),
@@ -81,7 +81,7 @@ impl Lock {
         let mut renewing = JoinSet::new();
         renewing.spawn(async move {
             loop {
-                sleep(times.renewal).await;
+                sleep(timers.renewal).await;
                 // `confirm` reports renewals that keep failing.
                 renewer.renew(&mut *renewer.lease.lock().await).await.ok();
             }
@@ -93,7 +93,7 @@ impl Lock {
     /// writer must not overlap.
     pub(super) async fn confirm(&self) -> anyhow::Result<()> {
         let mut lease = self.holder.lease.lock().await;
-        match lease.since.elapsed() > self.holder.times.expiry / 2 {
+        match lease.since.elapsed() > self.holder.timers.expiry / 2 {
             true => self.holder.renew(&mut lease).await,
             false => self.holder.expect_file(lease.number).await,
         }
@@ -111,10 +111,10 @@ impl Lock {
     }
 }
 
-impl Holder {
+impl LockHolder {
     async fn acquire(&self) -> anyhow::Result<()> {
-        let (place, began) = (&self.storage.place, Instant::now());
-        let (mut first_seen, mut has_told) = (BTreeMap::new(), false);
+        let (place, started) = (&self.storage.place, Instant::now());
+        let (mut first_seen, mut has_warned) = (BTreeMap::new(), false);
         loop {
             let others = self.files().await?;
             let now = Instant::now();
@@ -122,19 +122,19 @@ impl Holder {
             for file in &others {
                 first_seen.entry(file.clone()).or_insert(now);
             }
-            let has_expired = |seen: &Instant| now - *seen >= self.times.expiry;
+            let has_expired = |seen: &Instant| now - *seen >= self.timers.expiry;
             if first_seen.values().all(has_expired) && self.claim(&others).await? {
                 return Ok(());
             }
             ensure!(
-                began.elapsed() < self.times.wait_max,
+                started.elapsed() < self.timers.wait_max,
                 "the archive {place} is still locked after {} s: another `quorate-agent backup` is writing to it",
-                self.times.wait_max.as_secs()
+                self.timers.wait_max.as_secs()
             );
-            if !std::mem::replace(&mut has_told, true) {
+            if !std::mem::replace(&mut has_warned, true) {
                 note(format_args!(
                     "waiting for the lock of the archive {place}; if its holder has died, it expires in {} s",
-                    self.times.expiry.as_secs()
+                    self.timers.expiry.as_secs()
                 ));
             }
             // Two writers that collided must not retry at the same moment.
@@ -166,7 +166,7 @@ impl Holder {
         is_alone
     }
 
-    async fn renew(&self, lease: &mut Lease) -> anyhow::Result<()> {
+    async fn renew(&self, lease: &mut LockLease) -> anyhow::Result<()> {
         let (since, old, new) = (
             Instant::now(),
             self.file(lease.number),
@@ -204,7 +204,7 @@ impl Holder {
     /// The file is empty, so that a full disk can still be locked to remove backups.
     async fn create(&self, file: &str) -> anyhow::Result<()> {
         self.storage
-            .write(&format!("{META}/{file}"), of(Bytes::new()))
+            .write(&format!("{META}/{file}"), from_bytes(Bytes::new()))
             .await
     }
 
@@ -220,11 +220,11 @@ const LOCK: &str = ".lock";
 const RETRY_AFTER_MS: std::ops::Range<u64> = 200..1000;
 
 #[cfg(test)]
-impl Times {
+impl LockTimers {
     /// Timers with which a writer takes the lock from any holder at once.
     pub(super) const STEALING: Self = Self {
         expiry: Duration::ZERO,
-        ..Self::USUAL
+        ..Self::DEFAULT
     };
 }
 
@@ -234,9 +234,9 @@ mod tests {
 
     use super::*;
 
-    const IMPATIENT: Times = Times {
+    const IMPATIENT: LockTimers = LockTimers {
         wait_max: Duration::ZERO,
-        ..Times::USUAL
+        ..LockTimers::DEFAULT
     };
 
     fn storage(dir: &tempfile::TempDir) -> Arc<Storage> {
@@ -250,9 +250,9 @@ mod tests {
     #[tokio::test]
     async fn second_writer_gets_the_lock_only_after_the_first() {
         let dir = tempfile::tempdir().unwrap();
-        let often = Times {
+        let often = LockTimers {
             renewal: Duration::from_millis(1),
-            ..Times::USUAL
+            ..LockTimers::DEFAULT
         };
         let first = Lock::take(storage(&dir), often).await.unwrap();
         let renewed = async {
@@ -285,8 +285,8 @@ mod tests {
     #[tokio::test]
     async fn expired_lock_is_taken_and_no_renewal_brings_it_back() {
         let dir = tempfile::tempdir().unwrap();
-        let paused = Lock::take(storage(&dir), Times::USUAL).await.unwrap();
-        let next = Lock::take(storage(&dir), Times::STEALING).await.unwrap();
+        let paused = Lock::take(storage(&dir), LockTimers::DEFAULT).await.unwrap();
+        let next = Lock::take(storage(&dir), LockTimers::STEALING).await.unwrap();
         next.confirm().await.unwrap();
         next.release().await;
         let holder = &paused.holder;

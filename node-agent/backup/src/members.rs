@@ -9,12 +9,12 @@ use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
 use uuid::Uuid;
 
-use super::chunks::{Pieces, Seen, checked};
+use super::chunks::{ChunkStream, VerifiedHeader, checked};
 use super::contents::ContentDigest;
 use super::note;
 
 /// The members that can supply a backup, in the order in which they are tried.
-pub(super) struct Givers {
+pub(super) struct SourceMembers {
     /// The service that the members report.
     pub(super) service: ServiceKind,
     /// The group's UUID. State of any other group is refused.
@@ -24,7 +24,7 @@ pub(super) struct Givers {
     at_least: u64,
 }
 
-impl Givers {
+impl SourceMembers {
     /// Finds the members. If there is a leader, the backup will include every write that was acknowledged before this
     /// call.
     pub(super) async fn of(leader: &Leader) -> anyhow::Result<Self> {
@@ -78,13 +78,13 @@ impl Givers {
     /// if the backup is incomplete. On failure, the next member is tried.
     pub(super) async fn state<T>(
         &self,
-        take: impl AsyncFn(Pieces, Seen) -> anyhow::Result<T>,
+        take: impl AsyncFn(ChunkStream, VerifiedHeader) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut problem = anyhow::anyhow!("the group has no members");
         for member in &self.members {
             let taken = async {
-                let (pieces, seen) = checked(pieces(member.backup(self.at_least).await?), self.group);
-                take(pieces, seen).await
+                let (chunks, verified) = checked(chunks(member.backup(self.at_least).await?), self.group);
+                take(chunks, verified).await
             };
             match taken.await {
                 Ok(taken) => return Ok(taken),
@@ -99,12 +99,12 @@ impl Givers {
     pub(super) async fn content(
         &self,
         hash: ContentDigest,
-        take: impl AsyncFn(Pieces) -> anyhow::Result<()>,
+        take: impl AsyncFn(ChunkStream) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
         let mut problem = None;
         for member in &self.members {
             match member.content(&hash.to_string()).await {
-                Ok(response) => match take(pieces(response)).await {
+                Ok(response) => match take(chunks(response)).await {
                     Ok(()) => return Ok(true),
                     Err(error) => problem = Some(error),
                 },
@@ -123,7 +123,7 @@ fn group_of(status: &MemberStatus) -> Option<Uuid> {
     group.parse().ok().filter(|_| status.role != Role::Cache)
 }
 
-fn pieces(response: Response) -> Pieces {
-    let pieces = response.pieces();
-    pieces.map(|piece| piece.map_err(std::io::Error::other)).boxed()
+fn chunks(response: Response) -> ChunkStream {
+    let chunks = response.pieces();
+    chunks.map(|chunk| chunk.map_err(std::io::Error::other)).boxed()
 }

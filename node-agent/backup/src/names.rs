@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 /// `20261221T093615.250Z_before-upgrade`. Names sort by time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub(super) struct Name {
+pub(super) struct BackupName {
     /// The creation time, truncated to milliseconds.
     taken: Timestamp,
     given: Option<String>,
 }
 
-impl Name {
+impl BackupName {
     /// The name of a backup that is taken now.
     pub(super) fn new(now: Timestamp, given: Option<String>) -> Self {
         let taken = Timestamp::from_millisecond(now.as_millisecond()).unwrap_or(now);
@@ -35,7 +35,7 @@ impl Name {
     }
 
     /// Whether `text` selects this backup: it is either the full name or the user's name for it.
-    pub(super) fn is_meant(&self, text: &str) -> bool {
+    pub(super) fn matches(&self, text: &str) -> bool {
         self.given.as_deref() == Some(text)
             || self.to_string() == text
             || (self.given.is_none() && self.time() == text)
@@ -46,7 +46,7 @@ impl Name {
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.time())?;
         match &self.given {
@@ -56,7 +56,7 @@ impl fmt::Display for Name {
     }
 }
 
-impl FromStr for Name {
+impl FromStr for BackupName {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
@@ -81,13 +81,13 @@ impl FromStr for Name {
     }
 }
 
-impl From<Name> for String {
-    fn from(name: Name) -> Self {
+impl From<BackupName> for String {
+    fn from(name: BackupName) -> Self {
         name.to_string()
     }
 }
 
-impl TryFrom<String> for Name {
+impl TryFrom<String> for BackupName {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<Self> {
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn names_are_read_as_they_are_written() {
         for text in ["20261221T093615.000Z", "20261221T093615.000Z_before-upgrade.2"] {
-            assert_eq!(text.parse::<Name>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<BackupName>().unwrap().to_string(), text);
         }
         for text in [
             "",
@@ -129,14 +129,14 @@ mod tests {
             "20261221T093615.000Z_",
             "20261221T093615.000Z_a/b",
         ] {
-            assert!(text.parse::<Name>().is_err(), "{text}");
+            assert!(text.parse::<BackupName>().is_err(), "{text}");
         }
     }
 
     #[test]
-    fn backup_is_meant_by_its_whole_name_or_by_the_given_one() {
-        let name: Name = "20261221T093615.000Z_before".parse().unwrap();
-        assert!(name.is_meant("before") && name.is_meant("20261221T093615.000Z_before"));
-        assert!(!name.is_meant("20261221T093615.000Z") && !name.is_meant("bef"));
+    fn backup_matches_its_full_name_or_the_given_one() {
+        let name: BackupName = "20261221T093615.000Z_before".parse().unwrap();
+        assert!(name.matches("before") && name.matches("20261221T093615.000Z_before"));
+        assert!(!name.matches("20261221T093615.000Z") && !name.matches("bef"));
     }
 }

@@ -7,11 +7,11 @@ use replication::Backup;
 
 use super::archive::{Archive, KeyId};
 use super::catalog::{Catalog, unreadable};
-use super::chunks::whole;
+use super::chunks::read_to_end;
 use super::contents::{ContentDigest, STATE_BYTES_MAX, contents};
-use super::history::{Entry, Unreadable};
+use super::history::{ArchiveEntry, Unreadable};
 use super::lock::Lock;
-use super::names::Name;
+use super::names::BackupName;
 use super::note;
 
 /// Removes these backups, and the content that no other backup needs. The caller has refreshed `catalog` under `lock`.
@@ -19,7 +19,7 @@ pub(super) async fn remove(
     archive: &Archive,
     lock: &Lock,
     catalog: &mut Catalog,
-    names: &[Name],
+    names: &[BackupName],
 ) -> anyhow::Result<()> {
     if names.is_empty() {
         return Ok(());
@@ -48,7 +48,7 @@ async fn unused(
     for key in all {
         unused.insert(key, archive.contents(key).await?);
     }
-    for Entry { name, origin } in catalog.history().entries().iter().rev() {
+    for ArchiveEntry { name, origin } in catalog.history().entries().iter().rev() {
         if unused.values().all(BTreeSet::is_empty) {
             break;
         }
@@ -80,9 +80,9 @@ async fn unused(
 }
 
 /// The key of a backup, and the content that it needs.
-async fn needed(archive: &Archive, name: &Name) -> anyhow::Result<(KeyId, BTreeSet<ContentDigest>)> {
-    let (key, pieces) = archive.inspect(name).await?;
-    let backup = Backup::decode(&whole(pieces, STATE_BYTES_MAX).await?)?;
+async fn needed(archive: &Archive, name: &BackupName) -> anyhow::Result<(KeyId, BTreeSet<ContentDigest>)> {
+    let (key, chunks) = archive.inspect(name).await?;
+    let backup = Backup::decode(&read_to_end(chunks, STATE_BYTES_MAX).await?)?;
     Ok((key, contents(&backup)?.into_keys().collect()))
 }
 
@@ -90,8 +90,8 @@ async fn needed(archive: &Archive, name: &Name) -> anyhow::Result<(KeyId, BTreeS
 mod tests {
     use operator_api::config::ArchiveConfig;
 
-    use super::super::chunks::of;
-    use super::super::lock::Times;
+    use super::super::chunks::from_bytes;
+    use super::super::lock::LockTimers;
     use super::*;
 
     #[tokio::test]
@@ -103,12 +103,15 @@ mod tests {
         };
         let archive = Archive::open(&config).unwrap();
         let names =
-            ["20261220T000000.000Z", "20261221T000000.000Z"].map(|name| name.parse::<Name>().unwrap());
+            ["20261220T000000.000Z", "20261221T000000.000Z"].map(|name| name.parse::<BackupName>().unwrap());
         for name in &names {
-            archive.put_backup(name, of("damaged".into())).await.unwrap();
+            archive
+                .put_backup(name, from_bytes("damaged".into()))
+                .await
+                .unwrap();
         }
         let hash = ContentDigest([7; 32]);
-        archive.put_content(hash, of("abc".into())).await.unwrap();
+        archive.put_content(hash, from_bytes("abc".into())).await.unwrap();
         let mut catalog = Catalog::read(&archive).await.unwrap();
         let left = async || {
             (
@@ -117,8 +120,10 @@ mod tests {
             )
         };
 
-        let lost = Lock::take(archive.storage.clone(), Times::USUAL).await.unwrap();
-        let lock = Lock::take(archive.storage.clone(), Times::STEALING)
+        let lost = Lock::take(archive.storage.clone(), LockTimers::DEFAULT)
+            .await
+            .unwrap();
+        let lock = Lock::take(archive.storage.clone(), LockTimers::STEALING)
             .await
             .unwrap();
         remove(&archive, &lost, &mut catalog, &names).await.unwrap_err();

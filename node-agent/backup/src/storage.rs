@@ -8,7 +8,7 @@ use operator_api::config::ArchiveConfig;
 use tokio_util::io::ReaderStream;
 
 use super::bucket::Bucket;
-use super::chunks::Pieces;
+use super::chunks::ChunkStream;
 use super::disk;
 
 /// A directory or a bucket. Names are relative to it, with `/` between folders.
@@ -16,11 +16,11 @@ use super::disk;
 pub(super) struct Storage {
     /// The directory or URL as the user gave it, for messages.
     pub(super) place: String,
-    kind: Kind,
+    kind: Backend,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum Backend {
     Directory(PathBuf),
     Bucket(Box<Bucket>),
 }
@@ -36,11 +36,11 @@ impl Storage {
             ));
         }
         let kind = match place.strip_prefix("s3://") {
-            Some(bucket) => Bucket::open(bucket, config).map(|bucket| Kind::Bucket(Box::new(bucket))),
+            Some(bucket) => Bucket::open(bucket, config).map(|bucket| Backend::Bucket(Box::new(bucket))),
             None if place.is_empty() || place.contains("://") => {
                 Err(anyhow!("name a directory, or a bucket as s3://BUCKET/PREFIX"))
             }
-            None => Ok(Kind::Directory(PathBuf::from(&place))),
+            None => Ok(Backend::Directory(PathBuf::from(&place))),
         };
         let kind = kind.with_context(|| format!("the archive {place}"))?;
         Ok(Self { place, kind })
@@ -49,21 +49,21 @@ impl Storage {
     /// Lists the names in a folder, in no order. An empty `folder` is the top level.
     pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         let listed = match &self.kind {
-            Kind::Bucket(bucket) => bucket.list(folder).await,
-            Kind::Directory(dir) => disk::list(&dir.join(folder)).map_err(Into::into),
+            Backend::Bucket(bucket) => bucket.list(folder).await,
+            Backend::Directory(dir) => disk::list(&dir.join(folder)).map_err(Into::into),
         };
         listed.with_context(|| format!("listing the archive {}", self.place))
     }
 
-    pub(super) async fn read(&self, name: &str) -> anyhow::Result<Pieces> {
-        let pieces = match &self.kind {
-            Kind::Bucket(bucket) => bucket.get(name).await,
-            Kind::Directory(dir) => tokio::fs::File::open(dir.join(name))
+    pub(super) async fn read(&self, name: &str) -> anyhow::Result<ChunkStream> {
+        let chunks = match &self.kind {
+            Backend::Bucket(bucket) => bucket.get(name).await,
+            Backend::Directory(dir) => tokio::fs::File::open(dir.join(name))
                 .await
-                .map(file_pieces)
+                .map(file_chunks)
                 .map_err(Into::into),
         };
-        pieces.with_context(|| self.reading(name))
+        chunks.with_context(|| self.reading(name))
     }
 
     /// The error context for reading `name`.
@@ -72,10 +72,10 @@ impl Storage {
     }
 
     /// Writes or replaces a file atomically.
-    pub(super) async fn write(&self, name: &str, pieces: Pieces) -> anyhow::Result<()> {
+    pub(super) async fn write(&self, name: &str, chunks: ChunkStream) -> anyhow::Result<()> {
         let written = match &self.kind {
-            Kind::Bucket(bucket) => bucket.put(name, pieces).await,
-            Kind::Directory(dir) => disk::write_file(&dir.join(name), pieces)
+            Backend::Bucket(bucket) => bucket.put(name, chunks).await,
+            Backend::Directory(dir) => disk::write_file(&dir.join(name), chunks)
                 .await
                 .map_err(Into::into),
         };
@@ -85,8 +85,8 @@ impl Storage {
     /// Removes a file. A missing file is not an error.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         let removed = match &self.kind {
-            Kind::Bucket(bucket) => bucket.remove(name).await,
-            Kind::Directory(dir) => disk::remove_file(&dir.join(name)).map_err(Into::into),
+            Backend::Bucket(bucket) => bucket.remove(name).await,
+            Backend::Directory(dir) => disk::remove_file(&dir.join(name)).map_err(Into::into),
         };
         removed.with_context(|| format!("removing {name} from the archive {}", self.place))
     }
@@ -94,14 +94,14 @@ impl Storage {
     /// Removes the temporary files that killed writers left in `folder`, if `is_ours` accepts the final name. Buckets
     /// have none.
     pub(super) fn remove_partials(&self, folder: &str, is_ours: impl Fn(&str) -> bool) {
-        if let Kind::Directory(dir) = &self.kind {
+        if let Backend::Directory(dir) = &self.kind {
             disk::remove_partials(&dir.join(folder), is_ours);
         }
     }
 }
 
 /// Streams the bytes of a file.
-pub(super) fn file_pieces(file: tokio::fs::File) -> Pieces {
+pub(super) fn file_chunks(file: tokio::fs::File) -> ChunkStream {
     ReaderStream::with_capacity(file, READ_BYTES).boxed()
 }
 

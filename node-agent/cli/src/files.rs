@@ -180,7 +180,7 @@ pub async fn put(
         let invalid = |error: std::io::Error| ClientError::Invalid(format!("{}: {error}", reading()));
         let opened = tokio::fs::File::open(file).await.map_err(invalid)?;
         let length = opened.metadata().await.map_err(invalid)?.len();
-        let bytes = ReaderStream::with_capacity(opened, PIECE_BYTES);
+        let bytes = ReaderStream::with_capacity(opened, CHUNK_BYTES);
         client.put_file(name, source, length, bytes).await
     });
     outcome
@@ -220,7 +220,7 @@ pub async fn get_into_file(leader: &Leader, name: &str, file: &Path) -> anyhow::
 }
 
 /// The state of a download, kept across retries.
-struct Arriving {
+struct DownloadState {
     out: Box<dyn Write + Send>,
     /// Bytes written so far, over all attempts.
     written: u64,
@@ -230,45 +230,49 @@ struct Arriving {
 
 /// Downloads a file to `out`. The download resumes after a broken connection.
 async fn get(leader: &Leader, name: &str, out: Box<dyn Write + Send>) -> anyhow::Result<()> {
-    let arriving = Arc::new(Mutex::new(Arriving {
+    let download = Arc::new(Mutex::new(DownloadState {
         out,
         written: 0,
         tag: None,
     }));
     let outcome = leader.ask(|client, _| {
-        let arriving = Arc::clone(&arriving);
-        async move { receive(&client, name, &arriving).await }
+        let download = Arc::clone(&download);
+        async move { receive(&client, name, &download).await }
     });
     outcome.await.with_context(|| format!("reading {name}"))
 }
 
-async fn receive(client: &AdminClient, name: &str, arriving: &Mutex<Arriving>) -> Result<(), ClientError> {
+async fn receive(
+    client: &AdminClient,
+    name: &str,
+    download: &Mutex<DownloadState>,
+) -> Result<(), ClientError> {
     let response = client.get_file(name).await?;
     let tag = response
         .headers()
         .get(hyper::header::ETAG)
         .and_then(|tag| tag.to_str().ok())
         .map(str::to_owned);
-    let mut skip = arriving
+    let mut skip = download
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .resume(tag)?;
     let address = client.address();
-    let mut pieces = response.pieces();
-    while let Some(piece) = pieces.next().await {
-        let mut piece = piece.map_err(|source| ClientError::Unreachable {
+    let mut chunks = response.pieces();
+    while let Some(chunk) = chunks.next().await {
+        let mut chunk = chunk.map_err(|source| ClientError::Unreachable {
             address: address.to_owned(),
             source,
         })?;
-        let known = skip.min(u64::try_from(piece.len()).unwrap_or(u64::MAX));
+        let known = skip.min(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
         skip -= known;
-        let piece = piece.split_off(usize::try_from(known).unwrap_or(piece.len()));
-        arriving
+        let chunk = chunk.split_off(usize::try_from(known).unwrap_or(chunk.len()));
+        download
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .write(&piece)?;
+            .write(&chunk)?;
     }
-    arriving
+    download
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .out
@@ -276,7 +280,7 @@ async fn receive(client: &AdminClient, name: &str, arriving: &Mutex<Arriving>) -
         .map_err(cannot_write)
 }
 
-impl Arriving {
+impl DownloadState {
     /// Returns how many bytes of a response with this `ETag` to skip. Fails if the file has changed.
     fn resume(&mut self, tag: Option<String>) -> Result<u64, ClientError> {
         if self.written > 0 && (self.tag.is_none() || self.tag != tag) {
@@ -288,9 +292,9 @@ impl Arriving {
         Ok(self.written)
     }
 
-    fn write(&mut self, piece: &[u8]) -> Result<(), ClientError> {
-        self.out.write_all(piece).map_err(cannot_write)?;
-        self.written += u64::try_from(piece.len()).unwrap_or(u64::MAX);
+    fn write(&mut self, chunk: &[u8]) -> Result<(), ClientError> {
+        self.out.write_all(chunk).map_err(cannot_write)?;
+        self.written += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
         Ok(())
     }
 }
@@ -340,7 +344,7 @@ fn render(files: &[FileInfo]) -> String {
 const FILTERED: &str = "access rules may hide files from you: name the group's token with --token-file";
 
 /// Buffer size for reading a local file.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Characters of a digest that the table shows. The JSON has all of them.
 const DIGEST_CHARS: usize = 16;
@@ -369,16 +373,16 @@ mod tests {
 
     #[test]
     fn changed_file_is_not_mixed_with_the_former_one() {
-        let mut arriving = Arriving {
+        let mut download = DownloadState {
             out: Box::new(Vec::new()),
             written: 0,
             tag: None,
         };
-        assert_eq!(arriving.resume(Some("\"1\"".to_owned())).unwrap(), 0);
-        arriving.write(b"abc").unwrap();
-        assert_eq!(arriving.resume(Some("\"1\"".to_owned())).unwrap(), 3);
+        assert_eq!(download.resume(Some("\"1\"".to_owned())).unwrap(), 0);
+        download.write(b"abc").unwrap();
+        assert_eq!(download.resume(Some("\"1\"".to_owned())).unwrap(), 3);
         assert!(
-            arriving
+            download
                 .resume(Some("\"2\"".to_owned()))
                 .unwrap_err()
                 .to_string()

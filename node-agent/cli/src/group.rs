@@ -182,7 +182,7 @@ pub fn announce(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Removes the pointer file that [`announce`] wrote.
-pub fn withdraw() {
+pub fn remove_pointer() {
     // A pointer file that stays behind does no harm: commands that follow it end with a clear error.
     fs::remove_file(pointer(&pointer_dir(), std::process::id())).ok();
 }
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn description_of_another_user_leads_to_no_file_but_his() {
+    fn description_of_another_user_leads_only_to_that_users_files() {
         let dir = tempfile::tempdir().unwrap();
         description().write(dir.path()).unwrap();
         fs::write(dir.path().join("token"), "abc").unwrap();

@@ -21,8 +21,8 @@ use operator_api::config::ServiceKind;
 
 use crate::group;
 use crate::table::last_column;
-use command::{Command, Hold, Holding, Lease};
-use locks::Waiting;
+use command::{Command, Hold, HoldArgs, Lease};
+use locks::AcquireOptions;
 
 /// The arguments of `quorate-agent kv`.
 #[derive(Debug, clap::Args)]
@@ -89,7 +89,7 @@ const EXIT_FAILED: u8 = 5;
 
 /// Runs the command. Errors are printed, and become an exit status.
 pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    match carry_out(args).await {
+    match execute(args).await {
         Ok(code) => Ok(code),
         Err(error) => {
             writeln!(std::io::stderr(), "quorate-agent: {error:#}")?;
@@ -98,7 +98,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
+async fn execute(args: Args) -> anyhow::Result<ExitCode> {
     let options = options(&args).await?;
     let client = match (&args.cert_file, &args.key_file) {
         (Some(cert_file), Some(key_file)) => Client::with_certificate(options, cert_file, key_file)?,
@@ -165,7 +165,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(rest) = rest(&answer).filter(|_| !args.json) {
         writeln!(std::io::stderr(), "quorate-agent: {rest}")?;
     }
-    report(&answer, Shows::of(&args.command), args.json)
+    report(&answer, Printed::of(&args.command), args.json)
 }
 
 /// A hint on how to continue if the response was truncated at its limit.
@@ -251,7 +251,7 @@ async fn hold(client: &Client, command: &Hold, args: &Args) -> anyhow::Result<Ex
 
 /// Which part of a response is printed without `--json`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shows {
+enum Printed {
     /// The value and a line break, for a terminal.
     Line,
     /// The value as it was stored.
@@ -262,7 +262,7 @@ enum Shows {
     Rest,
 }
 
-impl Shows {
+impl Printed {
     fn of(command: &Command) -> Self {
         match command {
             Command::Get { .. } | Command::Swap { .. } | Command::Send { .. }
@@ -280,7 +280,7 @@ impl Shows {
 }
 
 /// Prints a response. Returns the exit status.
-fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode> {
+fn report(answer: &Answer, part: Printed, json: bool) -> anyhow::Result<ExitCode> {
     let mut out = std::io::stdout();
     if json {
         writeln!(out, "{}", serde_json::to_string(answer)?)?;
@@ -288,7 +288,7 @@ fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode>
         let outcome = serde_json::to_value(outcome)?;
         writeln!(out, "{}", outcome.as_str().unwrap_or_default())?;
     } else if !answer.timeout && !answer.unknown {
-        out.write_all(&printed(answer, shows))?;
+        out.write_all(&printed(answer, part))?;
     }
     let code = code(answer);
     if !json {
@@ -309,18 +309,18 @@ fn report(answer: &Answer, shows: Shows, json: bool) -> anyhow::Result<ExitCode>
 }
 
 /// The part of a response that is printed without `--json`.
-fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
+fn printed(answer: &Answer, part: Printed) -> Vec<u8> {
     let mut text = Vec::new();
-    match shows {
-        Shows::Bytes => return answer.bytes(),
-        Shows::Line => {
+    match part {
+        Printed::Bytes => return answer.bytes(),
+        Printed::Line => {
             text = answer.bytes();
             if answer.valid || !text.is_empty() {
                 text.push(b'\n');
             }
             return text;
         }
-        Shows::Keys | Shows::Rest => {}
+        Printed::Keys | Printed::Rest => {}
     }
     // A response has at most one of these.
     let numbers = [answer.lease, answer.deleted, answer.delivered, answer.index];
@@ -337,7 +337,7 @@ fn printed(answer: &Answer, shows: Shows) -> Vec<u8> {
         if let Some(key) = &row.key {
             text.extend(printable(key).bytes());
         }
-        if shows != Shows::Keys {
+        if part != Printed::Keys {
             if row.key.is_some() {
                 text.push(b'\t');
             }
@@ -401,16 +401,16 @@ impl Args {
     }
 
     /// The options for acquiring a lock. `--timeout-ms` limits the whole wait, not a single request.
-    fn waiting(&self, holding: Holding) -> anyhow::Result<Waiting> {
+    fn waiting(&self, holding: HoldArgs) -> anyhow::Result<AcquireOptions> {
         ensure!(!self.local, "a lock requires a quorum: remove --local");
         let terms = if self.blocking {
             Terms::DEFAULT.blocking()
         } else {
             Terms::DEFAULT
         };
-        Ok(Waiting {
+        Ok(AcquireOptions {
             ttl: Duration::from_secs(holding.ttl.into()),
-            patience: self.timeout_ms.map(|ms| Duration::from_millis(ms.into())),
+            wait_max: self.timeout_ms.map(|ms| Duration::from_millis(ms.into())),
             terms,
         })
     }
@@ -466,7 +466,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_status_tells_scripts_what_came_of_it() {
+    fn exit_status_reports_the_outcome() {
         let read = |json: &str| code(&serde_json::from_str(json).unwrap());
         assert_eq!(read(r#"{"valid":true,"timeout":false}"#), 0);
         assert_eq!(read(r#"{"valid":true,"timeout":true,"remembered":true}"#), 0);
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_stop_at_their_limit_say_how_to_go_on() {
+    fn truncated_lists_say_how_to_continue() {
         let rest = |json: &str| rest(&serde_json::from_str(json).unwrap()).unwrap_or_default();
         let keys = r#"{"valid":true,"timeout":false,"value":"","items":[{"key":"a","value":""}]}"#;
         assert_eq!(rest(keys), "");
@@ -499,19 +499,22 @@ mod tests {
 
     #[test]
     fn values_are_printed_as_stored_and_as_lines_to_people() {
-        let print = |json: &str, shows| printed(&serde_json::from_str(json).unwrap(), shows);
+        let print = |json: &str, part| printed(&serde_json::from_str(json).unwrap(), part);
         let bytes = r#"{"valid":true,"timeout":false,"value":"/w==","encoding":"base64"}"#;
-        assert_eq!(print(bytes, Shows::Bytes), [0xff]);
-        assert_eq!(print(bytes, Shows::Line), [0xff, b'\n']);
+        assert_eq!(print(bytes, Printed::Bytes), [0xff]);
+        assert_eq!(print(bytes, Printed::Line), [0xff, b'\n']);
         let absent = r#"{"valid":false,"timeout":false,"value":""}"#;
-        assert_eq!(print(absent, Shows::Line), b"");
+        assert_eq!(print(absent, Printed::Line), b"");
         let range =
             r#"{"valid":true,"timeout":false,"items":[{"key":"a","value":"1"},{"key":"b","value":""}]}"#;
-        assert_eq!(print(range, Shows::Rest), b"a\t1\nb\t\n");
-        assert_eq!(print(range, Shows::Keys), b"a\nb\n");
+        assert_eq!(print(range, Printed::Rest), b"a\t1\nb\t\n");
+        assert_eq!(print(range, Printed::Keys), b"a\nb\n");
         let odd = r#"{"valid":true,"timeout":false,"items":[{"key":"a\tb\n","value":"ü\t\u001b[2J\n"}]}"#;
-        assert_eq!(print(odd, Shows::Rest), "a\\tb\\n\tü\t\\u{1b}[2J\\n\n".as_bytes());
+        assert_eq!(
+            print(odd, Printed::Rest),
+            "a\\tb\\n\tü\t\\u{1b}[2J\\n\n".as_bytes()
+        );
         let removed = r#"{"valid":true,"timeout":false,"value":"","deleted":3}"#;
-        assert_eq!(print(removed, Shows::Rest), b"3\n");
+        assert_eq!(print(removed, Printed::Rest), b"3\n");
     }
 }

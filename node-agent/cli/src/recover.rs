@@ -35,7 +35,7 @@ pub struct Args {
 
 /// Checks that the group has lost its quorum, recovers it, and waits until the new group has a leader.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let answers = ask_all(&args.target.leader(args.service)?, args.service).await;
+    let answers = request_statuses(&args.target.leader(args.service)?, args.service).await;
     let quorum = recovery::quorum(answers.iter().map(|(_, status)| status));
     let outage = quorum.recoverable(args.force).map_err(|why| anyhow!(why))?;
     let client = |member: &MemberStatus| {
@@ -70,7 +70,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Requests the status of the known members, and of all further members that they list.
-async fn ask_all(group: &Leader, service: ServiceKind) -> Vec<(AdminClient, MemberStatus)> {
+async fn request_statuses(group: &Leader, service: ServiceKind) -> Vec<(AdminClient, MemberStatus)> {
     let ask = async |clients: Vec<AdminClient>| {
         let asked = clients.into_iter().map(|client| async move {
             let status = client.status().await.ok()?;

@@ -46,8 +46,8 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut lacks_quorum = false;
     for dir in &dirs {
         let group = ask(&GroupDescription::read(dir)?).await?;
-        let (rows, news) = self::caches(&group);
-        notes += &(alarms(&group) + &news + &advice::advice(&group) + &set_aside(dir));
+        let (rows, warnings) = self::caches(&group);
+        notes += &(alarms(&group) + &warnings + &advice::advice(&group) + &set_aside(dir));
         let is_down = group.iter().all(|member| member.pid.is_none());
         lacks_quorum |= is_down || advice::lacks_quorum(&group);
         members.extend(group);
@@ -148,12 +148,12 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
             client_address: cache.client_address.clone(),
         })
     });
-    let news = listed.values().filter_map(|(_, cache)| {
+    let warnings = listed.values().filter_map(|(_, cache)| {
         let ListedCache {
             name, lacks_bytes, ..
         } = cache;
         match (cache.silent_ms / 1000, lacks_bytes) {
-            (seconds @ CACHE_SILENT_SECONDS.., _) => Some(format!(
+            (seconds @ CACHE_IDLE_SECONDS.., _) => Some(format!(
                 "the edge cache {name} has not polled for {seconds} s: its WAN link may be down\n"
             )),
             (_, 0) => None,
@@ -163,11 +163,11 @@ fn caches(members: &[MemberStatus]) -> (Vec<MemberStatus>, String) {
             )),
         }
     });
-    (rows.collect(), news.collect())
+    (rows.collect(), warnings.collect())
 }
 
 /// An edge cache polls its group at least once a minute.
-const CACHE_SILENT_SECONDS: u64 = 60;
+const CACHE_IDLE_SECONDS: u64 = 60;
 
 fn without_details(mut members: Vec<MemberStatus>) -> Vec<MemberStatus> {
     members.iter_mut().for_each(|member| member.detail = None);
@@ -404,7 +404,7 @@ mod tests {
             };
             members[member].detail.as_mut().unwrap().neighbours = Some(neighbours);
         }
-        let (rows, news) = caches(&members);
+        let (rows, warnings) = caches(&members);
         expect![[r#"
             SERVICE  NAME    ID  PID  ROLE   TERM  COMMIT  APPLIED  CLIENTS      ADMIN
             tftp     edge-1  -   -    cache  -     -       -        10.0.0.4:69  10.0.0.4:9401
@@ -416,7 +416,7 @@ mod tests {
             the edge cache edge-1 has yet to fetch 2 KiB
             the edge cache edge-2 has not polled for 70 s: its WAN link may be down
         "#]]
-        .assert_eq(&news);
+        .assert_eq(&warnings);
     }
 
     #[test]
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_says_how_suspicious_a_silence_is() {
+    fn table_shows_the_leaders_phi_values() {
         let mut members = rows();
         let seen = Neighbour {
             name: "tftp-1".to_owned(),

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use anyhow::Context;
 use operator_api::config::{AgentConfig, Durability, Endpoint, LogFormat, Timing};
 
-use super::layout::MemberPlace;
+use super::layout::MemberLayout;
 use super::service::Service;
-use super::supervisor::Program;
+use super::supervisor::ProcessSpec;
 
 /// The settings that all members of a group share.
 #[derive(Debug)]
-pub(crate) struct Agent {
+pub(crate) struct MemberTemplate {
     /// The path of the running binary, which the members run too.
     pub program: PathBuf,
     /// The members' election timers.
@@ -29,18 +29,18 @@ pub(crate) struct Agent {
     pub sockets: Vec<OwnedFd>,
 }
 
-impl Agent {
+impl MemberTemplate {
     /// The configuration of one member.
-    fn config(&self, place: &MemberPlace, token_file: PathBuf) -> anyhow::Result<AgentConfig> {
+    fn config(&self, slot: &MemberLayout, token_file: PathBuf) -> anyhow::Result<AgentConfig> {
         let at = |address: SocketAddr| Endpoint {
             listen: address,
             advertise: address.to_string(),
         };
         Ok(AgentConfig {
-            name: place.name.clone(),
-            data_dir: place.data_dir(),
-            peer: at(place.peer),
-            admin: at(place.admin),
+            name: slot.name.clone(),
+            data_dir: slot.data_dir(),
+            peer: at(slot.peer),
+            admin: at(slot.admin),
             timing: self.timing,
             durability: self.durability,
             peer_tls: None,
@@ -58,18 +58,18 @@ impl Agent {
             restore_from: self.restore_from.clone(),
             accepts_backup: false,
             restore_archived: None,
-            service: self.service.config(place)?,
+            service: self.service.config(slot)?,
         })
     }
 
     /// Describes one member's process for the supervisor.
-    pub(crate) fn program(&self, place: &MemberPlace, token_file: PathBuf) -> anyhow::Result<Program> {
-        let (config, written) = (self.config(place, token_file)?, place.clone());
-        Ok(Program {
-            name: place.name.clone(),
+    pub(crate) fn program(&self, slot: &MemberLayout, token_file: PathBuf) -> anyhow::Result<ProcessSpec> {
+        let (config, written) = (self.config(slot, token_file)?, slot.clone());
+        Ok(ProcessSpec {
+            name: slot.name.clone(),
             file: self.program.clone(),
-            arguments: vec!["run".into(), "--config".into(), place.config_file().into()],
-            log: place.log_file(),
+            arguments: vec!["run".into(), "--config".into(), slot.config_file().into()],
+            log: slot.log_file(),
             sockets: copies(&self.sockets)?,
             prepare: Box::new(move || written.write_config(&config)),
         })

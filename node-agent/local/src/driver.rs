@@ -18,22 +18,22 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::agent::Agent;
+use super::agent::MemberTemplate;
 use super::import::import;
-use super::layout::{Layout, MemberPlace};
+use super::layout::{Layout, MemberLayout};
 use super::listener::check_free;
-use super::membership::{Answers, Places, ask, observe};
+use super::membership::{MemberLayouts, Statuses, ask, observe};
 use super::screen::Screen;
 use super::supervisor::{Event, Order, Supervised, ordered};
 
 /// A running local group.
 pub(crate) struct Driver {
     layout: Layout,
-    agent: Agent,
+    agent: MemberTemplate,
     token: String,
     client: AdminClient,
     screen: Screen,
-    places: Places,
+    layouts: MemberLayouts,
     wanted: Vec<WantedMember>,
     members: BTreeMap<String, Supervised>,
     pids: BTreeMap<String, u32>,
@@ -42,9 +42,9 @@ pub(crate) struct Driver {
     initialization: Initialization,
     offer: Option<Offer>,
     events: (mpsc::UnboundedSender<Event>, mpsc::UnboundedReceiver<Event>),
-    began: Instant,
+    started_at: Instant,
     /// The time of the last process event or membership step. Polling is faster for a while after it.
-    moved: Instant,
+    last_event: Instant,
     is_ready: bool,
     note: String,
     /// The last error of a membership step, so that it is not printed four times a second.
@@ -57,9 +57,9 @@ pub(crate) struct Driver {
 /// The loop's background tasks, at most one of each kind.
 #[derive(Default)]
 struct Tasks {
-    look: JoinSet<Answers>,
+    poll: JoinSet<Statuses>,
     /// Whether the running poll started before the last step ended. No step may be planned from its result.
-    is_look_stale: bool,
+    is_poll_stale: bool,
     step: JoinSet<StepEnd>,
     import: JoinSet<anyhow::Result<String>>,
     has_imported: bool,
@@ -77,33 +77,33 @@ enum StepEnd {
 
 impl Driver {
     /// Prepares a group without starting it. Fails when one of its ports is taken.
-    pub(crate) fn prepare(layout: Layout, agent: Agent, screen: Screen) -> anyhow::Result<Self> {
+    pub(crate) fn prepare(layout: Layout, agent: MemberTemplate, screen: Screen) -> anyhow::Result<Self> {
         let wanted = layout.wanted();
-        let places: Places = wanted
+        let layouts: MemberLayouts = wanted
             .iter()
             .cloned()
             .chain(layout.surplus())
-            .map(|place| (place.name.clone(), place))
+            .map(|slot| (slot.name.clone(), slot))
             .collect();
-        let all: Vec<_> = places.values().cloned().collect();
+        let all: Vec<_> = layouts.values().cloned().collect();
         check_free(&all)?;
         let now = Instant::now();
         Ok(Self {
             initialization: layout.initialization()?,
             token: String::new(),
             client: AdminClient::new("", None),
-            wanted: wanted.iter().map(MemberPlace::wanted).collect(),
+            wanted: wanted.iter().map(MemberLayout::wanted).collect(),
             layout,
             agent,
             screen,
-            places,
+            layouts,
             members: BTreeMap::new(),
             pids: BTreeMap::new(),
             statuses: BTreeMap::new(),
             offer: None,
             events: mpsc::unbounded_channel(),
-            began: now,
-            moved: now,
+            started_at: now,
+            last_event: now,
             is_ready: false,
             note: String::new(),
             complaint: String::new(),
@@ -115,12 +115,12 @@ impl Driver {
     /// Starts every member.
     pub(crate) fn start(mut self) -> anyhow::Result<Self> {
         self.layout.save()?;
-        let all: Vec<_> = self.places.values().cloned().collect();
+        let all: Vec<_> = self.layouts.values().cloned().collect();
         self.layout.describe(&all)?;
         self.token = base::read_token(&self.layout.directory().token_file())?;
         self.client = AdminClient::new("", Some(self.token.clone()));
-        for place in &all {
-            self.start_member(place)?;
+        for slot in &all {
+            self.start_member(slot)?;
         }
         self.greet();
         Ok(self)
@@ -128,33 +128,33 @@ impl Driver {
 
     /// Runs until it is ordered to stop, then stops every member.
     pub(crate) async fn run(mut self, mut order: watch::Receiver<Order>) -> anyhow::Result<()> {
-        let mut look_at = Instant::now();
+        let mut poll_at = Instant::now();
         let mut rotation = tokio::time::interval(LOG_CHECK_INTERVAL);
         let outcome = loop {
             let handled = tokio::select! {
                 () = ordered(&mut order, Order::Stop) => break Ok(()),
                 Some(event) = self.events.1.recv() => {
                     self.on_event(event);
-                    look_at = Instant::now();
+                    poll_at = Instant::now();
                     Ok(())
                 }
-                Some(answers) = self.tasks.look.join_next() => {
-                    let handled = self.on_answers(answers.unwrap_or_default());
-                    look_at = self.next_look();
+                Some(polled) = self.tasks.poll.join_next() => {
+                    let handled = self.on_poll(polled.unwrap_or_default());
+                    poll_at = self.next_poll();
                     handled
                 }
                 Some(end) = self.tasks.step.join_next() => {
-                    self.tasks.is_look_stale = !self.tasks.look.is_empty();
-                    self.moved = Instant::now();
-                    look_at = self.moved;
+                    self.tasks.is_poll_stale = !self.tasks.poll.is_empty();
+                    self.last_event = Instant::now();
+                    poll_at = self.last_event;
                     end.context("a membership task panicked").and_then(|end| self.on_step_end(end))
                 }
                 Some(imported) = self.tasks.import.join_next() => {
                     self.on_imported(imported.context("the import task panicked").and_then(|imported| imported));
                     Ok(())
                 }
-                () = tokio::time::sleep_until(look_at), if self.tasks.look.is_empty() => {
-                    self.look();
+                () = tokio::time::sleep_until(poll_at), if self.tasks.poll.is_empty() => {
+                    self.poll();
                     Ok(())
                 }
                 _ = rotation.tick() => {
@@ -179,25 +179,25 @@ impl Driver {
         };
         self.screen.say(&format!(
             "{} {} members start; their data and logs are in {} ({kept})",
-            self.places.len(),
+            self.layouts.len(),
             self.layout.service(),
             directory.path().display()
         ));
     }
 
-    fn start_member(&mut self, place: &MemberPlace) -> anyhow::Result<()> {
-        let program = self.agent.program(place, self.layout.directory().token_file())?;
+    fn start_member(&mut self, slot: &MemberLayout) -> anyhow::Result<()> {
+        let program = self.agent.program(slot, self.layout.directory().token_file())?;
         let supervised = Supervised::start(program, self.events.0.clone());
-        self.members.insert(place.name.clone(), supervised);
+        self.members.insert(slot.name.clone(), supervised);
         Ok(())
     }
 
     fn on_event(&mut self, event: Event) {
-        self.moved = Instant::now();
+        self.last_event = Instant::now();
         match event {
             Event::Started { name, pid } => {
                 if let Some(member) = self.members.get_mut(&name) {
-                    member.begins();
+                    member.on_start();
                 }
                 self.pids.insert(name, pid);
             }
@@ -218,26 +218,26 @@ impl Driver {
         }
     }
 
-    fn look(&mut self) {
-        let look = observe(self.client.clone(), self.places.clone(), self.pids.clone());
-        self.tasks.look.spawn(look);
+    fn poll(&mut self) {
+        let poll = observe(self.client.clone(), self.layouts.clone(), self.pids.clone());
+        self.tasks.poll.spawn(poll);
     }
 
     /// The time of the next status poll: soon while the group is forming, otherwise at the display's refresh rate.
-    fn next_look(&self) -> Instant {
+    fn next_poll(&self) -> Instant {
         let now = Instant::now();
-        let is_moving = !self.is_ready && now - self.moved < MOVING;
-        now + if is_moving {
-            LOOK_INTERVAL_MOVING
+        let is_forming = !self.is_ready && now - self.last_event < SETTLE_TIME;
+        now + if is_forming {
+            POLL_INTERVAL_FORMING
         } else {
-            LOOK_INTERVAL
+            POLL_INTERVAL
         }
     }
 
-    fn on_answers(&mut self, answers: Answers) -> anyhow::Result<()> {
-        for (name, status) in &answers {
+    fn on_poll(&mut self, polled: Statuses) -> anyhow::Result<()> {
+        for (name, status) in &polled {
             if let Some(member) = self.members.get_mut(name) {
-                member.looked_at(status.is_some());
+                member.record_poll(status.is_some());
             }
             if let Some(status) = status {
                 self.statuses.insert(name.clone(), status.clone());
@@ -250,20 +250,20 @@ impl Driver {
             }
             self.alarms = alarms;
         }
-        let is_stale = std::mem::take(&mut self.tasks.is_look_stale);
+        let is_stale = std::mem::take(&mut self.tasks.is_poll_stale);
         let decided = if is_stale || !self.tasks.step.is_empty() {
             Ok(())
         } else {
-            self.decide(answers)
+            self.decide(polled)
         };
         self.show();
         decided
     }
 
-    fn decide(&mut self, answers: Answers) -> anyhow::Result<()> {
+    fn decide(&mut self, polled: Statuses) -> anyhow::Result<()> {
         let observed = Observed {
             initialization: self.initialization.clone(),
-            answers,
+            answers: polled,
             offer: self.offer.clone(),
         };
         let step = plan(&observed, &self.wanted);
@@ -274,7 +274,7 @@ impl Driver {
             Step::Wait { why } => {
                 self.note.clone_from(why);
                 // A member that cannot start must not hold up the import of files.
-                if is_serving && Instant::now() - self.moved > MOVING {
+                if is_serving && Instant::now() - self.last_event > SETTLE_TIME {
                     self.start_import()?;
                 }
             }
@@ -326,7 +326,7 @@ impl Driver {
             Initialization::Never => String::new(),
             Initialization::Asked { group_id, .. } | Initialization::Done { group_id } => group_id.clone(),
         };
-        let asking = ask(self.client.clone(), self.places.clone(), group_id, step);
+        let asking = ask(self.client.clone(), self.layouts.clone(), group_id, step);
         self.tasks.step.spawn(async move { StepEnd::Asked(asking.await) });
         Ok(())
     }
@@ -357,15 +357,15 @@ impl Driver {
             StepEnd::Stopped { name, for_good } => {
                 self.pids.remove(&name);
                 self.statuses.remove(&name);
-                if let Some(place) = self.places.get(&name).cloned() {
+                if let Some(slot) = self.layouts.get(&name).cloned() {
                     if for_good {
-                        place.remove()?;
-                        self.places.remove(&name);
-                        let left: Vec<_> = self.places.values().cloned().collect();
+                        slot.remove()?;
+                        self.layouts.remove(&name);
+                        let left: Vec<_> = self.layouts.values().cloned().collect();
                         self.layout.describe(&left)?;
                     } else {
-                        place.empty()?;
-                        self.start_member(&place)?;
+                        slot.empty()?;
+                        self.start_member(&slot)?;
                     }
                 }
             }
@@ -377,7 +377,7 @@ impl Driver {
         if std::mem::replace(&mut self.is_ready, true) {
             return;
         }
-        let seconds = self.began.elapsed().as_secs_f64();
+        let seconds = self.started_at.elapsed().as_secs_f64();
         let details = self.statuses.values().filter_map(|status| status.detail.as_ref());
         let keyprint = details
             .filter_map(|detail| detail.service_detail.get("keyprint")?.as_str())
@@ -396,11 +396,7 @@ impl Driver {
         if std::mem::replace(&mut self.tasks.has_imported, true) {
             return Ok(());
         }
-        let members = self
-            .places
-            .values()
-            .map(|place| place.admin.to_string())
-            .collect();
+        let members = self.layouts.values().map(|slot| slot.admin.to_string()).collect();
         let leader = Leader::new(members, Some(self.token.clone()), IMPORT_WAIT)?;
         self.tasks.import.spawn(import(leader, root));
         Ok(())
@@ -424,19 +420,19 @@ impl Driver {
 
     /// The state of every member, as far as it is known.
     fn rows(&self) -> Vec<MemberStatus> {
-        let places = self.places.values();
-        places
-            .map(|place| {
-                let pid = self.pids.get(&place.name).copied();
-                self.layout.row(place, self.statuses.get(&place.name), pid)
+        let layouts = self.layouts.values();
+        layouts
+            .map(|slot| {
+                let pid = self.pids.get(&slot.name).copied();
+                self.layout.row(slot, self.statuses.get(&slot.name), pid)
             })
             .collect()
     }
 
     fn rotate_logs(&mut self) {
-        for place in self.places.values() {
-            if let Err(error) = place.rotate_log() {
-                self.note = format!("the log of {} cannot be rotated: {error}", place.name);
+        for slot in self.layouts.values() {
+            if let Err(error) = slot.rotate_log() {
+                self.note = format!("the log of {} cannot be rotated: {error}", slot.name);
             }
         }
     }
@@ -447,7 +443,7 @@ impl Driver {
         self.note = "stopping; ctrl-C again kills".to_owned();
         self.show();
         self.tasks.import.shutdown().await;
-        self.tasks.look.shutdown().await;
+        self.tasks.poll.shutdown().await;
         // The step that resets a member is already stopping it. Dropping that step kills the member.
         self.tasks.step.shutdown().await;
         let orders: Vec<_> = self.members.values().map(Supervised::orders).collect();
@@ -480,13 +476,13 @@ impl Driver {
 }
 
 /// The interval between status polls, which is also the display's refresh rate.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval between status polls while members join. Each step waits until a poll shows the previous one.
-const LOOK_INTERVAL_MOVING: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_FORMING: Duration = Duration::from_millis(20);
 
 /// How long after an event the group is expected to keep changing.
-const MOVING: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// How often the log sizes are checked. A log grows by a few thousand lines at most in this time.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);

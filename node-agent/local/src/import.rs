@@ -13,7 +13,7 @@ use admin_client::leader::Leader;
 pub(crate) async fn import(leader: Leader, root: PathBuf) -> anyhow::Result<String> {
     let source = Some(operator_api::config::LOCAL_ROOT);
     let imported = cli::files::import::import(&leader, &root, source).await?;
-    Ok(imported.sentence(&root))
+    Ok(imported.summary(&root))
 }
 
 #[cfg(not(feature = "tftp"))]

@@ -1,11 +1,11 @@
-//! Where the files of one group are in the directory, and which settings are remembered for the next start.
+//! The files of one group in the directory, and the settings that are saved for the next start.
 //!
 //! ```text
 //! DIR/lock              held while `local` runs
 //! DIR/group.json        for `status`, `files` and `members`
-//! DIR/token             the secret of requests that change something
+//! DIR/token             the admin token
 //! DIR/tftp.json         ports, number of members and options of the group that runs `tftp`, as chosen
-//! DIR/tftp.initialized  whether that group exists: written before its first member is asked to found it
+//! DIR/tftp.initialized  whether that group exists: written before its first member bootstraps it
 //! DIR/tftp-0/           config.json, data/, log, log.1
 //! ```
 
@@ -65,7 +65,7 @@ pub(crate) struct Layout {
 
 /// The addresses and the directory of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MemberPlace {
+pub(crate) struct MemberLayout {
     pub name: String,
     pub admin: SocketAddr,
     pub peer: SocketAddr,
@@ -75,7 +75,7 @@ pub(crate) struct MemberPlace {
     pub dir: PathBuf,
 }
 
-impl MemberPlace {
+impl MemberLayout {
     /// The member as the group's membership records it.
     pub(crate) fn wanted(&self) -> WantedMember {
         WantedMember {
@@ -166,24 +166,24 @@ impl Layout {
         self.service
     }
 
-    pub(crate) fn wanted(&self) -> Vec<MemberPlace> {
+    pub(crate) fn wanted(&self) -> Vec<MemberLayout> {
         (0..self.settings.replicas)
-            .map(|number| self.place(number))
+            .map(|number| self.slot(number))
             .collect()
     }
 
     /// The members beyond `replicas` that remain from an earlier start with a larger group.
-    pub(crate) fn surplus(&self) -> Vec<MemberPlace> {
+    pub(crate) fn surplus(&self) -> Vec<MemberLayout> {
         (self.settings.replicas..REPLICAS_MAX)
-            .map(|number| self.place(number))
-            .filter(|place| place.dir.exists())
+            .map(|number| self.slot(number))
+            .filter(|slot| slot.dir.exists())
             .collect()
     }
 
-    fn place(&self, number: u16) -> MemberPlace {
+    fn slot(&self, number: u16) -> MemberLayout {
         let name = format!("{}-{number}", self.service);
         let at = |port: u16| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port + number);
-        MemberPlace {
+        MemberLayout {
             admin: at(self.settings.admin_port),
             peer: at(self.settings.peer_port),
             own_client: self
@@ -198,7 +198,7 @@ impl Layout {
     /// The table row of a member. `pid` is its process, if it runs, and `known` is its last reported status.
     pub(crate) fn row(
         &self,
-        place: &MemberPlace,
+        slot: &MemberLayout,
         known: Option<&MemberStatus>,
         pid: Option<u32>,
     ) -> MemberStatus {
@@ -210,7 +210,7 @@ impl Layout {
             },
             _ => MemberStatus {
                 service: self.service,
-                name: place.name.clone(),
+                name: slot.name.clone(),
                 node_id: known.and_then(|status| status.node_id),
                 pid,
                 role: operator_api::Role::default(),
@@ -218,18 +218,18 @@ impl Layout {
                 commit_index: 0,
                 applied_index: 0,
                 client_address: self.client.to_string(),
-                admin_address: place.admin.to_string(),
+                admin_address: slot.admin.to_string(),
                 detail: None,
             },
         }
     }
 
     /// Writes the members into `group.json`, where other commands find them.
-    pub(crate) fn describe(&self, members: &[MemberPlace]) -> anyhow::Result<()> {
-        let members = members.iter().map(|place| MemberAddress {
+    pub(crate) fn describe(&self, members: &[MemberLayout]) -> anyhow::Result<()> {
+        let members = members.iter().map(|slot| MemberAddress {
             service: self.service,
-            name: place.name.clone(),
-            admin_address: place.admin.to_string(),
+            name: slot.name.clone(),
+            admin_address: slot.admin.to_string(),
             client_address: self.client.to_string(),
         });
         self.directory.describe(self.service, members.collect())
@@ -247,7 +247,7 @@ impl Layout {
 }
 
 /// The options that earlier starts saved for a service's group.
-pub(crate) fn remembered_options(directory: &Directory, service: ServiceKind) -> anyhow::Result<Options> {
+pub(crate) fn saved_options(directory: &Directory, service: ServiceKind) -> anyhow::Result<Options> {
     let known: Option<Settings> = read_if_present(&settings_file(directory, service))?;
     Ok(known.map(|known| known.options).unwrap_or_default())
 }
@@ -429,8 +429,8 @@ mod tests {
             ..Choices::default()
         };
         let layout = open(dir.path(), five).unwrap();
-        for place in layout.wanted() {
-            fs::create_dir(&place.dir).unwrap();
+        for slot in layout.wanted() {
+            fs::create_dir(&slot.dir).unwrap();
         }
         drop(layout);
         let three = Choices {
@@ -438,7 +438,7 @@ mod tests {
             ..Choices::default()
         };
         let layout = open(dir.path(), three).unwrap();
-        let names: Vec<_> = layout.surplus().into_iter().map(|place| place.name).collect();
+        let names: Vec<_> = layout.surplus().into_iter().map(|slot| slot.name).collect();
         assert_eq!(names, ["tftp-3", "tftp-4"]);
     }
 
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_were_not_free_are_not_remembered() {
+    fn ports_that_were_not_free_are_not_saved() {
         let dir = tempfile::tempdir().unwrap();
         let other = |port| Choices {
             admin_port: Some(port),
@@ -507,14 +507,14 @@ mod tests {
     fn log_is_cut_and_one_older_part_kept() {
         let dir = tempfile::tempdir().unwrap();
         let layout = open(dir.path(), Choices::default()).unwrap();
-        let place = layout.wanted().remove(0);
-        fs::create_dir(&place.dir).unwrap();
-        let log = File::create(place.log_file()).unwrap();
+        let slot = layout.wanted().remove(0);
+        fs::create_dir(&slot.dir).unwrap();
+        let log = File::create(slot.log_file()).unwrap();
         log.set_len(LOG_BYTES_MAX + 1).unwrap();
-        place.rotate_log().unwrap();
-        assert_eq!(fs::metadata(place.log_file()).unwrap().len(), 0);
+        slot.rotate_log().unwrap();
+        assert_eq!(fs::metadata(slot.log_file()).unwrap().len(), 0);
         assert_eq!(
-            fs::metadata(place.dir.join("log.1")).unwrap().len(),
+            fs::metadata(slot.dir.join("log.1")).unwrap().len(),
             LOG_BYTES_MAX + 1
         );
     }

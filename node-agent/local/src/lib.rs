@@ -33,7 +33,7 @@ use operator_api::membership::Initialization;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use agent::Agent;
+use agent::MemberTemplate;
 use directory::Directory;
 use driver::Driver;
 use layout::{Choices, Layout};
@@ -144,7 +144,7 @@ async fn run_in(directory: &Arc<Directory>, args: &Args, signals: &mut Signals) 
             },
         }
     }
-    group::withdraw();
+    group::remove_pointer();
     outcome
 }
 
@@ -157,7 +157,7 @@ fn prepare(
 ) -> anyhow::Result<Driver> {
     let mut options = Options::chosen(kind, args)?;
     if !args.forget_options {
-        options = options.or(layout::remembered_options(directory, kind)?);
+        options = options.or(layout::saved_options(directory, kind)?);
     }
     let own_args = args.of_services.of(kind);
     let listen = options.listen(kind);
@@ -182,7 +182,7 @@ fn prepare(
         "the {kind} group in {} exists already: restore into another --dir",
         directory.path().display()
     );
-    let agent = Agent {
+    let agent = MemberTemplate {
         program: std::env::current_exe().context("finding the path of this binary")?,
         timing: options.timing.unwrap_or_default(),
         durability: options.durability.unwrap_or_default(),

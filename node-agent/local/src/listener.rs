@@ -12,7 +12,7 @@ use anyhow::anyhow;
 use operator_api::config::{self, ServiceKind};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::layout::MemberPlace;
+use super::layout::MemberLayout;
 
 /// The client socket of a service, which all its members inherit.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ fn bind_tcp(address: SocketAddr, option: &str) -> anyhow::Result<ClientSocket> {
 }
 
 /// Checks that the members' ports are free.
-pub(crate) fn check_free(members: &[MemberPlace]) -> anyhow::Result<()> {
+pub(crate) fn check_free(members: &[MemberLayout]) -> anyhow::Result<()> {
     for member in members {
         let own = member
             .own_client
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_waits_while_nobody_accepts() {
+    fn connection_waits_until_it_is_accepted() {
         let bound = bind_tcp("127.0.0.1:0".parse().unwrap(), "--kv-port").unwrap();
         let _client = std::net::TcpStream::connect(bound.address).unwrap();
         let error = bind_tcp(bound.address, "--kv-port").unwrap_err().to_string();
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn taken_admin_port_is_explained() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let member = MemberPlace {
+        let member = MemberLayout {
             name: "tftp-0".to_owned(),
             admin: taken.local_addr().unwrap(),
             peer: "127.0.0.1:0".parse().unwrap(),

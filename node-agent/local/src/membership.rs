@@ -8,45 +8,49 @@ use futures::future::join_all;
 use operator_api::admin::{AddLearner, Initialize, MemberStatus};
 use operator_api::membership::{Offer, Step};
 
-use super::layout::MemberPlace;
+use super::layout::MemberLayout;
 
 /// The members' addresses and directories, by name.
-pub(crate) type Places = BTreeMap<String, MemberPlace>;
+pub(crate) type MemberLayouts = BTreeMap<String, MemberLayout>;
 
 /// The status of each member, by name; `None` if it did not respond.
-pub(crate) type Answers = BTreeMap<String, Option<MemberStatus>>;
+pub(crate) type Statuses = BTreeMap<String, Option<MemberStatus>>;
 
 /// Requests every member's status concurrently. A response counts only if it comes from the process in `pids`: another
 /// process may have taken the port of a member that is down.
-pub(crate) async fn observe(client: AdminClient, places: Places, pids: BTreeMap<String, u32>) -> Answers {
-    let answers = places.into_values().map(|place| {
-        let client = client.at(&place.admin.to_string());
-        let pid = pids.get(&place.name).copied();
+pub(crate) async fn observe(
+    client: AdminClient,
+    layouts: MemberLayouts,
+    pids: BTreeMap<String, u32>,
+) -> Statuses {
+    let polled = layouts.into_values().map(|slot| {
+        let client = client.at(&slot.admin.to_string());
+        let pid = pids.get(&slot.name).copied();
         async move {
             let answer = match pid {
                 Some(_) => tokio::time::timeout(STATUS_TIMEOUT, client.status()).await,
-                None => return (place.name, None),
+                None => return (slot.name, None),
             };
             let status = answer
                 .ok()
                 .and_then(Result::ok)
-                .filter(|status| status.pid == pid && status.name == place.name);
-            (place.name, status)
+                .filter(|status| status.pid == pid && status.name == slot.name);
+            (slot.name, status)
         }
     });
-    join_all(answers).await.into_iter().collect()
+    join_all(polled).await.into_iter().collect()
 }
 
 /// Sends the request of a step. Returns the identity that the leader gave to a new member, if it did. Steps
 /// that need no request do nothing.
 pub(crate) async fn ask(
     client: AdminClient,
-    places: Places,
+    layouts: MemberLayouts,
     group_id: String,
     step: Step,
 ) -> Result<Option<Offer>, ClientError> {
-    let at = |name: &str| match places.get(name) {
-        Some(place) => Ok(client.at(&place.admin.to_string())),
+    let at = |name: &str| match layouts.get(name) {
+        Some(slot) => Ok(client.at(&slot.admin.to_string())),
         None => Err(ClientError::Invalid(format!("there is no member {name}"))),
     };
     match step {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::Args;
-use crate::services::Chosen;
+use crate::services::ServiceOptions;
 
 /// The options of a group, as saved in the directory. `None` means the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) struct Options {
 impl Options {
     /// Extracts the options for one service's group from the command line.
     pub(crate) fn chosen(kind: ServiceKind, args: &Args) -> anyhow::Result<Self> {
-        let Chosen { ip, port, own } = args.of_services.of(kind).choose()?;
+        let ServiceOptions { ip, port, own } = args.of_services.of(kind).choose()?;
         Ok(Self {
             ip,
             port,
@@ -97,13 +97,13 @@ mod tests {
         let first = "--tftp-listen 0.0.0.0:69 --tftp-uploads backup/ --timing edge --log-level warn";
         let first = chosen(ServiceKind::Tftp, first).unwrap();
         let stored = serde_json::to_string(&first).unwrap();
-        let remembered: Options = serde_json::from_str(&stored).unwrap();
-        let again = chosen(ServiceKind::Tftp, "").unwrap().or(remembered.clone());
+        let saved: Options = serde_json::from_str(&stored).unwrap();
+        let again = chosen(ServiceKind::Tftp, "").unwrap().or(saved.clone());
         assert_eq!(again, first);
         assert_eq!(again.listen(ServiceKind::Tftp), "0.0.0.0:69".parse().unwrap());
         let other = chosen(ServiceKind::Tftp, "--tftp-port 6970 --timing lan")
             .unwrap()
-            .or(remembered);
+            .or(saved);
         assert_eq!(other.listen(ServiceKind::Tftp), "127.0.0.1:6970".parse().unwrap());
         assert_eq!((other.timing, &other.own), (Some(Timing::Lan), &first.own));
         assert_eq!(other.own["uploads"], json!(["backup/"]));

@@ -48,7 +48,7 @@ pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     if let (Some(file), false) = (args.file.clone(), args.drop_users) {
         let backup = backup::load(&file)?;
         backup::verify_contents_beside(&backup, &file).await?;
-        return begin_with(args, backup, file).await;
+        return restore_from(args, backup, file).await;
     }
     // Download below --dir: a TFTP group's files may be large, and that disk must have room for them anyway.
     let directory = Directory::open(args.local.dir.as_ref().map(|dir| dir.join("restored")).as_deref())?;
@@ -58,7 +58,7 @@ pub async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             Some(snapshot) => backup::convert_etcd_snapshot(snapshot, &file)?,
             None => fetch(&args, &file).await?,
         }
-        begin_with(args, backup::load(&file)?, file).await
+        restore_from(args, backup::load(&file)?, file).await
     };
     let outcome = outcome.await;
     directory.remove().and(outcome)
@@ -82,7 +82,7 @@ async fn fetch(args: &RestoreArgs, file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn begin_with(mut args: RestoreArgs, backup: Backup, file: PathBuf) -> anyhow::Result<()> {
+async fn restore_from(mut args: RestoreArgs, backup: Backup, file: PathBuf) -> anyhow::Result<()> {
     let service = backup::service_of(&backup.header)?;
     cli::services::require(service)?;
     if args.check {

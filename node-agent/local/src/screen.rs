@@ -10,11 +10,11 @@ use serde::Serialize;
 
 /// The output of `local`, shared by its groups.
 #[derive(Debug, Clone)]
-pub(crate) struct Screen(Arc<Mutex<Drawn>>);
+pub(crate) struct Screen(Arc<Mutex<ScreenState>>);
 
 #[derive(Debug)]
-struct Drawn {
-    form: Form,
+struct ScreenState {
+    form: OutputFormat,
     /// The last report of each group: its members, and a note on what it is waiting for.
     groups: BTreeMap<ServiceKind, (Vec<MemberStatus>, String)>,
     members: Vec<MemberStatus>,
@@ -24,7 +24,7 @@ struct Drawn {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum OutputFormat {
     Table { color: bool },
     Lines,
     Json,
@@ -40,15 +40,15 @@ impl Screen {
     /// Selects JSON if requested, else a table on a terminal, else plain lines.
     pub(crate) fn new(json: bool) -> Self {
         let form = if json {
-            Form::Json
+            OutputFormat::Json
         } else if std::io::stdout().is_terminal() {
             // `NO_COLOR` applies if it is set and not empty (https://no-color.org).
             let color = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-            Form::Table { color }
+            OutputFormat::Table { color }
         } else {
-            Form::Lines
+            OutputFormat::Lines
         };
-        Self(Arc::new(Mutex::new(Drawn {
+        Self(Arc::new(Mutex::new(ScreenState {
             form,
             groups: BTreeMap::new(),
             members: Vec::new(),
@@ -81,12 +81,12 @@ impl Screen {
     }
 }
 
-impl Drawn {
+impl ScreenState {
     fn say(&mut self, text: &str) {
         match self.form {
-            Form::Json => put(std::io::stderr(), &format!("{text}\n")),
-            Form::Lines => put(std::io::stdout(), &format!("{text}\n")),
-            Form::Table { color } => self.redraw(&format!("{text}\n"), color),
+            OutputFormat::Json => put(std::io::stderr(), &format!("{text}\n")),
+            OutputFormat::Lines => put(std::io::stdout(), &format!("{text}\n")),
+            OutputFormat::Table { color } => self.redraw(&format!("{text}\n"), color),
         }
     }
 
@@ -97,15 +97,15 @@ impl Drawn {
         let before = std::mem::replace(&mut self.members, members.to_vec());
         let note_before = std::mem::replace(&mut self.note, note.to_owned());
         match self.form {
-            Form::Table { color } => self.redraw("", color),
-            Form::Lines => {
+            OutputFormat::Table { color } => self.redraw("", color),
+            OutputFormat::Lines => {
                 let mut text = changes(&before, members);
                 if !note.is_empty() && note != note_before {
                     text.push_str(&format!("{note}\n"));
                 }
                 put(std::io::stdout(), &text);
             }
-            Form::Json => {
+            OutputFormat::Json => {
                 if before != members
                     && let Ok(line) = serde_json::to_string(&Listing { members })
                 {
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_tell_changes_and_only_changes() {
+    fn lines_report_only_changes() {
         expect![[r#"
             tftp-0 is leader (node id 1, term 3, process 10)
             tftp-1 is down

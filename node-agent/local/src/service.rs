@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use operator_api::config::{ServiceConfig, ServiceKind};
 use serde_json::{Map, Value};
 
-use super::layout::MemberPlace;
+use super::layout::MemberLayout;
 use crate::services::{self, LocalMember};
 
 /// A service and its resolved options.
@@ -27,10 +27,10 @@ pub(crate) struct Service {
 
 impl Service {
     /// The service's part of one member's configuration.
-    pub(crate) fn config(&self, place: &MemberPlace) -> anyhow::Result<ServiceConfig> {
+    pub(crate) fn config(&self, slot: &MemberLayout) -> anyhow::Result<ServiceConfig> {
         let member = LocalMember {
             leader: self.client,
-            own: place.own_client,
+            own: slot.own_client,
             web: self.has_web.then_some(self.client),
             chosen: &self.own,
             root: self.root.as_deref(),

@@ -79,7 +79,7 @@ services! {
 /// The interface between `quorate-agent local` and one service's command-line options.
 pub(crate) trait LocalOptions {
     /// Returns the options that were given, in the form in which the group's directory saves them.
-    fn choose(&self) -> anyhow::Result<Chosen>;
+    fn choose(&self) -> anyhow::Result<ServiceOptions>;
 
     /// The flag that changes the port of `address`, for error messages.
     fn port_option(&self, address: SocketAddr) -> &'static str;
@@ -92,7 +92,7 @@ pub(crate) trait LocalOptions {
 
 /// The values of a service's command-line options. `None` means the default.
 #[derive(Debug, Default)]
-pub(crate) struct Chosen {
+pub(crate) struct ServiceOptions {
     /// The address where the leader serves clients.
     pub ip: Option<IpAddr>,
     /// The port where the leader serves clients.
@@ -101,7 +101,7 @@ pub(crate) struct Chosen {
     pub own: Map<String, Value>,
 }
 
-impl Chosen {
+impl ServiceOptions {
     /// Sets the service-specific options.
     fn with<T: Serialize>(self, own: &T) -> anyhow::Result<Self> {
         match serde_json::to_value(own)? {

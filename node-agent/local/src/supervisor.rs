@@ -27,7 +27,7 @@ use super::agent::copies;
 pub(crate) type Prepare = Box<dyn Fn() -> anyhow::Result<()> + Send + Sync>;
 
 /// The command line, log file and sockets of a member process.
-pub(crate) struct Program {
+pub(crate) struct ProcessSpec {
     pub name: String,
     pub file: PathBuf,
     pub arguments: Vec<OsString>,
@@ -80,13 +80,13 @@ pub(crate) struct Supervised {
     /// Notifies the supervising task that the process is hung and must be restarted.
     hangs: Arc<Notify>,
     /// The number of consecutive status polls that the member missed. `None` until the process has responded once.
-    silent_looks: Option<u32>,
+    missed_polls: Option<u32>,
     task: JoinSet<()>,
 }
 
 impl Supervised {
     /// Starts the program, and restarts it whenever it ends.
-    pub(crate) fn start(program: Program, events: mpsc::UnboundedSender<Event>) -> Self {
+    pub(crate) fn start(program: ProcessSpec, events: mpsc::UnboundedSender<Event>) -> Self {
         let (orders, receiver) = watch::channel(Order::Run);
         let hangs = Arc::new(Notify::new());
         let mut task = JoinSet::new();
@@ -94,26 +94,26 @@ impl Supervised {
         Self {
             orders,
             hangs,
-            silent_looks: None,
+            missed_polls: None,
             task,
         }
     }
 
     /// Records that a new process has started. It may miss polls while it reads its data.
-    pub(crate) fn begins(&mut self) {
-        self.silent_looks = None;
+    pub(crate) fn on_start(&mut self) {
+        self.missed_polls = None;
     }
 
     /// Records the result of a status poll. A member that has responded before and then misses more than
     /// [`MISSED_POLLS_MAX`] polls in a row is killed and restarted.
-    pub(crate) fn looked_at(&mut self, has_answered: bool) {
-        self.silent_looks = match self.silent_looks {
-            _ if has_answered => Some(0),
-            Some(SILENT_LOOKS_MAX) => {
+    pub(crate) fn record_poll(&mut self, has_responded: bool) {
+        self.missed_polls = match self.missed_polls {
+            _ if has_responded => Some(0),
+            Some(MISSED_POLLS_MAX) => {
                 self.hangs.notify_one();
                 None
             }
-            looks => looks.map(|looks| looks + 1),
+            missed => missed.map(|missed| missed + 1),
         };
     }
 
@@ -131,24 +131,24 @@ impl Supervised {
 }
 
 async fn supervise(
-    program: Program,
+    program: ProcessSpec,
     mut orders: watch::Receiver<Order>,
     hangs: Arc<Notify>,
     events: mpsc::UnboundedSender<Event>,
 ) {
     let name = || program.name.clone();
     // The receiver is gone while `local` exits, but the member must still be stopped.
-    let tell = |event| drop(events.send(event));
+    let notify = |event| drop(events.send(event));
     let mut backoff = Backoff::default();
     loop {
-        let began = Instant::now();
+        let started_at = Instant::now();
         // Discard a pending notification about the previous process.
         hangs.notified().now_or_never();
         let how = match spawn(&program) {
             Ok(mut child) => {
                 // `Child::wait` would close standard input, and so end the member.
                 let stdin = child.stdin.take();
-                tell(Event::Started {
+                notify(Event::Started {
                     name: name(),
                     pid: child.id().unwrap_or_default(),
                 });
@@ -163,15 +163,15 @@ async fn supervise(
                 let Some(how) = ended else {
                     stop(&mut child, &mut orders).await;
                     drop(stdin);
-                    tell(Event::Stopped { name: name() });
+                    notify(Event::Stopped { name: name() });
                     return;
                 };
                 how
             }
             Err(error) => format!("could not be started: {error:#}"),
         };
-        let restart_after = backoff.after_life_of(began.elapsed());
-        tell(Event::Died {
+        let restart_after = backoff.after_life_of(started_at.elapsed());
+        notify(Event::Died {
             name: name(),
             how,
             restart_after,
@@ -179,7 +179,7 @@ async fn supervise(
         tokio::select! {
             () = tokio::time::sleep(restart_after) => {}
             () = ordered(&mut orders, Order::Stop) => {
-                tell(Event::Stopped { name: name() });
+                notify(Event::Stopped { name: name() });
                 return;
             }
         }
@@ -191,7 +191,7 @@ pub(crate) async fn ordered(orders: &mut watch::Receiver<Order>, least: Order) {
     orders.wait_for(|order| *order >= least).await.ok();
 }
 
-fn spawn(program: &Program) -> anyhow::Result<Child> {
+fn spawn(program: &ProcessSpec) -> anyhow::Result<Child> {
     (program.prepare)()?;
     let opening = || format!("opening {}", program.log.display());
     let log = OpenOptions::new()
@@ -247,21 +247,21 @@ fn describe(status: std::io::Result<ExitStatus>, log: &Path) -> String {
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
     };
-    match last_words(log) {
+    match last_log_line(log) {
         Some(words) => format!("ended ({status}): {words}"),
         None => format!("ended ({status}); its log is {}", log.display()),
     }
 }
 
 /// The last line of the log, unless it is a JSON record.
-fn last_words(log: &Path) -> Option<String> {
+fn last_log_line(log: &Path) -> Option<String> {
     use std::io::{Read, Seek, SeekFrom};
     let mut file = std::fs::File::open(log).ok()?;
     let length = file.metadata().ok()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(LAST_WORDS_BYTES_MAX)))
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES_MAX)))
         .ok()?;
     let mut bytes = Vec::new();
-    file.take(LAST_WORDS_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    file.take(LOG_TAIL_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().next_back()?.trim();
     (!line.is_empty() && !line.starts_with('{')).then(|| line.escape_debug().to_string())
@@ -301,10 +301,10 @@ const QUICK_DEATH: Duration = Duration::from_secs(5);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// About a minute: each poll times out after 0.5 s, and the next one starts 0.25 s later.
-const SILENT_LOOKS_MAX: u32 = 80;
+const MISSED_POLLS_MAX: u32 = 80;
 
 /// How much of the log's end is read to find its last line. This is enough for two long lines.
-const LAST_WORDS_BYTES_MAX: u64 = 600;
+const LOG_TAIL_BYTES_MAX: u64 = 600;
 
 #[cfg(test)]
 mod tests;

@@ -20,11 +20,11 @@ use crate::services::{self, LocalMember};
 /// Restores the backup, and waits until the group serves. The group listens on loopback only.
 pub(super) async fn trial(file: &Path, service: ServiceKind) -> anyhow::Result<()> {
     let directory = Directory::open(None)?;
-    let tried = found(&directory, file, service).await;
+    let tried = bootstrap(&directory, file, service).await;
     directory.close().and(tried)
 }
 
-async fn found(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::Result<()> {
+async fn bootstrap(directory: &Directory, file: &Path, service: ServiceKind) -> anyhow::Result<()> {
     directory.make_secrets()?;
     let config = config(directory, file, service)?;
     let path = directory.path().join("trial.json");
@@ -53,11 +53,11 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
     let group = Initialize {
         group_id: uuid::Uuid::new_v4().to_string(),
     };
-    let mut is_founded = false;
+    let mut is_bootstrapped = false;
     loop {
-        let outcome = match is_founded {
+        let outcome = match is_bootstrapped {
             // The request is idempotent.
-            false => client.initialize(&group).await.map(|_| is_founded = true),
+            false => client.initialize(&group).await.map(|_| is_bootstrapped = true),
             true => match client.status().await {
                 Ok(status) => match status.detail {
                     Some(detail) if detail.serving && detail.ready => return Ok(()),
@@ -81,7 +81,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
             "the group does not serve after {} s",
             TRIAL_MAX.as_secs()
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -149,4 +149,4 @@ const TRIAL_MAX: Duration = Duration::from_secs(1800);
 /// How long the member may take to exit.
 const END_MAX: Duration = Duration::from_secs(10);
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -39,9 +39,9 @@ impl Connector {
         }
     }
 
-    async fn connect(self, server: Uri) -> anyhow::Result<Link> {
+    async fn connect(self, server: Uri) -> anyhow::Result<ServerStream> {
         let Some(proxy) = self.proxies.for_uri(&server)? else {
-            return Ok(Link::new(tcp(server).await?, false));
+            return Ok(ServerStream::new(tcp(server).await?, false));
         };
         let to_proxy = HttpsConnector::from((service_fn(tcp), self.tls.clone()));
         let link = if server.scheme_str() == Some("https") {
@@ -51,10 +51,11 @@ impl Connector {
                 tunnel = tunnel.with_auth(authorization.clone());
             }
             let io = tunnel.call(server).await;
-            io.map(|io| Link::new(io, false)).map_err(anyhow::Error::new)
+            io.map(|io| ServerStream::new(io, false))
+                .map_err(anyhow::Error::new)
         } else {
             let io = to_proxy.oneshot(proxy.uri.clone()).await;
-            io.map(|io| Link::new(io, true))
+            io.map(|io| ServerStream::new(io, true))
                 .map_err(anyhow::Error::from_boxed)
         };
         link.with_context(|| format!("through the proxy {}", proxy.uri))
@@ -62,9 +63,9 @@ impl Connector {
 }
 
 impl Service<Uri> for Connector {
-    type Response = Link;
+    type Response = ServerStream;
     type Error = anyhow::Error;
-    type Future = BoxFuture<'static, anyhow::Result<Link>>;
+    type Future = BoxFuture<'static, anyhow::Result<ServerStream>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<anyhow::Result<()>> {
         Poll::Ready(Ok(()))
@@ -127,7 +128,7 @@ pub(crate) async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<Tc
 }
 
 /// A byte stream to the server, or to a proxy that forwards plain requests.
-pub(crate) struct Link {
+pub(crate) struct ServerStream {
     io: Box<dyn Io>,
     /// Whether requests carry an absolute URL, as a proxy requires (RFC 9112 §3.2.2).
     is_to_proxy: bool,
@@ -137,7 +138,7 @@ trait Io: Read + Write + Send + Unpin {}
 
 impl<T: Read + Write + Send + Unpin> Io for T {}
 
-impl Link {
+impl ServerStream {
     fn new(io: impl Io + 'static, is_to_proxy: bool) -> Self {
         Self {
             io: Box::new(io),
@@ -146,13 +147,13 @@ impl Link {
     }
 }
 
-impl Connection for Link {
+impl Connection for ServerStream {
     fn connected(&self) -> Connected {
         Connected::new().proxy(self.is_to_proxy)
     }
 }
 
-impl Read for Link {
+impl Read for ServerStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -162,7 +163,7 @@ impl Read for Link {
     }
 }
 
-impl Write for Link {
+impl Write for ServerStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }

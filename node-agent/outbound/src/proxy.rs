@@ -12,8 +12,8 @@ use super::{Environment, userinfo};
 /// Selects the proxy for a request. The default uses no proxy.
 #[derive(Debug, Default)]
 pub struct Proxies {
-    http: Option<Setting>,
-    https: Option<Setting>,
+    http: Option<ProxyVariable>,
+    https: Option<ProxyVariable>,
 }
 
 /// An HTTP proxy.
@@ -27,7 +27,7 @@ pub(crate) struct Proxy {
 
 /// The parsed value of `HTTP_PROXY` or `HTTPS_PROXY`.
 #[derive(Debug)]
-struct Setting {
+struct ProxyVariable {
     /// An unusable value fails the requests that need it. It must not keep a member from starting.
     proxy: Result<Proxy, String>,
     /// Intercepts every host that `NO_PROXY` does not name.
@@ -48,7 +48,7 @@ impl Proxies {
             return Self::default();
         }
         let setting = |name: &str| {
-            Some(Setting {
+            Some(ProxyVariable {
                 proxy: Proxy::parse(&read(name)?)
                     .map_err(|error| format!("{name} cannot be used: {error:#}")),
                 // Only its `NO_PROXY` rules are used: it would silently ignore a proxy that it cannot parse.

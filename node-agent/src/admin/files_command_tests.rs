@@ -106,7 +106,7 @@ async fn follower_asked_by_mistake_leads_to_the_leader() {
 }
 
 #[tokio::test]
-async fn broken_download_goes_on_where_it_stopped() {
+async fn broken_download_resumes() {
     let group = Group::start(3).await;
     let leader = group.by_follower(TOKEN);
     let dir = tempfile::tempdir().unwrap();
@@ -123,10 +123,10 @@ async fn broken_download_goes_on_where_it_stopped() {
 #[tokio::test]
 async fn wrong_token_is_said_even_for_a_large_body() {
     let group = Group::start(0).await;
-    // Not through `Leader`, which would repeat what ended with a broken connection.
+    // Not through `Leader`, which would retry after a broken connection.
     let client = AdminClient::new(group.leader.as_str(), Some("wrong".to_owned()));
-    let piece = bytes::Bytes::from(vec![7; 1_000_000]);
-    let body = stream::iter((0..64).map(move |_| Ok(piece.clone())));
+    let chunk = bytes::Bytes::from(vec![7; 1_000_000]);
+    let body = stream::iter((0..64).map(move |_| Ok(chunk.clone())));
     let outcome = client.put_file("a", None, 64_000_000, body).await;
     assert!(
         matches!(&outcome, Err(ClientError::Refused { status, .. }) if *status == hyper::StatusCode::UNAUTHORIZED),

@@ -19,29 +19,29 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use url::{Url, form_urlencoded};
 
-use super::requests::Refusal;
+use super::requests::S3ErrorResponse;
 use super::{endpoint, xml};
 
 /// Where credentials come from.
 #[derive(Debug)]
-pub(super) enum Provider {
+pub(super) enum CredentialProvider {
     Keys(Credentials),
     /// Files that are read for each request, because the kubelet replaces them when their Secret changes.
     Directory(PathBuf),
-    Role(Box<Role>),
+    Role(Box<RoleCredentials>),
 }
 
 /// A service that issues temporary credentials for a role, and the cached credentials.
-pub(super) struct Role {
+pub(super) struct RoleCredentials {
     url: Url,
     client: Client,
-    proof: Proof,
-    issued: Mutex<Option<Issued>>,
+    auth: RoleAuth,
+    issued: Mutex<Option<CachedCredentials>>,
 }
 
 /// How this process authenticates to the credential service. Token files are read for each request, because they are
 /// rotated.
-enum Proof {
+enum RoleAuth {
     /// STS `AssumeRoleWithWebIdentity`, with the token of a ServiceAccount.
     WebIdentity {
         token_file: PathBuf,
@@ -55,12 +55,12 @@ enum Proof {
     },
 }
 
-struct Issued {
+struct CachedCredentials {
     credentials: Credentials,
     renew_at: Instant,
 }
 
-impl Provider {
+impl CredentialProvider {
     /// Finds static keys: in `dir`, else in the endpoint's URL, else in the environment, which is only used without a
     /// `dir`.
     pub(super) fn fixed(
@@ -97,8 +97,8 @@ impl Provider {
                 .transpose()
         };
         let system = || Trust::new(None, "the file that SSL_CERT_FILE names");
-        let (url, client, proof) = if let Some(token_file) = environment("AWS_WEB_IDENTITY_TOKEN_FILE") {
-            let proof = Proof::WebIdentity {
+        let (url, client, auth) = if let Some(token_file) = environment("AWS_WEB_IDENTITY_TOKEN_FILE") {
+            let auth = RoleAuth::WebIdentity {
                 token_file: token_file.into(),
                 role: environment("AWS_ROLE_ARN")
                     .context("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?,
@@ -115,23 +115,23 @@ impl Provider {
             (
                 url,
                 Client::new(&trust, Proxies::from_environment(environment), timing)?,
-                proof,
+                auth,
             )
         } else if let Some(url) = url_in("AWS_CONTAINER_CREDENTIALS_FULL_URI")? {
-            let proof = Proof::Container {
+            let auth = RoleAuth::Container {
                 token_file: environment("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from),
                 token: environment("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
             };
             // The service runs on this node. A proxy could not reach it, and must not see the token.
-            (url, Client::new(&system()?, Proxies::default(), timing)?, proof)
+            (url, Client::new(&system()?, Proxies::default(), timing)?, auth)
         } else {
             return Ok(None);
         };
         let issued = Mutex::default();
-        Ok(Some(Self::Role(Box::new(Role {
+        Ok(Some(Self::Role(Box::new(RoleCredentials {
             url,
             client,
-            proof,
+            auth,
             issued,
         }))))
     }
@@ -157,7 +157,7 @@ impl Provider {
     }
 }
 
-impl Role {
+impl RoleCredentials {
     async fn current(&self) -> Result<Credentials, Failure> {
         // Concurrent requests wait for one renewal.
         let mut issued = self.issued.lock().await;
@@ -173,7 +173,7 @@ impl Role {
             )
         })?;
         let lifetime = Duration::try_from(expires.duration_since(Timestamp::now())).unwrap_or_default();
-        *issued = Some(Issued {
+        *issued = Some(CachedCredentials {
             credentials: credentials.clone(),
             renew_at: Instant::now() + (lifetime / 2).min(RENEW_AFTER_MAX),
         });
@@ -185,12 +185,12 @@ impl Role {
         let (head, body) = self.client.send(self.request()?).await?.into_parts();
         let text = body.text(RESPONSE_BYTES_MAX).await?;
         if !head.status.is_success() {
-            return Err(Refusal::new(head.status, &text).into());
+            return Err(S3ErrorResponse::new(head.status, &text).into());
         }
         // No error quotes the response, which holds secrets.
-        let issued = match self.proof {
-            Proof::WebIdentity { .. } => assumed_role(&text),
-            Proof::Container { .. } => Ec2SecurityCredentialsMetadataResponse::deserialize(&text)
+        let issued = match self.auth {
+            RoleAuth::WebIdentity { .. } => assumed_role(&text),
+            RoleAuth::Container { .. } => Ec2SecurityCredentialsMetadataResponse::deserialize(&text)
                 .ok()
                 .map(|issued| {
                     let expires = issued.expiration();
@@ -203,8 +203,8 @@ impl Role {
     fn request(&self) -> anyhow::Result<Request<Bytes>> {
         let mut url = self.url.clone();
         let basic = userinfo::take_basic(&mut url);
-        let request = match &self.proof {
-            Proof::WebIdentity {
+        let request = match &self.auth {
+            RoleAuth::WebIdentity {
                 token_file,
                 role,
                 session,
@@ -220,7 +220,7 @@ impl Role {
                     .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
                     .body(form.into())
             }
-            Proof::Container { token_file, token } => {
+            RoleAuth::Container { token_file, token } => {
                 let mut request = Request::get(url.as_str());
                 if let Some(token) = token_file
                     .as_deref()
@@ -245,7 +245,7 @@ impl Role {
 }
 
 /// Shows the service's URL and no secret.
-impl fmt::Debug for Role {
+impl fmt::Debug for RoleCredentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&userinfo::shown(&self.url))
     }

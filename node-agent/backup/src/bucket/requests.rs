@@ -15,20 +15,20 @@ use outbound::{Body, Client, Environment, Failure, Proxies, Timing, Trust, WorkT
 use rusty_s3::{Credentials, Method};
 use url::{Position, Url};
 
-use super::credentials::Provider;
+use super::credentials::CredentialProvider;
 use super::{endpoint, xml};
 
 /// An S3 client for one bucket.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct S3Client {
     pub(super) bucket: rusty_s3::Bucket,
     pub(super) client: Client,
-    credentials: Provider,
+    credentials: CredentialProvider,
 }
 
 /// One S3 request. It may be retried, so it must be idempotent.
 #[derive(Clone)]
-pub(super) struct Call {
+pub(super) struct S3Request {
     method: Method,
     /// The object key; empty for a request to the bucket itself.
     key: String,
@@ -45,14 +45,14 @@ pub(super) struct Call {
 /// An error response of S3 or STS.
 #[derive(Debug, thiserror::Error)]
 #[error("the server responded {status}: {reason}")]
-pub(super) struct Refusal {
+pub(super) struct S3ErrorResponse {
     pub(super) status: StatusCode,
     /// The error code, such as `NoSuchKey`. Empty if the response has none.
     pub(super) code: String,
     reason: String,
 }
 
-impl Call {
+impl S3Request {
     pub(super) fn new(method: Method, key: &str) -> Self {
         Self {
             method,
@@ -102,7 +102,7 @@ impl Call {
     }
 }
 
-impl Server {
+impl S3Client {
     pub(super) fn new(
         bucket: &str,
         config: &ArchiveConfig,
@@ -115,10 +115,10 @@ impl Server {
         let setting = "`ca.crt` in the directory of --s3-credentials (in Kubernetes: in the bucket's Secret)";
         let trust = Trust::new(ca_file.as_deref(), setting)?;
         let client = Client::new(&trust, Proxies::from_environment(environment), timing)?;
-        let credentials = match Provider::fixed(dir, keys_in_url, environment)? {
+        let credentials = match CredentialProvider::fixed(dir, keys_in_url, environment)? {
             Some(provider) => provider,
-            None => Provider::of_role(bucket.region(), &trust, environment, timing)?
-                .with_context(|| Provider::missing(dir))?,
+            None => CredentialProvider::of_role(bucket.region(), &trust, environment, timing)?
+                .with_context(|| CredentialProvider::missing(dir))?,
         };
         Ok(Self {
             bucket,
@@ -130,13 +130,13 @@ impl Server {
     /// Sends a request until it succeeds, and reads the whole response.
     ///
     /// # Errors
-    /// A permanent failure, or the last transient one. [`Refusal::of`] finds the server's error in it.
-    pub(super) async fn call(&self, call: &Call) -> anyhow::Result<Response<String>> {
+    /// A permanent failure, or the last transient one. [`S3ErrorResponse::of`] finds the server's error in it.
+    pub(super) async fn call(&self, call: &S3Request) -> anyhow::Result<Response<String>> {
         self.retrying(|| async {
             let (head, body) = self.attempt(call).await?.into_parts();
             let text = body.text(RESPONSE_BYTES_MAX).await?;
             if text.contains("<Error>") {
-                return Err(Refusal::new(head.status, &text).into());
+                return Err(S3ErrorResponse::new(head.status, &text).into());
             }
             if let Some(element) = call.result.filter(|element| !text.contains(element)) {
                 return Err(Failure::Transient(anyhow!("the response has no {element}")));
@@ -147,7 +147,7 @@ impl Server {
     }
 
     /// Like [`Self::call`], but returns as soon as the response headers arrive.
-    pub(super) async fn begin(&self, call: &Call) -> anyhow::Result<Response<Body>> {
+    pub(super) async fn begin(&self, call: &S3Request) -> anyhow::Result<Response<Body>> {
         self.retrying(|| self.attempt(call)).await
     }
 
@@ -166,7 +166,7 @@ impl Server {
     }
 
     /// Sends a request once, and follows temporary redirects. The response has a status of 2xx.
-    pub(super) async fn attempt(&self, call: &Call) -> Result<Response<Body>, Failure> {
+    pub(super) async fn attempt(&self, call: &S3Request) -> Result<Response<Body>, Failure> {
         let mut url = self.bucket.object_url(&call.key).context("building a URL")?;
         for _ in 0..=REDIRECTS_MAX {
             let credentials = self.credentials.current().await?;
@@ -182,7 +182,12 @@ impl Server {
         Err(Failure::Transient(anyhow!("more than {REDIRECTS_MAX} redirects")))
     }
 
-    fn signed(&self, call: &Call, url: &Url, credentials: &Credentials) -> anyhow::Result<Request<Bytes>> {
+    fn signed(
+        &self,
+        call: &S3Request,
+        url: &Url,
+        credentials: &Credentials,
+    ) -> anyhow::Result<Request<Bytes>> {
         let url = rusty_s3::signing::sign(
             &Timestamp::now(),
             call.method,
@@ -214,10 +219,10 @@ impl Server {
         Ok(request)
     }
 
-    async fn refusal(&self, response: Response<Body>) -> Refusal {
+    async fn refusal(&self, response: Response<Body>) -> S3ErrorResponse {
         let (head, body) = response.into_parts();
         let text = body.text(RESPONSE_BYTES_MAX).await.unwrap_or_default();
-        let mut refusal = Refusal::new(head.status, &text);
+        let mut refusal = S3ErrorResponse::new(head.status, &text);
         let region = head
             .headers
             .get("x-amz-bucket-region")
@@ -245,7 +250,7 @@ fn redirect(from: &Url, response: &Response<Body>) -> Option<Url> {
     (response.status() == StatusCode::TEMPORARY_REDIRECT && is_safe).then_some(target)
 }
 
-impl Refusal {
+impl S3ErrorResponse {
     pub(super) fn new(status: StatusCode, document: &str) -> Self {
         let (code, message) = (xml::shown(document, "Code"), xml::shown(document, "Message"));
         let reason = match (code.as_str(), message.as_str()) {
@@ -262,8 +267,8 @@ impl Refusal {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<S3ErrorResponse> for Failure {
+    fn from(refusal: S3ErrorResponse) -> Self {
         let is_transient = outbound::is_transient(refusal.status)
             || refusal.status == StatusCode::TEMPORARY_REDIRECT
             || TRANSIENT_CODES.contains(&refusal.code.as_str());

@@ -100,7 +100,7 @@ async fn upload_has_a_checksum_and_outlasts_transient_errors() {
     ])
     .await;
     bucket.remove("a").await.unwrap();
-    bucket.put("a", chunks::of("abc".into())).await.unwrap();
+    bucket.put("a", chunks::from_bytes("abc".into())).await.unwrap();
     let requests = server.requests();
     assert_eq!(requests.len(), 8);
     let last = &requests[7];
@@ -114,7 +114,7 @@ async fn upload_has_a_checksum_and_outlasts_transient_errors() {
 }
 
 #[tokio::test]
-async fn errors_are_told_in_the_servers_words() {
+async fn errors_quote_the_server() {
     for (responses, expected) in [
         (
             vec![error("403", "AccessDenied")],
@@ -132,7 +132,7 @@ async fn errors_are_told_in_the_servers_words() {
         let (_server, bucket) = scripted(responses).await;
         let error = bucket.remove("a").await.unwrap_err();
         assert!(format!("{error:#}").ends_with(expected), "{error:#}");
-        assert!(Refusal::of(&error).is_some());
+        assert!(S3ErrorResponse::of(&error).is_some());
     }
 }
 
@@ -280,7 +280,7 @@ async fn container_credentials_are_fetched_with_the_pods_token() {
         "{error:#}"
     );
     assert!(
-        Refusal::of(&error).is_none(),
+        S3ErrorResponse::of(&error).is_none(),
         "this 404 does not say that an object is missing"
     );
     bucket.remove("a").await.unwrap();

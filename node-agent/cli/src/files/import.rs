@@ -41,10 +41,10 @@ pub struct Imported {
 }
 
 /// The result of importing one file.
-enum Brought {
+enum FileOutcome {
     Stored(u64),
     Same(u64),
-    OfAnother(String),
+    NotOwned(String),
     Failed(String),
 }
 
@@ -72,53 +72,54 @@ pub async fn import(leader: &Leader, dir: &Path, source: Option<&'static str>) -
         .left_out
         .extend(left_out.map(|skipped| left_out_as(&skipped.source, &skipped.reason)));
     let (files, known) = (&found.files, &known);
-    let mut brought = stream::iter(0..files.len())
+    let mut outcomes = stream::iter(0..files.len())
         .map(|index| {
             let file = &files[index];
-            bring(leader, file, known.get(file.path.as_str()), source)
+            import_file(leader, file, known.get(file.path.as_str()), source)
         })
         .buffer_unordered(FILES_AT_ONCE);
-    while let Some(brought) = brought.try_next().await? {
-        imported.count(brought);
+    while let Some(outcome) = outcomes.try_next().await? {
+        imported.count(outcome);
     }
     imported.kept.sort();
     if let Some(source) = source {
-        remove_what_is_gone(leader, &found, known, source, &mut imported).await?;
+        remove_missing(leader, &found, known, source, &mut imported).await?;
     }
     Ok(imported)
 }
 
 /// Uploads one file, unless it is unchanged. A problem with this file alone is a result; an error aborts the import.
-async fn bring(
+async fn import_file(
     leader: &Leader,
     file: &ImportedFile,
     known: Option<&FileInfo>,
     source: Option<&'static str>,
-) -> anyhow::Result<Brought> {
+) -> anyhow::Result<FileOutcome> {
     let name = file.path.as_str();
-    let failed = |error: &anyhow::Error| Brought::Failed(left_out_as(&file.source, &format!("{error:#}")));
+    let failed =
+        |error: &anyhow::Error| FileOutcome::Failed(left_out_as(&file.source, &format!("{error:#}")));
     if let Some(known) = known {
         // A manual import takes over a source's file, which would otherwise be removed with that source. Files from
         // `--tftp-root` outlive their source anyway.
         let takes_over = source.is_none() && known.source.as_deref().is_some_and(|of| of != LOCAL_ROOT);
         if known.size == file.size && !takes_over {
             match digest_of(file.source.clone()).await {
-                Ok(digest) if digest == known.sha256 => return Ok(Brought::Same(file.size)),
+                Ok(digest) if digest == known.sha256 => return Ok(FileOutcome::Same(file.size)),
                 Ok(_) => {}
                 Err(error) => return Ok(failed(&error)),
             }
         }
         if source.is_some() && known.source.as_deref() != source {
-            return Ok(Brought::OfAnother(name.to_owned()));
+            return Ok(FileOutcome::NotOwned(name.to_owned()));
         }
     }
     let error = match super::put(leader, &file.source, name, source).await {
-        Ok(info) => return Ok(Brought::Stored(info.size)),
+        Ok(info) => return Ok(FileOutcome::Stored(info.size)),
         Err(error) => error,
     };
     match error.downcast_ref::<ClientError>() {
         Some(ClientError::Refused { status, .. }) if source.is_some() && *status == StatusCode::CONFLICT => {
-            Ok(Brought::OfAnother(name.to_owned()))
+            Ok(FileOutcome::NotOwned(name.to_owned()))
         }
         Some(ClientError::Refused { status, .. })
             if !matches!(
@@ -134,17 +135,17 @@ async fn bring(
     }
 }
 
-async fn remove_what_is_gone(
+async fn remove_missing(
     leader: &Leader,
     found: &Import,
     known: &BTreeMap<String, FileInfo>,
     source: &'static str,
     imported: &mut Imported,
 ) -> anyhow::Result<()> {
-    let brought = known
+    let owned = known
         .values()
         .filter(|file| file.source.as_deref() == Some(source));
-    let gone: Vec<_> = brought.filter(|file| found.lacks(&file.path)).collect();
+    let gone: Vec<_> = owned.filter(|file| found.lacks(&file.path)).collect();
     if found.files.is_empty() {
         imported.orphans = gone.len();
         return Ok(());
@@ -157,18 +158,18 @@ async fn remove_what_is_gone(
 }
 
 impl Imported {
-    fn count(&mut self, brought: Brought) {
-        match brought {
-            Brought::Stored(bytes) => {
+    fn count(&mut self, outcome: FileOutcome) {
+        match outcome {
+            FileOutcome::Stored(bytes) => {
                 self.stored += 1;
                 self.bytes += bytes;
             }
-            Brought::Same(bytes) => {
+            FileOutcome::Same(bytes) => {
                 self.same += 1;
                 self.bytes += bytes;
             }
-            Brought::OfAnother(name) => self.kept.push(name),
-            Brought::Failed(reason) => {
+            FileOutcome::NotOwned(name) => self.kept.push(name),
+            FileOutcome::Failed(reason) => {
                 self.left_out.push(reason);
                 self.failed += 1;
             }
@@ -176,7 +177,7 @@ impl Imported {
     }
 
     /// A one-line summary, for `local`.
-    pub fn sentence(&self, root: &Path) -> String {
+    pub fn summary(&self, root: &Path) -> String {
         let mut text = format!(
             "{} {} imported from {}",
             self.stored,
@@ -227,11 +228,11 @@ fn first_of(names: &[String]) -> String {
 async fn digest_of(file: PathBuf) -> anyhow::Result<String> {
     let read = move || {
         let mut source = File::open(&file)?;
-        let (mut digest, mut piece) = (Sha256::new(), vec![0; super::PIECE_BYTES]);
+        let (mut digest, mut chunk) = (Sha256::new(), vec![0; super::CHUNK_BYTES]);
         loop {
-            match source.read(&mut piece)? {
+            match source.read(&mut chunk)? {
                 0 => return Ok(hex::encode(digest.finalize())),
-                length => digest.update(&piece[..length]),
+                length => digest.update(&chunk[..length]),
             }
         }
     };
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn sentence_names_what_is_not_as_in_the_directory() {
+    fn summary_lists_what_differs_from_the_directory() {
         let imported = Imported {
             stored: 1,
             same: 2,
@@ -273,7 +274,7 @@ mod tests {
                 .collect(),
             ..Imported::default()
         };
-        let text = imported.sentence(Path::new("root"));
+        let text = imported.summary(Path::new("root"));
         let expected = "1 file imported from root, 2 unchanged, 3 removed that it no longer has; 1 not \
                         overwritten because they came from elsewhere: switch.cfg; after `quorate-agent files rm`, the directory's files replace them; \
                         22 left out: \"0\\t\" (why), ";

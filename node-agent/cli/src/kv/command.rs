@@ -175,7 +175,7 @@ pub(super) enum Hold {
         /// The name of the lock.
         name: String,
         #[command(flatten)]
-        holding: Holding,
+        holding: HoldArgs,
         /// The command and its arguments. Without one, the lock's key is printed, and the lock is held until SIGINT or
         /// SIGTERM.
         #[arg(last = true, value_name = "COMMAND")]
@@ -194,13 +194,13 @@ pub(super) enum Hold {
         #[arg(long, short)]
         listen: bool,
         #[command(flatten)]
-        holding: Holding,
+        holding: HoldArgs,
     },
 }
 
 /// The options shared by `kv lock` and `kv elect`.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Holding {
+pub(super) struct HoldArgs {
     /// The lease's TTL in seconds, 1 to 315360000: how long others wait if this process dies or cannot reach a quorum.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     pub ttl: u32,

@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// How often [`Descendants::ended`] polls.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A set of processes, held by pidfd because a process ID may be reused after the process exits.
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Descendants {
                 Some(&Timespec::default()),
             ) == Ok(0)
             {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -33,11 +33,11 @@ const REVISION_VARIABLE: &str = "QUORATE_LOCK_REVISION";
 
 /// The options for acquiring a lock or a leadership.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Waiting {
+pub(super) struct AcquireOptions {
     /// The lease's TTL: how long the lock stays held if this process dies.
     pub ttl: Duration,
     /// How long to wait for the lock; `None` waits indefinitely.
-    pub patience: Option<Duration>,
+    pub wait_max: Option<Duration>,
     /// The options of the first request, which grants the lease. By default it fails quickly if the store is
     /// unreachable.
     pub terms: Terms,
@@ -48,12 +48,12 @@ pub(super) async fn lock(
     client: &Client,
     name: &str,
     command: &[OsString],
-    waiting: Waiting,
+    waiting: AcquireOptions,
 ) -> anyhow::Result<ExitCode> {
-    let mut stops = Stops::catch()?;
+    let mut stops = StopSignals::catch()?;
     let lease = client.keep_lease(waiting.ttl, waiting.terms).await?;
     let held = async {
-        let mut lock = match turn(lease.lock(name), waiting, &mut stops).await? {
+        let mut lock = match acquire(lease.lock(name), waiting, &mut stops).await? {
             Ok(lock) => lock,
             Err(code) => return Ok(code),
         };
@@ -75,13 +75,13 @@ pub(super) async fn elect(
     client: &Client,
     name: &str,
     value: &str,
-    waiting: Waiting,
+    waiting: AcquireOptions,
 ) -> anyhow::Result<ExitCode> {
     let value = given(Some(value))?;
-    let mut stops = Stops::catch()?;
+    let mut stops = StopSignals::catch()?;
     let lease = client.keep_lease(waiting.ttl, waiting.terms).await?;
     let led = async {
-        let mut place = match turn(lease.campaign(name, &value), waiting, &mut stops).await? {
+        let mut place = match acquire(lease.campaign(name, &value), waiting, &mut stops).await? {
             Ok(place) => place,
             Err(code) => return Ok(code),
         };
@@ -117,21 +117,21 @@ pub(super) async fn listen(client: &Client, name: &str, json: bool) -> anyhow::R
 
 /// Waits until the lock or leadership is acquired. Returns an exit status instead if a signal or the timeout comes
 /// first.
-async fn turn<'a>(
+async fn acquire<'a>(
     place: impl Future<Output = Result<Place<'a>, kv_client::Error>>,
-    waiting: Waiting,
-    stops: &mut Stops,
+    waiting: AcquireOptions,
+    stops: &mut StopSignals,
 ) -> anyhow::Result<Result<Place<'a>, ExitCode>> {
-    let patience = async {
-        match waiting.patience {
-            Some(patience) => sleep(patience).await,
+    let wait_max = async {
+        match waiting.wait_max {
+            Some(wait_max) => sleep(wait_max).await,
             None => std::future::pending().await,
         }
     };
     tokio::select! {
         place = place => Ok(Ok(place?)),
         signal = stops.next() => Ok(Err(code(EXIT_SIGNAL + signal.as_raw()))),
-        () = patience => {
+        () = wait_max => {
             say("timed out: another client holds the lock or leads the election")?;
             Ok(Err(ExitCode::from(EXIT_TIMEOUT)))
         }
@@ -139,7 +139,7 @@ async fn turn<'a>(
 }
 
 /// Holds a lock or a leadership until SIGINT or SIGTERM, or until it is lost.
-async fn hold(place: &mut Place<'_>, stops: &mut Stops) -> anyhow::Result<ExitCode> {
+async fn hold(place: &mut Place<'_>, stops: &mut StopSignals) -> anyhow::Result<ExitCode> {
     tokio::select! {
         _ = stops.next() => Ok(ExitCode::SUCCESS),
         why = place.lost() => {
@@ -154,7 +154,7 @@ async fn run_holding(
     lock: &mut Place<'_>,
     program: &OsString,
     arguments: &[OsString],
-    stops: &mut Stops,
+    stops: &mut StopSignals,
 ) -> anyhow::Result<ExitCode> {
     let mut command = Command::new(program);
     command
@@ -251,12 +251,12 @@ fn say(words: &str) -> std::io::Result<()> {
 }
 
 /// Listens for SIGINT and SIGTERM.
-struct Stops {
+struct StopSignals {
     interrupt: unix::Signal,
     terminate: unix::Signal,
 }
 
-impl Stops {
+impl StopSignals {
     /// Catches the signals from now on.
     fn catch() -> anyhow::Result<Self> {
         let catch = |kind| unix::signal(kind).context("listening to signals");

@@ -8,7 +8,7 @@ use operator_api::config::{AdcConfig, AdcFrontends, ServiceConfig};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::services::{Chosen, LocalMember, LocalOptions, make_absolute};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -29,24 +29,24 @@ pub(crate) struct LocalArgs {
 /// The hub-specific options that are saved in the directory.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Own {
+struct SavedOptions {
     /// The hub's options from `--adc-options`, with absolute paths and without the listen address.
     #[serde(skip_serializing_if = "Option::is_none")]
     adc: Option<Value>,
 }
 
 impl LocalOptions for LocalArgs {
-    fn choose(&self) -> anyhow::Result<Chosen> {
+    fn choose(&self) -> anyhow::Result<ServiceOptions> {
         let file = self.adc_options.as_deref();
         let read = file.map(|file| read(file).with_context(|| format!("--adc-options {}", file.display())));
         let (listen, adc) = read.transpose()?.unzip();
-        let chosen = Chosen {
+        let chosen = ServiceOptions {
             // A file without `listen` resets a saved address to loopback.
             ip: listen.map(|listen| listen.map_or(LOOPBACK, |listen| listen.ip())),
             port: self.adc_port.or(listen.flatten().map(|listen| listen.port())),
-            ..Chosen::default()
+            ..ServiceOptions::default()
         };
-        chosen.with(&Own { adc })
+        chosen.with(&SavedOptions { adc })
     }
 
     fn port_option(&self, _address: SocketAddr) -> &'static str {
@@ -55,7 +55,7 @@ impl LocalOptions for LocalArgs {
 }
 
 pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
-    let own: Own = member.chosen()?;
+    let own: SavedOptions = member.chosen()?;
     hub(member, own.adc.unwrap_or_else(|| json!({})))
 }
 

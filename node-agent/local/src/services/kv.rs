@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use operator_api::config::{KvConfig, ServiceConfig};
 use serde_json::{Map, Value};
 
-use crate::services::{Chosen, LocalMember, LocalOptions, with_options};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, with_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -18,10 +18,10 @@ pub(crate) struct LocalArgs {
 }
 
 impl LocalOptions for LocalArgs {
-    fn choose(&self) -> anyhow::Result<Chosen> {
-        Ok(Chosen {
+    fn choose(&self) -> anyhow::Result<ServiceOptions> {
+        Ok(ServiceOptions {
             port: self.kv_port,
-            ..Chosen::default()
+            ..ServiceOptions::default()
         })
     }
 

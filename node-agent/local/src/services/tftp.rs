@@ -9,7 +9,7 @@ use operator_api::config::{FileSource, HttpConfig, LOCAL_ROOT, ServiceConfig, Tf
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::services::{Chosen, LocalMember, LocalOptions, make_absolute, with_options};
+use crate::services::{LocalMember, LocalOptions, ServiceOptions, make_absolute, with_options};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -41,7 +41,7 @@ pub(crate) struct LocalArgs {
 /// The TFTP-specific options that are saved in the directory. `None` means the default.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Own {
+struct SavedOptions {
     /// Prefixes of the names that clients may upload.
     #[serde(skip_serializing_if = "Option::is_none")]
     uploads: Option<Vec<String>>,
@@ -54,18 +54,18 @@ struct Own {
 }
 
 impl LocalOptions for LocalArgs {
-    fn choose(&self) -> anyhow::Result<Chosen> {
+    fn choose(&self) -> anyhow::Result<ServiceOptions> {
         // `--tftp-port` alone means a port on 127.0.0.1.
         let loopback = self.tftp_port.map(|_| IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let chosen = Chosen {
+        let chosen = ServiceOptions {
             ip: self.tftp_listen.map(|listen| listen.ip()).or(loopback),
             port: self.tftp_listen.map(|listen| listen.port()).or(self.tftp_port),
-            ..Chosen::default()
+            ..ServiceOptions::default()
         };
         let file = self.tftp_options.as_deref();
         let options =
             file.map(|file| read(file).with_context(|| format!("--tftp-options {}", file.display())));
-        chosen.with(&Own {
+        chosen.with(&SavedOptions {
             tftp: options.transpose()?,
             uploads: (!self.tftp_uploads.is_empty()).then(|| self.tftp_uploads.clone()),
             block_size_max: self.tftp_block_size_max,
@@ -86,7 +86,7 @@ impl LocalOptions for LocalArgs {
 }
 
 pub(crate) fn local_config(member: &LocalMember<'_>) -> anyhow::Result<ServiceConfig> {
-    let own: Own = member.chosen()?;
+    let own: SavedOptions = member.chosen()?;
     let usual = ServiceConfig::Tftp(TftpConfig::at(member.leader));
     let ServiceConfig::Tftp(mut config) = with_options(&usual, own.tftp.unwrap_or_default())? else {
         bail!("the options are those of another service");

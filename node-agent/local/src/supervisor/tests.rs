@@ -3,8 +3,8 @@ use std::fs;
 use super::*;
 
 /// A stand-in for the agent: a shell script.
-fn program(dir: &Path, script: &str) -> Program {
-    Program {
+fn program(dir: &Path, script: &str) -> ProcessSpec {
+    ProcessSpec {
         name: "tftp-0".to_owned(),
         file: "/bin/sh".into(),
         arguments: vec!["-c".into(), script.into()],
@@ -71,15 +71,15 @@ async fn killed_member_is_started_again() {
 }
 
 #[tokio::test]
-async fn member_that_stopped_answering_is_replaced() {
+async fn member_that_stopped_responding_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let (sender, mut events) = mpsc::unbounded_channel();
     let mut member = Supervised::start(program(dir.path(), "exec sleep 60"), sender);
     let first = started(&mut events).await;
     // A member that has never responded may still be reading its data. It is not killed, however long that takes.
-    (0..3 * SILENT_LOOKS_MAX).for_each(|_| member.looked_at(false));
-    member.looked_at(true);
-    (0..=SILENT_LOOKS_MAX).for_each(|_| member.looked_at(false));
+    (0..3 * MISSED_POLLS_MAX).for_each(|_| member.record_poll(false));
+    member.record_poll(true);
+    (0..=MISSED_POLLS_MAX).for_each(|_| member.record_poll(false));
     let Event::Died { how, .. } = next(&mut events).await else {
         panic!("not dead");
     };
@@ -89,7 +89,7 @@ async fn member_that_stopped_answering_is_replaced() {
 }
 
 #[tokio::test]
-async fn last_words_of_a_member_that_cannot_start_are_told() {
+async fn last_log_line_of_a_member_that_cannot_start_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let (sender, mut events) = mpsc::unbounded_channel();
     let script = "echo '{\"level\":\"INFO\"}' >&2; echo 'the disk is full' >&2; exit 3";
