@@ -271,7 +271,7 @@ impl Machines {
                 groups.windows(2).all(|pair| pair[0] == pair[1]),
                 "several groups: {groups:?}"
             );
-            leader.context("nobody leads")
+            leader.context("no member leads")
         })
     }
 

@@ -73,7 +73,7 @@ pub(crate) fn run(mut arguments: Arguments) -> anyhow::Result<()> {
 
 fn plan(arguments: &Arguments) -> anyhow::Result<HubPlan> {
     let cpus = std::thread::available_parallelism()
-        .context("counting processors")?
+        .context("counting CPUs")?
         .get();
     let hubs = cpus.saturating_sub(1).max(1);
     let hub_cores = match (&arguments.hub_cores, hubs) {

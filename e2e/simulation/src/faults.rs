@@ -366,7 +366,7 @@ impl Faults {
             return;
         };
         let machine = self.world.machines[stall.number].clone();
-        event(format!("{} goes on", machine.name));
+        event(format!("{} resumes", machine.name));
         self.world.note_jump();
         for (a, b) in self.pairs() {
             if a == machine.name || b == machine.name {
@@ -437,7 +437,7 @@ impl Faults {
         let what = [
             "is cut off",
             "is not heard",
-            "hears nobody",
+            "receives nothing",
             "is held up",
             "does not reach one other",
         ][kind];

@@ -57,7 +57,7 @@ impl<'a> RequestLoop<'a> {
     /// Waits for `more` further successful requests.
     pub fn await_more(&self, more: u64) -> anyhow::Result<()> {
         let before = self.good().unwrap_or(0);
-        eventually(&format!("{} goes on", self.name), DEADLINE, || {
+        eventually(&format!("{} makes progress", self.name), DEADLINE, || {
             let good = self.good()?;
             ensure!(
                 good >= before + more,

@@ -201,7 +201,7 @@ fn bad_writes_are_refused(scene: &SliceFixture<'_>) -> anyhow::Result<()> {
     })?;
     refused(1, "may not take the slice away", &|slice| {
         publish(slice, "11.4", "boot-1");
-        slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] = json!("nobody");
+        slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] = json!("another");
     })
 }
 

@@ -65,7 +65,7 @@ fn pods_that_the_api_server_refuses_are_explained_in_its_words() {
     Operator::define(&cluster).unwrap();
     let space = Namespace::new(&cluster, "refused").unwrap();
     let _operator = Operator::start(&space).unwrap();
-    let spec = json!({"replicas": 1, "scheduling": {"priorityClassName": "nobody"}});
+    let spec = json!({"replicas": 1, "scheduling": {"priorityClassName": "missing"}});
     space.apply(&manifest("KvCluster", "vip", &spec)).unwrap();
     let why = degraded(&space, "kvcluster", "vip", "PodsRefused");
     assert!(why.contains("PriorityClass"), "{why}");

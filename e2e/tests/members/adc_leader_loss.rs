@@ -75,8 +75,8 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
     group.kill_leader().unwrap();
     // Chat continues between the surviving members, with the same SIDs.
     let (ann_sid, bob_sid) = (ann.sid.clone(), bob.sid.clone());
-    ann.say("anybody").unwrap();
-    said(&mut bob, &ann_sid, "anybody");
+    ann.say("ping").unwrap();
+    said(&mut bob, &ann_sid, "ping");
     bob.say("here").unwrap();
     said(&mut ann, &bob_sid, "here");
     // Private messages arrive too.
@@ -97,7 +97,7 @@ fn users_stay_with_their_sids_when_the_leader_dies() {
         let seen = |start: String| user.seen.iter().filter(|line| line.starts_with(&start)).count();
         assert_eq!(seen(format!("IQUI {}", old.sid)), 0);
         assert_eq!(seen(format!("BINF {}", old.sid)), 1);
-        assert_eq!(seen(format!("BMSG {ann_sid} anybody")), 1);
+        assert_eq!(seen(format!("BMSG {ann_sid} ping")), 1);
         assert_eq!(seen(format!("BMSG {bob_sid} here")), 1);
     }
     group.all_ready().unwrap();

@@ -106,11 +106,11 @@ fn journals_watching_and_messages() {
     let change: serde_json::Value = serde_json::from_str(&change).unwrap();
     assert_eq!((&change["key"], &change["value"]), (&"x".into(), &"1".into()));
 
-    assert_eq!(said(&["publish", "news", "nobody listens"]), "0\n");
+    assert_eq!(said(&["publish", "news", "unheard"]), "0\n");
     std::thread::scope(|scope| {
         let listening = scope.spawn(|| said(&["subscribe", "news", "--count", "1"]));
         eventually("the subscriber is found", DEADLINE, || {
-            ensure!(said(&["publish", "news", "heard"]) == "1\n", "nobody listens");
+            ensure!(said(&["publish", "news", "heard"]) == "1\n", "no subscriber yet");
             Ok(())
         })
         .unwrap();

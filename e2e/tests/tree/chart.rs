@@ -172,7 +172,7 @@ fn group_cases() -> Vec<Case> {
     vec![
         changed("a healthy group", &[], &[]),
         changed(
-            "nobody serves",
+            "no member serves",
             &[(of("quorate_serving", 0, ""), "0x200")],
             &["QuorateNoLeader"],
         ),

@@ -55,12 +55,12 @@ fn offences_are_noted() {
         !view.violations.is_empty()
     };
     assert!(!offends("BMSG AAAC hello"));
-    assert!(offends("BMSG AAAZ hello"), "from nobody");
+    assert!(offends("BMSG AAAZ hello"), "unknown sender");
     assert!(offends("DMSG AAAC AAAD hello"), "for another");
     assert!(offends("BINF AAAE IDX NIold"), "one CID twice");
     assert!(offends("BINF AAAC IDZ"), "another user behind the same SID");
     assert!(offends("BINF AAAF IDZ PDsecret NIx"), "a PID");
-    assert!(offends("IQUI AAAZ"), "nobody leaves");
+    assert!(offends("IQUI AAAZ"), "an unknown user quits");
 }
 
 #[test]
