@@ -21,14 +21,14 @@ use operator_api::config::{FileSource, LOCAL_ROOT, TftpConfig};
 use outbound::Proxies;
 use replication::{ProposeError, Replica, ServeError, Shutdown};
 use tftp::content::ContentStore;
-use tftp::files::{FileLimits, Files, GetError, Promised, PutError, RemoveError, Restored};
-use tftp::names::Named;
-use tftp::names::map_file::Asked;
+use tftp::files::{ContentRestorer, ExpectedContent, FileLimits, Files, GetError, PutError, RemoveError};
+use tftp::names::Resolution;
+use tftp::names::map_file::NameRequest;
 use tftp::path::FilePath;
-use tftp::sources::{HttpFile, Source, Sources, Untried};
+use tftp::sources::{HttpFile, PendingSources, Source, Sources};
 use tftp::state::{ContentHash, FileVersion, ParseHashError, TftpState};
 use tftp::transfer::Limits;
-use tftp::{HttpOptions, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule, Uploads, Web};
+use tftp::{HttpOptions, HttpServer, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule, Uploads};
 
 use super::{Member, Started, serve, start_node};
 use crate::admin::files::{ByteStream, FileError, FileStore};
@@ -65,7 +65,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     let (store, files) = open_files(tftp, data_dir, &replica).await?;
     if let Some(backup) = &config.restore_from {
         let content = backup.with_file_name(backup::CONTENT);
-        replica.keep_with(Arc::new(Restored::new(store.clone(), content)));
+        replica.keep_with(Arc::new(ContentRestorer::new(store.clone(), content)));
     }
     let cache = match cache {
         Some(terms) => Some(cache::follow(terms, tftp, (&node, &files), config).await?),
@@ -82,7 +82,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     };
     let (shown, lacking) = (replica.clone(), files.clone());
     let sources = Sources::new(sources(tftp)?, LOCAL_ROOT, &files, &replica, registry)?;
-    let untried = sources.untried();
+    let pending = sources.pending();
     let web = web(tftp, sockets, &options, &replica)?;
     let web = serve_web(web, until.clone());
     let served = serve::<Tftp>(options, replica.clone(), until);
@@ -98,7 +98,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
         }),
         client_address: client_address.to_string(),
         detail: Arc::new(transfers),
-        lacks: Arc::new(move || lacks(&lacking, &untried)),
+        lacks: Arc::new(move || lacks(&lacking, &pending)),
         files: Some(Arc::new(Adapter {
             files,
             replica,
@@ -145,7 +145,7 @@ fn web(
     mut sockets: ListenFd,
     options: &Options,
     replica: &Replica<TftpState>,
-) -> anyhow::Result<Option<Web>> {
+) -> anyhow::Result<Option<HttpServer>> {
     let socket = sockets
         .take_tcp_listener(1)
         .context("taking the HTTP socket passed by the parent")?;
@@ -160,10 +160,10 @@ fn web(
         lists_directories: http.limits.list_directories,
         connections_max: usize::try_from(http.limits.connections_max).unwrap_or(usize::MAX),
     };
-    Ok(Some(Web::new(http, options, replica.clone())))
+    Ok(Some(HttpServer::new(http, options, replica.clone())))
 }
 
-async fn serve_web(web: Option<Web>, until: Shutdown) -> Result<(), ServeError> {
+async fn serve_web(web: Option<HttpServer>, until: Shutdown) -> Result<(), ServeError> {
     match web {
         Some(web) => web.serve(until).await,
         None => Ok(()),
@@ -261,14 +261,14 @@ fn uploads(tftp: &TftpConfig) -> anyhow::Result<Uploads> {
 /// Why this member is not ready; `None` when it is. A member that lacks content must not count as a copy of
 /// it. A leader that has not looked at a new group's sources yet has none of the files that the group is
 /// there for.
-fn lacks(files: &Files, untried: &Untried) -> Option<String> {
+fn lacks(files: &Files, pending: &PendingSources) -> Option<String> {
     let missing = files.lacking();
     if missing > 0 {
         return Some(format!(
             "fetching the content of {missing} files from other members"
         ));
     }
-    let source = untried.first_missed()?;
+    let source = pending.first_blocking()?;
     Some(format!(
         "taking the files of the source {source} for the first time"
     ))
@@ -308,7 +308,7 @@ fn checked(path: &str) -> Result<FilePath, FileError> {
         .map_err(|error| FileError::InvalidPath(format!("`{path}` is no file name: {error}")))
 }
 
-fn not_ordered(error: ProposeError) -> FileError {
+fn propose_error(error: ProposeError) -> FileError {
     match error {
         ProposeError::NotLeader { leader } => FileError::NotLeader { leader },
         ProposeError::OutcomeUnknown => FileError::OutcomeUnknown,
@@ -318,21 +318,21 @@ fn not_ordered(error: ProposeError) -> FileError {
 }
 
 /// An error and its causes as one line of text.
-fn whole(error: impl std::error::Error + Send + Sync + 'static) -> String {
+fn error_chain(error: impl std::error::Error + Send + Sync + 'static) -> String {
     format!("{:#}", anyhow::Error::new(error))
 }
 
-fn not_put(error: PutError) -> FileError {
+fn put_error(error: PutError) -> FileError {
     match error {
-        PutError::Propose(error) => not_ordered(error),
+        PutError::Propose(error) => propose_error(error),
         PutError::Receive(_)
         | PutError::SizeDiffers { .. }
         | PutError::HashDiffers { .. }
         | PutError::OfAnother
-        | PutError::Exists => FileError::BodyBroken(whole(error)),
-        PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => FileError::Full(whole(error)),
-        PutError::Store(tftp::content::ContentError::DiskFull { .. }) => FileError::Full(whole(error)),
-        PutError::Store(_) | PutError::NoQuorum { .. } => FileError::Unavailable(whole(error)),
+        | PutError::Exists => FileError::BodyBroken(error_chain(error)),
+        PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => FileError::Full(error_chain(error)),
+        PutError::Store(tftp::content::ContentError::DiskFull { .. }) => FileError::Full(error_chain(error)),
+        PutError::Store(_) | PutError::NoQuorum { .. } => FileError::Unavailable(error_chain(error)),
     }
 }
 
@@ -346,7 +346,7 @@ impl FileStore for Adapter {
     }
 
     fn explain(&self, name: &str, client: IpAddr) -> NameExplained {
-        let asked = Asked {
+        let asked = NameRequest {
             name,
             client,
             writes: false,
@@ -357,8 +357,8 @@ impl FileStore for Adapter {
             .replica
             .local(|state| self.naming.resolve(state, asked, &mut note));
         let file = match named {
-            Named::File(path, _) => Some(path.as_str().to_owned()),
-            Named::Missing(_) | Named::Refused => None,
+            Resolution::File(path, _) => Some(path.as_str().to_owned()),
+            Resolution::Missing(_) | Resolution::Refused => None,
         };
         NameExplained { steps, file }
     }
@@ -409,16 +409,16 @@ impl FileStore for Adapter {
             let put = match source {
                 None => self.files.put(path.clone(), body, length).await,
                 Some(source) => {
-                    let promised = Promised {
+                    let expected = ExpectedContent {
                         size: length,
                         content: None,
                     };
-                    self.files.put_of(source, path.clone(), body, promised).await
+                    self.files.put_of(source, path.clone(), body, expected).await
                 }
             };
             let version = put.map_err(|error| match error {
                 PutError::OfAnother => FileError::OfAnother(path.as_str().to_owned()),
-                error => not_put(error),
+                error => put_error(error),
             })?;
             Ok(info(&path, &version, source))
         })
@@ -431,9 +431,9 @@ impl FileStore for Adapter {
             self.replica.caught_up().await;
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
                 GetError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),
-                GetError::Fetch(_) => FileError::Unavailable(whole(error)),
+                GetError::Fetch(_) => FileError::Unavailable(error_chain(error)),
             })?;
-            let bytes: ByteStream = bytes.map(|piece| piece.map_err(io::Error::other)).boxed();
+            let bytes: ByteStream = bytes.map(|chunk| chunk.map_err(io::Error::other)).boxed();
             let source = self.replica.local(|state| state.origin(&path).map(str::to_owned));
             Ok((info(&path, &version, source.as_deref()), bytes))
         })
@@ -450,8 +450,8 @@ impl FileStore for Adapter {
                 return Err(FileError::NotFound(sha256));
             }
             let found = self.files.content(hash).await;
-            let (size, bytes) = found.map_err(|error| FileError::Unavailable(whole(error)))?;
-            Ok((size, bytes.map(|piece| piece.map_err(io::Error::other)).boxed()))
+            let (size, bytes) = found.map_err(|error| FileError::Unavailable(error_chain(error)))?;
+            Ok((size, bytes.map(|chunk| chunk.map_err(io::Error::other)).boxed()))
         })
     }
 
@@ -465,7 +465,7 @@ impl FileStore for Adapter {
             };
             removed.map_err(|error| match error {
                 RemoveError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),
-                RemoveError::Propose(error) => not_ordered(error),
+                RemoveError::Propose(error) => propose_error(error),
             })
         })
     }

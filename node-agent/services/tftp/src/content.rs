@@ -34,7 +34,7 @@ use sha2::{Digest, Sha256};
 
 use crate::state::ContentHash;
 use cache::{ChunkCache, ChunkKey};
-pub(crate) use writer::Written;
+pub(crate) use writer::WrittenReader;
 pub use writer::{BlobWriter, Sealed};
 
 /// Content is cached and exchanged between members in pieces of this size: a read of the disk that is worth
@@ -434,16 +434,16 @@ impl ContentStore {
         let wanted = length.saturating_sub(start).min(CHUNK_BYTES);
         let mut chunk = vec![0; usize::try_from(wanted).unwrap_or(usize::MAX)];
         file.read_exact_at(&mut chunk, start)
-            .map_err(|error| self.unreadable(key.content(), &path, error))?;
+            .map_err(|error| self.read_error(key.content(), &path, error))?;
         Ok(chunk.into())
     }
 
     fn open_file(&self, key: &BlobKey, path: &Path) -> Result<Arc<File>, ContentError> {
         let mut open_files = lock(&self.inner.open_files);
-        if let Some(place) = open_files.iter().position(|(open, _)| open == key) {
-            open_files[place..].rotate_left(1);
+        if let Some(index) = open_files.iter().position(|(open, _)| open == key) {
+            open_files[index..].rotate_left(1);
         } else {
-            let file = File::open(path).map_err(|error| self.unreadable(key.content(), path, error))?;
+            let file = File::open(path).map_err(|error| self.read_error(key.content(), path, error))?;
             if open_files.len() >= OPEN_FILES_MAX {
                 open_files.remove(0);
             }
@@ -455,7 +455,7 @@ impl ContentStore {
 
     /// The error for content that could not be read. If its file is gone or too short, the content counts as
     /// missing from now on, so that it is fetched again.
-    fn unreadable(&self, hash: ContentHash, path: &Path, error: io::Error) -> ContentError {
+    fn read_error(&self, hash: ContentHash, path: &Path, error: io::Error) -> ContentError {
         if matches!(
             error.kind(),
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
@@ -469,7 +469,7 @@ impl ContentStore {
     }
 
     /// Notes that content is complete and has its final name.
-    fn placed(&self, hash: ContentHash, size: u64) {
+    fn mark_stored(&self, hash: ContentHash, size: u64) {
         self.forget(&BlobKey::Raw(hash));
         lock(&self.inner.blobs).insert(BlobKey::Raw(hash), size);
     }

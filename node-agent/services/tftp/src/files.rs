@@ -6,23 +6,23 @@
 //! acknowledged file survives the loss of any minority. Members outside that quorum fetch what they lack
 //! when they apply the entry.
 
+mod background;
 mod cache;
-mod drafts;
 mod error;
+mod forward;
 mod group;
-mod handed;
 mod import;
-mod keeper;
 mod lag;
 mod list;
-mod made;
 mod open;
+mod partial;
 mod peer;
 mod pins;
-mod restored;
+mod quorum;
+mod rendered;
+mod restore;
 mod sharing;
 mod sourced;
-mod spread;
 #[cfg(test)]
 mod tests;
 
@@ -40,17 +40,20 @@ use crate::content::{BlobWriter, ContentError, ContentStore, Sealed};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, FileVersion, NewFile, Outcome, TftpState};
 
-pub use cache::{Cache, CacheTerms, Line, Progress};
-pub(crate) use drafts::{Draft, DraftId, Opening};
+pub use cache::{Cache, FileCacheOptions, FileCacheStatus, FileUpstream};
 pub use error::{GetError, PutError, RemoveError};
+pub(crate) use forward::{DeclineKind, Declined};
 pub use group::Group;
-pub(crate) use handed::{Declined, Why};
 pub use import::{IMPORT_FILES_MAX, Import, ImportError, ImportedFile, Skipped, import};
 pub use open::OpenFileOf;
+pub(crate) use partial::{PartialUpload, UploadId, UploadSpec};
 pub use peer::FetchError;
 use pins::Pins;
-pub use restored::Restored;
+pub use restore::ContentRestorer;
 pub(crate) use sharing::Sharing;
+
+#[doc(hidden)]
+pub use crate::compat::files::*;
 
 /// Files that are being received at the same time; more wait. TFTP clients can hold 16 of these
 /// places, for minutes when they are switched off in the middle: whoever puts a file by other ways
@@ -67,7 +70,7 @@ const URGENT_FETCHES_MAX: usize = 8;
 pub type Files = FilesOf<Replica<TftpState>>;
 
 /// Content that was made for one client of this member's group.
-pub(crate) type Made = made::MadeOf<Replica<TftpState>>;
+pub(crate) type RenderedContent = rendered::RenderedContentOf<Replica<TftpState>>;
 
 /// An open file of this member's group.
 pub type OpenFile = OpenFileOf<Replica<TftpState>>;
@@ -97,9 +100,9 @@ struct Inner<G> {
     pins: Mutex<Pins>,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
     /// Uploads that are under way.
-    drafts: Mutex<BTreeMap<DraftId, Arc<Draft>>>,
+    partials: Mutex<BTreeMap<UploadId, Arc<PartialUpload>>>,
     /// Notified when an upload begins.
-    begun: Notify,
+    upload_started: Notify,
     received: Semaphore,
     puts: Semaphore,
     urgent: Semaphore,
@@ -109,7 +112,7 @@ struct Inner<G> {
 
 /// What is said of a file's bytes before they come. Other bytes are refused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Promised {
+pub struct ExpectedContent {
     /// The number of bytes.
     pub size: Option<u64>,
     /// Their SHA-256.
@@ -118,7 +121,7 @@ pub struct Promised {
 
 /// What a put does where there is a file of that name.
 #[derive(Clone, Copy)]
-enum PutTerms<'a> {
+enum PutMode<'a> {
     /// Replaces the file.
     Replace,
     /// Leaves the file as it is, and fails.
@@ -128,11 +131,11 @@ enum PutTerms<'a> {
 }
 
 /// A received file that is on this member's disk, but not in the log yet.
-struct Kept<'a, G: Group> {
+struct StagedFile<'a, G: Group> {
     /// The content and its size.
     stored: (ContentHash, u64),
     _pin: Pin<G>,
-    _turn: SemaphorePermit<'a>,
+    _permit: SemaphorePermit<'a>,
 }
 
 /// Keeps content on this member's disk until it is dropped.
@@ -141,13 +144,13 @@ struct Pin<G: Group> {
     hash: ContentHash,
 }
 
-impl PutTerms<'_> {
+impl PutMode<'_> {
     const fn unless_exists(overwrite: bool) -> Self {
         if overwrite { Self::Replace } else { Self::New }
     }
 }
 
-impl Promised {
+impl ExpectedContent {
     fn size(size: Option<u64>) -> Self {
         Self { size, content: None }
     }
@@ -166,8 +169,8 @@ impl<G: Group> FilesOf<G> {
             lag: Mutex::default(),
             pins: Mutex::default(),
             flights: Mutex::default(),
-            drafts: Mutex::default(),
-            begun: Notify::new(),
+            partials: Mutex::default(),
+            upload_started: Notify::new(),
             received: Semaphore::new(RECEIVED_MAX),
             puts: Semaphore::new(PUTS_MAX),
             urgent: Semaphore::new(URGENT_FETCHES_MAX),
@@ -194,41 +197,41 @@ impl<G: Group> FilesOf<G> {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.put_on(path, bytes, Promised::size(declared), PutTerms::Replace)
+        self.put_with_mode(path, bytes, ExpectedContent::size(declared), PutMode::Replace)
             .await
     }
 
-    async fn put_on<S, E>(
+    async fn put_with_mode<S, E>(
         &self,
         path: FilePath,
         bytes: S,
-        promised: Promised,
-        terms: PutTerms<'_>,
+        promised: ExpectedContent,
+        mode: PutMode<'_>,
     ) -> Result<FileVersion, PutError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         self.check_leads()?;
-        let kept = self.take(&path, bytes, promised, terms).await?;
-        self.enter_file(path, kept.stored, terms).await
+        let staged = self.stage(&path, bytes, promised, mode).await?;
+        self.commit_file(path, staged.stored, mode).await
     }
 
     /// Receives a file, which stays on this member's disk at least as long as the result.
-    async fn take<S, E>(
+    async fn stage<S, E>(
         &self,
         path: &FilePath,
         bytes: S,
-        promised: Promised,
-        terms: PutTerms<'_>,
-    ) -> Result<Kept<'_, G>, PutError>
+        promised: ExpectedContent,
+        mode: PutMode<'_>,
+    ) -> Result<StagedFile<'_, G>, PutError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         let sealed = {
-            let _place = self.turn(&self.inner.received).await?;
-            self.check_name(path, terms)?;
+            let _permit = self.acquire(&self.inner.received).await?;
+            self.check_name(path, mode)?;
             self.receive(path, bytes, promised.size).await?
         };
         if let Some(expected) = promised.content
@@ -237,42 +240,42 @@ impl<G: Group> FilesOf<G> {
             let found = sealed.hash();
             return Err(PutError::HashDiffers { expected, found });
         }
-        let turn = self.turn(&self.inner.puts).await?;
+        let permit = self.acquire(&self.inner.puts).await?;
         // Pinned before it gets its final name: from then on it could be found and deleted as idle content.
         let pin = self.pin(sealed.hash());
         let stored = sealed.commit().await.map_err(PutError::Store)?;
-        Ok(Kept {
+        Ok(StagedFile {
             stored,
             _pin: pin,
-            _turn: turn,
+            _permit: permit,
         })
     }
 
     /// Makes content that is on this disk a file of the group. The caller keeps it pinned.
-    async fn enter_file(
+    async fn commit_file(
         &self,
         path: FilePath,
         (content, size): (ContentHash, u64),
-        terms: PutTerms<'_>,
+        mode: PutMode<'_>,
     ) -> Result<FileVersion, PutError> {
-        self.spread(content, size).await?;
+        self.replicate(content, size).await?;
         let FileLimits {
             files_max,
             content_bytes_max,
         } = self.inner.limits;
         let file = NewFile { path, content, size };
-        let command = match terms {
-            PutTerms::Replace => Command::Put {
+        let command = match mode {
+            PutMode::Replace => Command::Put {
                 files: vec![file],
                 files_max,
                 content_bytes_max,
             },
-            PutTerms::New => Command::PutNew {
+            PutMode::New => Command::PutNew {
                 file,
                 files_max,
                 content_bytes_max,
             },
-            PutTerms::Of(source) => Command::PutFrom {
+            PutMode::Of(source) => Command::PutFrom {
                 source: source.to_owned(),
                 file,
                 files_max,
@@ -385,24 +388,24 @@ impl<G: Group> FilesOf<G> {
         {
             return Ok(here);
         }
-        let _turn = self.inner.urgent.acquire().await.map_err(|_| unavailable())?;
+        let _permit = self.inner.urgent.acquire().await.map_err(|_| unavailable())?;
         self.obtain(content, size, None).await?;
         self.inner.store.size(&content).ok_or_else(unavailable)
     }
 
-    async fn turn<'a>(&self, places: &'a Semaphore) -> Result<SemaphorePermit<'a>, PutError> {
-        let turn = places.acquire().await;
-        turn.map_err(|_| PutError::Propose(ProposeError::Stopping))
+    async fn acquire<'a>(&self, permits: &'a Semaphore) -> Result<SemaphorePermit<'a>, PutError> {
+        let permit = permits.acquire().await;
+        permit.map_err(|_| PutError::Propose(ProposeError::Stopping))
     }
 
     /// Refuses what the log would refuse, before any byte is sent to anybody. The log has the last word.
-    fn check_name(&self, path: &FilePath, terms: PutTerms<'_>) -> Result<(), PutError> {
+    fn check_name(&self, path: &FilePath, mode: PutMode<'_>) -> Result<(), PutError> {
         let files_max = self.inner.limits.files_max;
         self.inner.group.local(|state| {
             let is_full = || state.files().len() >= usize::try_from(files_max).unwrap_or(usize::MAX);
-            match (terms, state.lookup(path)) {
-                (PutTerms::New, Some(_)) => Err(PutError::Exists),
-                (PutTerms::Of(source), Some(_)) if state.origin(path) != Some(source) => {
+            match (mode, state.lookup(path)) {
+                (PutMode::New, Some(_)) => Err(PutError::Exists),
+                (PutMode::Of(source), Some(_)) if state.origin(path) != Some(source) => {
                     Err(PutError::OfAnother)
                 }
                 (_, None) if is_full() => Err(PutError::TooManyFiles { files_max }),
@@ -472,9 +475,9 @@ impl<G: Group> FilesOf<G> {
         };
         let mut writer: BlobWriter = writer.map_err(stored)?;
         let mut bytes = std::pin::pin!(bytes);
-        while let Some(piece) = bytes.next().await {
-            let piece = piece.map_err(|error| PutError::Receive(error_chain(&*error.into())))?;
-            writer.write(piece).await.map_err(stored)?;
+        while let Some(chunk) = bytes.next().await {
+            let chunk = chunk.map_err(|error| PutError::Receive(error_chain(&*error.into())))?;
+            writer.write(chunk).await.map_err(stored)?;
         }
         let received = writer.size();
         if let Some(declared) = declared

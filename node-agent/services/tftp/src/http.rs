@@ -45,7 +45,7 @@ pub(crate) struct Request {
     /// Whether another request may follow on the connection.
     pub(crate) keeps_alive: bool,
     /// Whether the version is 1.0, whose clients must be told that the connection stays open.
-    is_old: bool,
+    is_http_1_0: bool,
     /// Set if a body follows the head. Before its end, nothing can be read as a request.
     pub(crate) body: Option<Framing>,
     /// Whether the client waits for a word before it sends the body (RFC 9110 §10.1.1).
@@ -107,7 +107,7 @@ pub(crate) enum Body {
 
 /// An answer, ready to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: Status,
     fields: Vec<(&'static str, String)>,
     pub(crate) body: Body,
@@ -168,20 +168,20 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     let Ok(name) = percent_decode_str(target).decode_utf8() else {
         return Parsed::Refused(Status::NotFound, "the name of the file is not UTF-8");
     };
-    let is_old = head.version == Some(0);
+    let is_http_1_0 = head.version == Some(0);
     let mut request = Request {
         method,
         name: name.into_owned(),
         target: target.to_owned(),
-        keeps_alive: !is_old,
-        is_old,
+        keeps_alive: !is_http_1_0,
+        is_http_1_0,
         body: None,
         expects_continue: false,
         is_partial: false,
         is_encoded: false,
         conditions: Conditions::default(),
     };
-    if let Err(why) = check_host(head.headers, is_old) {
+    if let Err(why) = check_host(head.headers, is_http_1_0) {
         return Parsed::Refused(Status::BadRequest, why);
     }
     for field in head.headers.iter() {
@@ -195,23 +195,23 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
 }
 
 /// RFC 9112 §3.2: a request has at most one valid `Host`, and only in HTTP/1.0 none.
-fn check_host(fields: &[httparse::Header<'_>], is_old: bool) -> Result<(), &'static str> {
+fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), &'static str> {
     // RFC 3986 §3.2.2 and §3.2.3: the characters of a host and its port.
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
     let mut hosts = fields
         .iter()
         .filter(|field| field.name.eq_ignore_ascii_case("host"));
     match (hosts.next(), hosts.next()) {
-        (None, _) if is_old => Ok(()),
+        (None, _) if is_http_1_0 => Ok(()),
         (Some(host), None) if host.value.trim_ascii().iter().all(is_allowed) => Ok(()),
         _ => Err("the request needs exactly one valid Host header"),
     }
 }
 
 /// The framing that a `Transfer-Encoding` with this value asks for (RFC 9112 §6.1 and §6.3).
-fn transfer_coding(value: &str, is_old: bool) -> Result<Framing, (Status, &'static str)> {
+fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &'static str)> {
     let mut codings = value.rsplit(',').map(str::trim_ascii);
-    if is_old {
+    if is_http_1_0 {
         Err((Status::BadRequest, "HTTP/1.0 has no Transfer-Encoding"))
     } else if !codings
         .next()
@@ -244,7 +244,7 @@ impl Request {
             for option in value.split(',').map(str::trim_ascii) {
                 if option.eq_ignore_ascii_case("close") {
                     self.keeps_alive = false;
-                } else if self.is_old && option.eq_ignore_ascii_case("keep-alive") {
+                } else if self.is_http_1_0 && option.eq_ignore_ascii_case("keep-alive") {
                     self.keeps_alive = true;
                 }
             }
@@ -258,11 +258,11 @@ impl Request {
                 let length = value.parse().ok().filter(|_| is_number);
                 Framing::Sized(length.ok_or((Status::BadRequest, "the length of the body is no number"))?)
             } else {
-                transfer_coding(value, self.is_old)?
+                transfer_coding(value, self.is_http_1_0)?
             });
         } else if is("expect") {
             // RFC 9110 §10.1.1: HTTP/1.0 has no interim responses.
-            self.expects_continue = !self.is_old && value.eq_ignore_ascii_case("100-continue");
+            self.expects_continue = !self.is_http_1_0 && value.eq_ignore_ascii_case("100-continue");
         } else if is("content-range") {
             self.is_partial = true;
         } else if is("content-encoding") {
@@ -282,8 +282,8 @@ impl Request {
     ///
     /// # Errors
     /// When the client wants something else than to store a whole file.
-    pub(crate) fn upload(&self) -> Result<(Framing, bool), Answer> {
-        let refused = |status, text: &str| Err(Answer::text(status, text));
+    pub(crate) fn upload(&self) -> Result<(Framing, bool), HttpResponse> {
+        let refused = |status, text: &str| Err(HttpResponse::text(status, text));
         if self.is_partial {
             return refused(
                 Status::BadRequest,
@@ -308,7 +308,7 @@ impl Request {
     }
 
     /// The answer with a file.
-    pub(crate) fn answer(&self, file: &FileVersion) -> Answer {
+    pub(crate) fn respond(&self, file: &FileVersion) -> HttpResponse {
         let tag = format!("\"{}\"", file.content);
         let modified = SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(file.modified_unix_ms);
         let validators = vec![
@@ -318,14 +318,14 @@ impl Request {
         match self.conditions.check(&tag, file.modified_unix_ms / 1000) {
             Precondition::Holds => {}
             Precondition::Unchanged => {
-                return Answer {
+                return HttpResponse {
                     status: Status::NotModified,
                     fields: validators,
                     body: Body::Nothing,
                 };
             }
             Precondition::Fails => {
-                return Answer::text(Status::PreconditionFailed, "the file is another one by now");
+                return HttpResponse::text(Status::PreconditionFailed, "the file is another one by now");
             }
         }
         let (status, bytes) = match self
@@ -334,11 +334,12 @@ impl Request {
         {
             None => (Status::Ok, 0..file.size),
             Some(range) if range.is_empty() => {
-                let mut answer = Answer::text(Status::RangeNotSatisfiable, "the file has no such bytes");
-                answer
+                let mut response =
+                    HttpResponse::text(Status::RangeNotSatisfiable, "the file has no such bytes");
+                response
                     .fields
                     .push(("Content-Range", format!("bytes */{}", file.size)));
-                return answer;
+                return response;
             }
             Some(range) => (Status::PartialContent, range),
         };
@@ -351,7 +352,7 @@ impl Request {
             let (first, last) = (bytes.start, bytes.end - 1);
             fields.push(("Content-Range", format!("bytes {first}-{last}/{}", file.size)));
         }
-        Answer {
+        HttpResponse {
             status,
             fields,
             body: Body::File(bytes),
@@ -359,7 +360,7 @@ impl Request {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     /// A sentence for people.
     pub(crate) fn text(status: Status, text: &str) -> Self {
         let mut fields = vec![("Content-Type", "text/plain; charset=utf-8".to_owned())];
@@ -383,9 +384,9 @@ impl Answer {
         } else {
             ("files can only be read here: send GET or HEAD", "GET, HEAD")
         };
-        let mut answer = Self::text(Status::MethodNotAllowed, text);
-        answer.fields.push(("Allow", methods.to_owned()));
-        answer
+        let mut response = Self::text(Status::MethodNotAllowed, text);
+        response.fields.push(("Allow", methods.to_owned()));
+        response
     }
 
     /// Says that a file is stored, which `is_new` or replaces another one.
@@ -418,11 +419,11 @@ impl Answer {
 
     /// Sends the client to the directory `target`, which it asked for without the slash at the end.
     pub(crate) fn moved(target: &str) -> Self {
-        let mut answer = Self::text(Status::MovedPermanently, "it is a directory");
+        let mut response = Self::text(Status::MovedPermanently, "it is a directory");
         // Two slashes at the beginning would name another server.
         let path = target.trim_start_matches(['/', '\\']);
-        answer.fields.push(("Location", format!("/{path}/")));
-        answer
+        response.fields.push(("Location", format!("/{path}/")));
+        response
     }
 
     /// Bytes of the body, also where it is not sent.
@@ -450,7 +451,7 @@ impl Answer {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         match request {
-            Some(request) if request.keeps_alive && request.is_old => {
+            Some(request) if request.keeps_alive && request.is_http_1_0 => {
                 head.push_str("Connection: keep-alive\r\n")
             }
             Some(request) if request.keeps_alive => {}

@@ -15,6 +15,7 @@
 //! | `server.rs` | the UDP server: runs on every member, answers clients on the leader | yes |
 //! | `server/http.rs` | the HTTP server: answers clients on every member | yes |
 
+mod compat;
 pub mod content;
 pub mod files;
 mod http;
@@ -30,6 +31,9 @@ pub mod transfer;
 pub mod upload;
 
 pub use server::{
-    Absent, HttpOptions, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule, Uploads, Web,
-    render_templates,
+    ExplainCacheMiss, HttpOptions, HttpServer, Metrics, MovingAddress, Naming, Options, Tftp, UploadRule,
+    Uploads, render_templates,
 };
+
+#[doc(hidden)]
+pub use crate::compat::{Absent, Web};

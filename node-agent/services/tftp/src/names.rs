@@ -13,6 +13,9 @@ use regex_lite::{Captures, Regex};
 
 use crate::path::FilePath;
 
+#[doc(hidden)]
+pub use crate::compat::names::*;
+
 /// Names that are looked up for one request at most. Rules that try several names each can multiply them.
 pub const LOOKUPS_MAX: usize = 64;
 
@@ -35,7 +38,7 @@ pub struct NameRule {
     /// What becomes of the name.
     pub action: Action,
     /// What the client gets at most. Of several rules that limit the same, the last one counts.
-    pub terms: Terms,
+    pub terms: RuleSettings,
 }
 
 /// What becomes of a name that a rule fits.
@@ -52,7 +55,7 @@ pub enum Action {
 
 /// Limits for the options that a client may ask for (RFC 2347).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct RuleSettings {
     /// The largest `blksize`, in bytes.
     pub block_size_max: Option<u16>,
     /// The largest `windowsize`, in blocks.
@@ -67,9 +70,9 @@ pub struct Terms {
 
 /// What came of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Named {
+pub enum Resolution {
     /// A file.
-    File(FilePath, Terms),
+    File(FilePath, RuleSettings),
     /// None of the names has a file. This is the first that was looked up, unless no file can have it.
     Missing(Option<FilePath>),
     /// A rule refuses it.
@@ -91,7 +94,7 @@ impl Names {
         client: IpAddr,
         find: &dyn Fn(&FilePath) -> Option<FilePath>,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Named {
+    ) -> Resolution {
         self.search(name, client, (find, &|_, _| false), note)
     }
 
@@ -102,7 +105,7 @@ impl Names {
         name: &str,
         client: IpAddr,
         prefix_of: &dyn Fn(&FilePath) -> Option<&'a str>,
-    ) -> Named {
+    ) -> Resolution {
         let passes =
             |rule, path: &FilePath| prefix_of(path).is_some_and(|prefix| self.rule_hides(rule, prefix));
         self.search(name, client, (&|path| Some(path.clone()), &passes), &mut |_| {})
@@ -114,7 +117,7 @@ impl Names {
         client: IpAddr,
         (find, passes): (&Find<'_>, &Passes<'_>),
         note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Named {
+    ) -> Resolution {
         let mut search = Search {
             rules: &self.rules,
             client,
@@ -124,9 +127,9 @@ impl Names {
             first: None,
             lookups: 0,
         };
-        match search.follow(name, 0, Terms::default()) {
+        match search.follow(name, 0, RuleSettings::default()) {
             Some(named) => named,
-            None => Named::Missing(search.first),
+            None => Resolution::Missing(search.first),
         }
     }
 
@@ -172,7 +175,7 @@ impl NameRule {
     }
 }
 
-impl Terms {
+impl RuleSettings {
     fn limited_by(mut self, other: &Self) -> Self {
         self.block_size_max = other.block_size_max.or(self.block_size_max);
         self.window_size_max = other.window_size_max.or(self.window_size_max);
@@ -184,7 +187,7 @@ impl Terms {
         self
     }
 
-    fn remember(&mut self, pattern: &Regex, matched: &Captures<'_>) {
+    fn record_groups(&mut self, pattern: &Regex, matched: &Captures<'_>) {
         let names = pattern.capture_names().flatten();
         let groups =
             names.filter_map(|name| Some((name.to_owned(), matched.name(name)?.as_str().to_owned())));
@@ -209,7 +212,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Takes a name through the rules from number `next` on. Returns `None` if that leads to no file.
-    fn follow(&mut self, name: &str, next: usize, mut terms: Terms) -> Option<Named> {
+    fn follow(&mut self, name: &str, next: usize, mut terms: RuleSettings) -> Option<Resolution> {
         // Here, because rules can make a million names of one, and each takes its time before it is looked up.
         if self.lookups == LOOKUPS_MAX {
             let name = name.escape_debug();
@@ -237,7 +240,7 @@ impl Search<'_> {
             };
             let (number, pattern) = (index + 1, rule.pattern.as_str());
             terms = terms.limited_by(&rule.terms);
-            terms.remember(&rule.pattern, &groups);
+            terms.record_groups(&rule.pattern, &groups);
             match &rule.action {
                 Action::Keep => {
                     (self.note)(format_args!(
@@ -247,15 +250,15 @@ impl Search<'_> {
                 Action::Refuse if (self.passes)(index, &path) => {}
                 Action::Refuse => {
                     (self.note)(format_args!("rule {number} (`{pattern}`) refuses `{path}`"));
-                    return Some(Named::Refused);
+                    return Some(Resolution::Refused);
                 }
                 Action::Try(names) => {
                     let whole = groups.get(0)?;
                     for to in names {
                         let mut changed = name[..whole.start()].to_owned();
                         // Part by part: pasted behind `$1`, the address would become a part of the group's number.
-                        for (place, part) in to.split(ADDRESS).enumerate() {
-                            if place > 0 {
+                        for (position, part) in to.split(ADDRESS).enumerate() {
+                            if position > 0 {
                                 changed.push_str(&self.client.to_string());
                             }
                             groups.expand(part, &mut changed);
@@ -276,7 +279,7 @@ impl Search<'_> {
         self.look_up(path, terms)
     }
 
-    fn look_up(&mut self, path: FilePath, terms: Terms) -> Option<Named> {
+    fn look_up(&mut self, path: FilePath, terms: RuleSettings) -> Option<Resolution> {
         self.lookups += 1;
         let found = (self.find)(&path);
         match &found {
@@ -284,7 +287,7 @@ impl Search<'_> {
             None => (self.note)(format_args!("there is no file `{path}`")),
         }
         self.first.get_or_insert(path);
-        found.map(|file| Named::File(file, terms))
+        found.map(|file| Resolution::File(file, terms))
     }
 }
 
@@ -299,7 +302,7 @@ mod tests {
             pattern: Regex::new(pattern).unwrap(),
             from: Vec::new(),
             action,
-            terms: Terms::default(),
+            terms: RuleSettings::default(),
         }
     }
 
@@ -316,9 +319,9 @@ mod tests {
         let mut note = |step: fmt::Arguments<'_>| steps.push_str(&format!("{step}\n"));
         let named = Names::new(rules).resolve(name, [192, 0, 2, 7].into(), &find, &mut note);
         let outcome = match named {
-            Named::File(
+            Resolution::File(
                 path,
-                Terms {
+                RuleSettings {
                     groups,
                     block_size_max: None,
                     ..
@@ -410,10 +413,10 @@ mod tests {
     #[test]
     fn later_limits_replace_earlier_ones_and_names_stay() {
         let limit = |pattern, block_size_max| NameRule {
-            terms: Terms {
+            terms: RuleSettings {
                 block_size_max: Some(block_size_max),
                 ignored_options: vec!["tsize".to_owned()],
-                ..Terms::default()
+                ..RuleSettings::default()
             },
             ..rule(pattern, Action::Keep)
         };
@@ -425,7 +428,7 @@ mod tests {
                 rule 1 (``) fits, and leaves the name
                 rule 2 (`^a`) fits, and leaves the name
                 the file `a` is there
-                => File(FilePath("a"), Terms { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [] })
+                => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [] })
             "#]],
         );
     }
@@ -449,7 +452,7 @@ mod tests {
         let mut steps = 0;
         let mut note = |_: fmt::Arguments<'_>| steps += 1;
         let named = Names::new(doubling).resolve("x", [192, 0, 2, 7].into(), &find, &mut note);
-        assert!(matches!(named, Named::Missing(Some(_))));
+        assert!(matches!(named, Resolution::Missing(Some(_))));
         assert_eq!(lookups.get(), LOOKUPS_MAX);
         assert!(steps < 10 * LOOKUPS_MAX, "{steps} steps");
     }

@@ -6,17 +6,17 @@
 
 mod http;
 mod leader;
-mod made;
 mod memory;
 mod metrics;
 mod mtu;
 mod naming;
 mod nat;
 mod open;
-mod pace;
 mod positions;
 mod session;
 mod socket;
+mod templates;
+mod upload_rate;
 mod uploads;
 
 use std::io;
@@ -34,19 +34,22 @@ use crate::path::FilePath;
 use crate::state::TftpState;
 use crate::transfer::Limits;
 
-pub use http::{HttpOptions, Web};
-pub use made::render_templates;
+pub use http::{HttpOptions, HttpServer};
 pub use metrics::Metrics;
 pub use naming::Naming;
 pub use nat::MovingAddress;
 pub use socket::bind;
+pub use templates::render_templates;
 pub use uploads::{UploadRule, Uploads};
 
 use leader::Leader;
 use nat::KeptPort;
 use nat::relay::{self, Relayed};
-use positions::Board;
+use positions::PositionTable;
 use socket::{Batch, ServerSocket};
+
+#[doc(hidden)]
+pub use crate::compat::{Absent, Web};
 
 /// Configuration of the TFTP service. Numbers are positive.
 pub struct Options {
@@ -81,13 +84,13 @@ pub struct Options {
     /// Which files clients may upload.
     pub uploads: Uploads,
     /// Set on a cache: says why a file is not here that its group has. A cache takes no uploads.
-    pub absent: Option<Absent>,
+    pub absent: Option<ExplainCacheMiss>,
     /// Where transfers are counted.
     pub metrics: Metrics,
 }
 
 /// Says why a file is absent here, though it exists elsewhere; none if it does not.
-pub type Absent = Arc<dyn Fn(&FilePath) -> Option<String> + Send + Sync>;
+pub type ExplainCacheMiss = Arc<dyn Fn(&FilePath) -> Option<String> + Send + Sync>;
 
 impl Options {
     /// Addresses that packets leave from when the address that the client sent to is unspecified.
@@ -109,7 +112,7 @@ pub struct Tftp;
 struct Context {
     options: Options,
     replica: Replica<TftpState>,
-    board: Board,
+    position_table: PositionTable,
 }
 
 impl Service for Tftp {
@@ -120,11 +123,11 @@ impl Service for Tftp {
         let files = options.files.clone();
         let (answerer, mut relayed) = relay::answerer(&files);
         replica.answer_with(answerer);
-        let board = options.metrics.board();
+        let position_table = options.metrics.position_table();
         let context = Arc::new(Context {
             options,
             replica,
-            board,
+            position_table,
         });
         let told = context.replica.told();
         // Tasks of their own, so that a packet wakes only the loop that it is for.
@@ -134,7 +137,7 @@ impl Service for Tftp {
         beside.spawn(listen(context.clone(), told));
         beside.spawn(forget(context.clone()));
         let naming = context.options.naming.clone();
-        beside.spawn(async move { match naming.maker.stop_idle_workers().await {} });
+        beside.spawn(async move { match naming.templates.stop_idle_workers().await {} });
         if let Some(map_file) = &context.options.naming.map_file {
             beside.spawn(map_file.watch(naming::log_change));
         }
@@ -203,7 +206,7 @@ async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::
         return std::future::pending().await;
     };
     while let Some(told) = told.recv().await {
-        context.board.hear(&told);
+        context.position_table.update(&told);
     }
     std::future::pending().await
 }
@@ -214,7 +217,7 @@ async fn forget(context: Arc<Context>) {
     while applied.changed().await.is_ok() {
         context.replica.local(|state| {
             context
-                .board
+                .position_table
                 .forget_unless(state.sessions().len(), |id| state.session(id).is_some());
         });
     }

@@ -5,9 +5,9 @@
 
 mod directory;
 mod http;
-mod keeper;
-mod news;
+mod inotify;
 mod plan;
+mod sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -27,41 +27,41 @@ use crate::state::TftpState;
 use directory::Directory;
 use http::Download;
 pub use http::HttpFile;
-use keeper::{Keeper, Looked, Opened};
-use plan::Wanted;
+use plan::SourceListing;
+use sync::{SourceFile, SourceSync, SyncOutcome};
 
 /// The sources of one group.
 pub struct Sources {
-    sources: Vec<(Source, Keeper)>,
+    sources: Vec<(Source, SourceSync)>,
     orphans: Orphans,
-    untried: Untried,
+    pending: PendingSources,
 }
 
 /// Names of the sources that this member has not finished with since it started. It has finished with a
 /// source when all its files are taken, or after [`FIRST_LOOKS_MAX`] looks.
 #[derive(Clone)]
-pub struct Untried {
+pub struct PendingSources {
     names: Arc<Mutex<BTreeSet<String>>>,
     replica: Replica<TftpState>,
 }
 
-impl Untried {
+impl PendingSources {
     /// The first source of which the group has no file because this member, the leader, has not finished with
     /// it. `None` on followers. A source that cannot be taken counts for [`FIRST_LOOKS_MAX`] looks only: it
     /// must not keep the member from serving other files.
-    pub fn first_missed(&self) -> Option<String> {
+    pub fn first_blocking(&self) -> Option<String> {
         if !leads(&self.replica.leadership().borrow()) {
             return None;
         }
         let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut untried = names.iter();
+        let mut pending = names.iter();
         self.replica.local(|state| {
             let is_new = |name: &&String| !state.sourced().any(|(_, _, source)| source == name.as_str());
-            untried.find(is_new).cloned()
+            pending.find(is_new).cloned()
         })
     }
 
-    fn tried(&self, name: &str) {
+    fn finish(&self, name: &str) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         names.remove(name);
     }
@@ -102,15 +102,15 @@ impl Sources {
         }
         let mut names: BTreeSet<_> = configured.keys().cloned().collect();
         names.insert(external.to_owned());
-        let untried = names.iter().filter(|name| *name != external).cloned();
+        let pending = names.iter().filter(|name| *name != external).cloned();
         let sources = configured
             .into_iter()
-            .map(|(name, source)| (source, Keeper::new(&name, files, replica, &same)))
+            .map(|(name, source)| (source, SourceSync::new(&name, files, replica, &same)))
             .collect();
         Ok(Self {
             sources,
-            untried: Untried {
-                names: Arc::new(Mutex::new(untried.collect())),
+            pending: PendingSources {
+                names: Arc::new(Mutex::new(pending.collect())),
                 replica: replica.clone(),
             },
             orphans: Orphans {
@@ -123,15 +123,15 @@ impl Sources {
 
     /// The sources that this member has not finished with. The value is shared, and shrinks while
     /// [`Self::run`] works.
-    pub fn untried(&self) -> Untried {
-        self.untried.clone()
+    pub fn pending(&self) -> PendingSources {
+        self.pending.clone()
     }
 
     /// Follows every source while this member leads; never ends by itself.
     pub async fn run(self) -> Infallible {
         let mut followed = JoinSet::new();
-        for (source, keeper) in self.sources {
-            followed.spawn(follow(source, keeper, self.untried.clone()));
+        for (source, sync) in self.sources {
+            followed.spawn(follow(source, sync, self.pending.clone()));
         }
         followed.spawn(self.orphans.remove());
         // A task ends by a panic only, which is in the log. The other tasks go on.
@@ -156,10 +156,10 @@ impl Source {
     }
 
     /// Finds the files that the source has at the moment.
-    async fn look(&mut self) -> Wanted {
+    async fn scan(&mut self) -> SourceListing {
         match &mut self.0 {
-            Kind::Directory(directory) => directory.look().await,
-            Kind::Http(download) => download.wanted(),
+            Kind::Directory(directory) => directory.scan().await,
+            Kind::Http(download) => download.listing(),
         }
     }
 
@@ -173,7 +173,7 @@ impl Source {
     }
 
     /// The bytes of a file that the last look found.
-    async fn open(&self, path: &FilePath) -> anyhow::Result<Opened> {
+    async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
         match &self.0 {
             Kind::Directory(directory) => directory.open(path).await,
             Kind::Http(download) => download.open().await,
@@ -182,34 +182,34 @@ impl Source {
 }
 
 /// Looks at a source again and again while this member leads.
-async fn follow(mut source: Source, mut keeper: Keeper, untried: Untried) {
-    let mut leadership = keeper.replica.leadership();
-    let mut looks = 0_u32;
+async fn follow(mut source: Source, mut sync: SourceSync, pending: PendingSources) {
+    let mut leadership = sync.replica.leadership();
+    let mut scans = 0_u32;
     while leadership.wait_for(leads).await.is_ok() {
-        let looked = tokio::select! {
-            looked = keeper.look(&mut source) => looked,
-            () = leads_no_more(&mut leadership) => {
-                keeper.rest();
+        let outcome = tokio::select! {
+            outcome = sync.scan(&mut source) => outcome,
+            () = leadership_lost(&mut leadership) => {
+                sync.reset();
                 continue;
             }
         };
-        looks = looks.saturating_add(1);
-        if matches!(looked, Looked::Done) || looks >= FIRST_LOOKS_MAX {
-            untried.tried(&keeper.name);
+        scans = scans.saturating_add(1);
+        if matches!(outcome, SyncOutcome::Done) || scans >= INITIAL_SCANS_MAX {
+            pending.finish(&sync.name);
         }
         let pause = async {
-            match looked {
-                Looked::Done => tokio::select! {
+            match outcome {
+                SyncOutcome::Done => tokio::select! {
                     () = source.changed() => {}
-                    () = keeper.has_news() => {}
+                    () = sync.wait_for_work() => {}
                 },
-                Looked::Waits => tokio::time::sleep(SETTLE).await,
-                Looked::Refused => tokio::time::sleep(RETRY_AFTER).await,
+                SyncOutcome::Unsettled => tokio::time::sleep(SETTLE).await,
+                SyncOutcome::Unavailable => tokio::time::sleep(RETRY_AFTER).await,
             }
         };
         tokio::select! {
             () = pause => {}
-            () = leads_no_more(&mut leadership) => keeper.rest(),
+            () = leadership_lost(&mut leadership) => sync.reset(),
         }
     }
 }
@@ -220,7 +220,7 @@ fn leads(leadership: &Leadership) -> bool {
 
 /// Resolves when this member stops leading, or ends. It returns nothing, because the value that the channel
 /// gives would keep the channel locked.
-async fn leads_no_more(leadership: &mut watch::Receiver<Leadership>) {
+async fn leadership_lost(leadership: &mut watch::Receiver<Leadership>) {
     leadership.wait_for(|leadership| !leads(leadership)).await.ok();
 }
 
@@ -241,7 +241,7 @@ impl Orphans {
                     Err(error) => tracing::warn!(source, %path, %error, "a file whose source is gone stays"),
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -257,10 +257,10 @@ impl Orphans {
 
 /// After this many looks, a source that still changes or cannot be taken does not keep the member from being
 /// ready.
-const FIRST_LOOKS_MAX: u32 = 10;
+const INITIAL_SCANS_MAX: u32 = 10;
 
 /// How often the group's files are compared with what they were, and looked through for those of sources that are gone.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A file that stayed the same for so long is taken: nobody is writing it any more.
 const SETTLE: Duration = Duration::from_secs(1);

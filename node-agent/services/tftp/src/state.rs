@@ -6,13 +6,13 @@
 //! be deleted anywhere.
 
 mod command;
+mod describe;
 mod folded;
 mod hash;
 mod origin;
 mod session;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -246,11 +246,11 @@ impl TftpState {
         &mut self,
         at: LogTime,
         session: NewSession,
-        made: Option<u64>,
+        rendered_size: Option<u64>,
         (total_max, per_client_max): (u32, u32),
     ) -> Outcome {
         let known = self.contents.get(&session.content).map(|content| content.size);
-        let Some(content_size) = known.or(made) else {
+        let Some(content_size) = known.or(rendered_size) else {
             return Outcome::FileGone;
         };
         let replaced = self.by_key.get(&session.key).copied();
@@ -422,7 +422,7 @@ impl State for TftpState {
     }
 
     fn describe(command: &Command) -> Words {
-        words::describe(command)
+        describe::describe(command)
     }
 
     fn snapshot(&self) -> Vec<u8> {

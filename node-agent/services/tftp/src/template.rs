@@ -24,7 +24,7 @@ const DETAIL_BYTES_MAX: usize = 300;
 /// Why a template cannot be filled in, for the people who wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct NotFilled(String);
+pub(crate) struct TemplateError(String);
 
 /// What a template may name.
 #[derive(Debug, Clone)]
@@ -38,14 +38,14 @@ pub(crate) struct Variables<'a> {
 }
 
 /// Reads a table: a JSON document.
-pub(crate) fn table(bytes: &[u8]) -> Result<Value, NotFilled> {
-    serde_json::from_slice(bytes).map_err(|error| NotFilled(format!("it is no JSON: {error}")))
+pub(crate) fn table(bytes: &[u8]) -> Result<Value, TemplateError> {
+    serde_json::from_slice(bytes).map_err(|error| TemplateError(format!("it is no JSON: {error}")))
 }
 
 /// Renders a template. An undefined variable is an error, not an empty text.
 ///
 /// A value that contains itself, or is nested without bound, still overflows the stack: call this in a process that may die.
-pub(crate) fn fill_in(template: &str, variables: &Variables<'_>) -> Result<Vec<u8>, NotFilled> {
+pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Result<Vec<u8>, TemplateError> {
     let mut values = BTreeMap::from([("address".to_owned(), Value::from(variables.client.to_string()))]);
     for (path, table) in &variables.tables {
         values.insert(variable(path), table.clone());
@@ -113,14 +113,14 @@ fn check_size(written: &AtomicUsize) -> Result<(), Error> {
     Err(Error::new(ErrorKind::WriteFailure, detail))
 }
 
-fn explain(error: &Error) -> NotFilled {
+fn explain(error: &Error) -> TemplateError {
     let line = match error.line() {
         None => String::new(),
         // The engine counts lines in 16 bits.
         Some(line) if line == usize::from(u16::MAX) => format!("line {line} or later: "),
         Some(line) => format!("line {line}: "),
     };
-    NotFilled(match (error.kind(), error.detail()) {
+    TemplateError(match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => {
             format!("{line}it takes more than {STEPS_MAX} steps: shorten its loops, or build smaller values")
         }
@@ -154,12 +154,12 @@ mod tests {
             groups: &groups,
             tables: vec![(&path, table(rows).unwrap())],
         };
-        let bytes = fill_in(template, &variables).map_err(|error| error.to_string())?;
+        let bytes = render_template(template, &variables).map_err(|error| error.to_string())?;
         Ok(String::from_utf8(bytes).unwrap())
     }
 
     #[test]
-    fn places_are_filled_from_the_request_and_the_tables() {
+    fn variables_come_from_the_request_and_the_tables() {
         let template = "reg={{ desk_phones[mac].line }} name={{ desk_phones[mac]['<name>'] }}\nfrom={{ address }} {{ mac|upper }}\n";
         assert_eq!(
             filled(template).unwrap(),

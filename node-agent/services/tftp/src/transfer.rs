@@ -82,9 +82,12 @@ mod takeover;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use events::{End, Input, Known, Limits, Output, Outstanding, Position, Terms};
+pub use events::{DownloadParams, End, Input, Limits, Output, Outstanding, Position, ResumeState};
 use rtt::RetransmitTimer;
 use takeover::{WALK_GAP, Walk};
+
+#[doc(hidden)]
+pub use crate::compat::transfer::*;
 
 /// Half of the 16-bit block numbers, less one: two blocks that are no further apart than this have different
 /// numbers, and it is clear which one is later.
@@ -109,15 +112,15 @@ pub fn wire_number(block: u64) -> u16 {
 /// One read transfer. See the module for the rules.
 #[derive(Debug)]
 pub struct Transfer {
-    terms: Terms,
+    terms: DownloadParams,
     limits: Limits,
     last_block: u64,
     position: Position,
     /// The last checkpoint that a quorum has stored.
     committed: Position,
     /// The last checkpoint asked for, and when.
-    asked: Position,
-    asked_at: Duration,
+    proposed: Position,
+    proposed_at: Duration,
     /// The last block under way: sent since the last retransmission, or known to be acknowledged.
     sent: u64,
     /// The last block that this leader ever sent.
@@ -125,10 +128,10 @@ pub struct Transfer {
     /// The last block that any leader can ever have sent.
     ceiling: u64,
     /// The last block that a former leader may have sent, so that the client may have it.
-    doubtful_to: u64,
+    maybe_sent_to: u64,
     /// The rest of the walk, if one is going on.
     walk: Option<Walk>,
-    walk_round: u32,
+    walk_pass: u32,
     /// Whether blocks under way were sent before, so that an early ACK is no sign of loss.
     resent: bool,
     /// The last ACK that was taken for a sign of loss.
@@ -158,10 +161,10 @@ pub struct Transfer {
 
 impl Transfer {
     /// A transfer that was just agreed on. The first output is the OACK, or DATA 1.
-    pub fn open(terms: Terms, limits: Limits, now: Duration) -> Self {
+    pub fn open(terms: DownloadParams, limits: Limits, now: Duration) -> Self {
         let mut transfer = Self::new(terms, limits, now);
         transfer.committed = transfer.start();
-        transfer.asked = transfer.committed;
+        transfer.proposed = transfer.committed;
         transfer.send_first(now);
         transfer
     }
@@ -219,7 +222,7 @@ impl Transfer {
         }
     }
 
-    fn new(terms: Terms, limits: Limits, now: Duration) -> Self {
+    fn new(terms: DownloadParams, limits: Limits, now: Duration) -> Self {
         assert!(
             terms.block_size > 0 && terms.window_size > 0,
             "negotiation gives positive sizes"
@@ -239,14 +242,14 @@ impl Transfer {
             last_block: terms.length / u64::from(terms.block_size) + 1,
             position: Position::Unheard,
             committed: Position::Unheard,
-            asked: Position::Unheard,
-            asked_at: now,
+            proposed: Position::Unheard,
+            proposed_at: now,
             sent: 0,
             sent_ever: 0,
             ceiling: 0,
-            doubtful_to: 0,
+            maybe_sent_to: 0,
             walk: None,
-            walk_round: 0,
+            walk_pass: 0,
             resent: false,
             gap: None,
             window_at: now,
@@ -367,7 +370,7 @@ impl Transfer {
         // must not go out again (atftp gives up on a second one).
         self.outputs.retain(|output| *output != Output::SendOack);
         self.walk = None;
-        self.walk_round = 0;
+        self.walk_pass = 0;
         self.retransmissions = 0;
         self.resent = false;
         if gap {
@@ -392,7 +395,7 @@ impl Transfer {
             .committed
             .max(checkpoint)
             .min(Position::Acked(self.last_block));
-        self.asked = self.asked.max(self.committed);
+        self.proposed = self.proposed.max(self.committed);
         if self.committed > self.position {
             // Only after a change of leader: the log knew more than we did.
             self.ceiling = self.ceiling.max(self.committed.block());
@@ -438,9 +441,9 @@ impl Transfer {
             self.push_data(self.sent + 1, count, now);
             self.bursts_since_ack = self.bursts_since_ack.saturating_add(1);
             // Within a window a client acknowledges only after it has waited for the rest in vain.
-            let is_answered =
+            let expects_ack =
                 self.sent == self.acked() + u64::from(self.terms.window_size) || self.sent == self.last_block;
-            if self.sent > sent_before && is_answered {
+            if self.sent > sent_before && expects_ack {
                 self.timed = Some((self.sent, now));
             }
             let pause = self.timer.round_trip().unwrap_or(WALK_GAP).min(BURST_GAP_MAX);
@@ -470,11 +473,11 @@ impl Transfer {
     }
 
     fn checkpoint_if_due(&mut self, now: Duration) {
-        let due = match self.asked {
+        let due = match self.proposed {
             Position::Unheard => self.position > Position::Unheard,
-            Position::Acked(asked) => {
-                let is_old = now >= self.asked_at + self.limits.idle_max / CHECKPOINTS_PER_IDLE_TIME;
-                self.acked() - asked >= CHECKPOINT_INTERVAL || (is_old && self.acked() > asked)
+            Position::Acked(proposed) => {
+                let is_old = now >= self.proposed_at + self.limits.idle_max / CHECKPOINTS_PER_IDLE_TIME;
+                self.acked() - proposed >= CHECKPOINT_INTERVAL || (is_old && self.acked() > proposed)
             }
         };
         if due {
@@ -483,8 +486,8 @@ impl Transfer {
     }
 
     fn checkpoint(&mut self, now: Duration) {
-        self.asked = self.position;
-        self.asked_at = now;
+        self.proposed = self.position;
+        self.proposed_at = now;
         self.outputs.push_back(Output::Checkpoint(self.acked()));
         self.retransmit_at = now + CHECKPOINT_RETRY;
     }

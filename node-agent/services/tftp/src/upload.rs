@@ -27,18 +27,21 @@ use std::time::Duration;
 
 use crate::transfer::{Limits, wire_number};
 
+#[doc(hidden)]
+pub use crate::compat::upload::*;
+
 /// How long to wait before the last packet is sent again, unless the client asked for
 /// another interval (RFC 2349).
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 /// The longest interval after back-off: below the patience of common clients (25 s).
-const REPEAT_AFTER_MAX: Duration = Duration::from_secs(8);
+const RETRANSMIT_AFTER_MAX: Duration = Duration::from_secs(8);
 /// For how long the last ACK is repeated to a client that sends its last block again: longer than the 5 s
 /// after which tftp-hpa and atftp do.
 pub const LINGER: Duration = Duration::from_secs(20);
 
 /// What was agreed with the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Terms {
+pub struct UploadParams {
     /// Bytes of each block but the last.
     pub block_size: u16,
     /// Blocks between two ACKs.
@@ -98,7 +101,7 @@ enum Phase {
 /// One write transfer. See the module for the rules.
 #[derive(Debug)]
 pub struct Upload {
-    terms: Terms,
+    terms: UploadParams,
     limits: Limits,
     phase: Phase,
     /// Blocks taken, in order and without a gap.
@@ -109,11 +112,11 @@ pub struct Upload {
     /// Whether an ACK waits for room.
     waits_for_room: bool,
     /// The last block that was not the next one and was answered by an ACK of `received`.
-    told: Option<u16>,
-    repetitions: u32,
-    repeat_after: Duration,
+    out_of_order: Option<u16>,
+    retransmissions: u32,
+    retransmit_after: Duration,
     /// `Duration::MAX` when the client has to speak first.
-    repeat_at: Duration,
+    retransmit_at: Duration,
     heard_at: Duration,
     /// Whether the client has spoken since this leader has the upload.
     is_heard: bool,
@@ -123,12 +126,12 @@ pub struct Upload {
 impl Upload {
     /// An upload that was just agreed on. The first output is the OACK, or ACK 0.
     #[must_use]
-    pub fn open(terms: Terms, limits: Limits, now: Duration) -> Self {
+    pub fn open(terms: UploadParams, limits: Limits, now: Duration) -> Self {
         let mut upload = Self::new(terms, limits, now);
         upload.is_heard = true;
         upload.push_ack();
         if !terms.has_oack {
-            upload.repeat_at = now + upload.repeat_after;
+            upload.retransmit_at = now + upload.retransmit_after;
         }
         upload
     }
@@ -137,7 +140,7 @@ impl Upload {
     /// is among them. With `speaks`, the client hears at once which block is the next one.
     #[must_use]
     pub fn resume(
-        terms: Terms,
+        terms: UploadParams,
         limits: Limits,
         (bytes, is_whole): (u64, bool),
         speaks: bool,
@@ -152,12 +155,12 @@ impl Upload {
             upload.outputs.push_back(Output::Store);
         } else if speaks && (upload.received > 0 || !terms.has_oack) {
             upload.push_ack();
-            upload.repeat_at = now + upload.repeat_after;
+            upload.retransmit_at = now + upload.retransmit_after;
         }
         upload
     }
 
-    fn new(terms: Terms, limits: Limits, now: Duration) -> Self {
+    fn new(terms: UploadParams, limits: Limits, now: Duration) -> Self {
         assert!(
             terms.block_size > 0 && terms.window_size > 0,
             "negotiation gives positive sizes"
@@ -170,10 +173,10 @@ impl Upload {
             bytes: 0,
             acked: 0,
             waits_for_room: false,
-            told: None,
-            repetitions: 0,
-            repeat_after: terms.timeout.unwrap_or(REPEAT_AFTER),
-            repeat_at: Duration::MAX,
+            out_of_order: None,
+            retransmissions: 0,
+            retransmit_after: terms.timeout.unwrap_or(RETRANSMIT_AFTER),
+            retransmit_at: Duration::MAX,
             heard_at: now,
             is_heard: false,
             outputs: VecDeque::new(),
@@ -209,7 +212,7 @@ impl Upload {
             return false;
         }
         self.received += 1;
-        self.told = None;
+        self.out_of_order = None;
         self.progress(now);
         if length < usize::from(self.terms.block_size) {
             self.phase = Phase::Storing;
@@ -224,7 +227,7 @@ impl Upload {
     pub fn room(&mut self, now: Duration) {
         if std::mem::take(&mut self.waits_for_room) && self.phase == Phase::Receiving {
             self.push_ack();
-            self.repeat_at = now + self.repeat_after;
+            self.retransmit_at = now + self.retransmit_after;
         }
     }
 
@@ -272,15 +275,15 @@ impl Upload {
         match self.phase {
             Phase::Stored if now >= self.heard_at + LINGER => self.close(End::Complete),
             Phase::Receiving if now >= self.heard_at + self.limits.idle_max => self.close(End::Idle),
-            Phase::Receiving if now >= self.repeat_at && !self.waits_for_room => {
-                if self.repetitions >= self.limits.retransmissions_max {
+            Phase::Receiving if now >= self.retransmit_at && !self.waits_for_room => {
+                if self.retransmissions >= self.limits.retransmissions_max {
                     return self.close(End::Idle);
                 }
-                self.repetitions += 1;
+                self.retransmissions += 1;
                 // An interval that was agreed on stays the same (RFC 2349).
-                let longer = (self.repeat_after * 2).min(REPEAT_AFTER_MAX);
-                self.repeat_after = self.terms.timeout.unwrap_or(longer);
-                self.repeat_at = now + self.repeat_after;
+                let longer = (self.retransmit_after * 2).min(RETRANSMIT_AFTER_MAX);
+                self.retransmit_after = self.terms.timeout.unwrap_or(longer);
+                self.retransmit_at = now + self.retransmit_after;
                 self.push_ack();
             }
             _ => {}
@@ -292,7 +295,7 @@ impl Upload {
     pub fn deadline(&self) -> Duration {
         match self.phase {
             Phase::Receiving if self.waits_for_room => self.heard_at + self.limits.idle_max,
-            Phase::Receiving => self.repeat_at.min(self.heard_at + self.limits.idle_max),
+            Phase::Receiving => self.retransmit_at.min(self.heard_at + self.limits.idle_max),
             Phase::Stored => self.heard_at + LINGER,
             Phase::Storing | Phase::Closed => Duration::MAX,
         }
@@ -328,9 +331,9 @@ impl Upload {
     }
 
     fn progress(&mut self, now: Duration) {
-        self.repetitions = 0;
-        self.repeat_after = self.terms.timeout.unwrap_or(REPEAT_AFTER);
-        self.repeat_at = now + self.repeat_after;
+        self.retransmissions = 0;
+        self.retransmit_after = self.terms.timeout.unwrap_or(RETRANSMIT_AFTER);
+        self.retransmit_at = now + self.retransmit_after;
     }
 
     /// A block that is not the next one: an old one, or one after a gap.
@@ -343,16 +346,19 @@ impl Upload {
         if self.terms.window_size > 1 {
             // One ACK is enough: each block that follows in the window says the same. If the same block comes
             // again, it is the client's next attempt.
-            if self.told.is_some_and(|told| told != number) {
+            if self
+                .out_of_order
+                .is_some_and(|out_of_order| out_of_order != number)
+            {
                 return;
             }
-            self.told = Some(number);
+            self.out_of_order = Some(number);
         } else if !is_old {
             // In lockstep nobody can be ahead of us.
             return;
         }
         self.push_ack();
-        self.repeat_at = now + self.repeat_after;
+        self.retransmit_at = now + self.retransmit_after;
     }
 
     fn ask_for_room(&mut self) {

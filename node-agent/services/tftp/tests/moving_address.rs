@@ -490,7 +490,7 @@ async fn nothing_leaves_from_a_member_that_clients_are_not_led_to() {
 
 /// A node's address translation may give the client's packets another port, when its own is taken there.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_is_heard_from_another_port_after_a_move_goes_on_there() {
+async fn download_continues_from_a_remapped_port_after_a_failover() {
     let group = Group::start().await;
     let content = group.put("boot", 60).await;
     let [old, new, _] = &group.members[..] else {
@@ -517,7 +517,7 @@ async fn a_client_that_is_heard_from_another_port_after_a_move_goes_on_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ack_that_may_be_of_several_clients_is_nobodys() {
+async fn ack_that_fits_several_sessions_is_ignored() {
     let group = Group::start().await;
     group.put("boot", 30).await;
     let [old, new, _] = &group.members[..] else {
@@ -562,7 +562,7 @@ async fn until_acknowledged(socket: &UdpSocket, to: &Member, packet: &[u8], numb
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_goes_on_from_another_port_after_a_move() {
+async fn upload_continues_from_a_remapped_port_after_a_failover() {
     let group = Group::start().await;
     let [old, new, _] = &group.members[..] else {
         unreachable!()

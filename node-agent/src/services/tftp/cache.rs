@@ -7,8 +7,8 @@ use operator_api::AgentConfig;
 use operator_api::config::TftpConfig;
 use replication::{Line, Node, Replica};
 use serde_json::{Value, json};
-use tftp::Absent;
-use tftp::files::{CacheTerms, Files, Progress};
+use tftp::ExplainCacheMiss;
+use tftp::files::{FileCacheOptions, FileCacheStatus, Files};
 use tftp::state::TftpState;
 
 use super::Started;
@@ -35,7 +35,7 @@ pub(super) async fn follow(
         .iter()
         .map(|address| (address.clone(), line.to(address.clone())));
     let near = (terms.own.clone(), near.collect());
-    let terms = CacheTerms {
+    let terms = FileCacheOptions {
         prefixes: terms.prefixes.clone(),
         bytes_max: terms.budget,
         rate_max: terms.rate,
@@ -44,7 +44,7 @@ pub(super) async fn follow(
 }
 
 /// Says why a file is not here that the group has.
-pub(super) fn absent(cache: Cache) -> Absent {
+pub(super) fn absent(cache: Cache) -> ExplainCacheMiss {
     Arc::new(move |path| cache.absent(path))
 }
 
@@ -66,7 +66,7 @@ pub(super) fn beside(cache: Cache, started: Started) -> Started {
 }
 
 /// The part of the status that tells how far the cache is.
-fn detail(progress: &Progress, transfers: &Value) -> Value {
+fn detail(progress: &FileCacheStatus, transfers: &Value) -> Value {
     json!({
         "newsOfTheGroup": machine::news(progress.trouble.as_ref()),
         "files": progress.files,

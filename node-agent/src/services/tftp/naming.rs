@@ -8,7 +8,7 @@ use base::Reloadable;
 use operator_api::config::{NameRule, Template, TftpConfig};
 use tftp::Naming;
 use tftp::names::map_file::MapFile;
-use tftp::names::{Action, Names, Terms};
+use tftp::names::{Action, Names, RuleSettings};
 use tftp::path::FilePath;
 
 pub(super) fn naming(tftp: &TftpConfig) -> anyhow::Result<Naming> {
@@ -46,7 +46,7 @@ fn rule(rule: &NameRule) -> anyhow::Result<tftp::names::NameRule> {
             Some(names) => Action::Try(names.clone()),
             None => Action::Keep,
         },
-        terms: Terms {
+        terms: RuleSettings {
             block_size_max: rule.block_size_max,
             window_size_max: rule.window_size_max,
             ignored_options: ignored.map(|name| name.to_ascii_lowercase()).collect(),

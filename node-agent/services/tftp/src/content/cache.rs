@@ -20,7 +20,7 @@ pub(super) type ChunkKey = (BlobKey, u64);
 #[derive(Debug)]
 pub(super) struct ChunkCache {
     slots: Vec<Slot>,
-    places: BTreeMap<ChunkKey, usize>,
+    indexes: BTreeMap<ChunkKey, usize>,
     hand: usize,
     bytes: u64,
     bytes_max: u64,
@@ -38,7 +38,7 @@ impl ChunkCache {
         let bytes_max = bytes_max.max(CHUNKS_MIN * CHUNK_BYTES);
         Self {
             slots: Vec::new(),
-            places: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             hand: 0,
             bytes: 0,
             bytes_max,
@@ -46,7 +46,7 @@ impl ChunkCache {
     }
 
     pub(super) fn get(&mut self, key: &ChunkKey) -> Option<&Bytes> {
-        let slot = self.slots.get_mut(*self.places.get(key)?)?;
+        let slot = self.slots.get_mut(*self.indexes.get(key)?)?;
         slot.hit = true;
         Some(&slot.chunk)
     }
@@ -58,7 +58,7 @@ impl ChunkCache {
             self.evict_one();
         }
         self.bytes += added;
-        self.places.insert(key, self.slots.len());
+        self.indexes.insert(key, self.slots.len());
         self.slots.push(Slot {
             key,
             chunk,
@@ -69,7 +69,7 @@ impl ChunkCache {
     /// Forgets all chunks of a blob.
     pub(super) fn forget(&mut self, blob: &BlobKey) {
         let chunks: Vec<_> = self
-            .places
+            .indexes
             .range((*blob, 0)..=(*blob, u64::MAX))
             .map(|(key, _)| *key)
             .collect();
@@ -97,13 +97,13 @@ impl ChunkCache {
     }
 
     fn remove(&mut self, key: &ChunkKey) {
-        let Some(place) = self.places.remove(key) else {
+        let Some(index) = self.indexes.remove(key) else {
             return;
         };
-        let slot = self.slots.swap_remove(place);
+        let slot = self.slots.swap_remove(index);
         self.bytes -= cost(&slot.chunk);
-        if let Some(moved) = self.slots.get(place) {
-            self.places.insert(moved.key, place);
+        if let Some(moved) = self.slots.get(index) {
+            self.indexes.insert(moved.key, index);
         }
     }
 }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_hit_outlives_what_is_read_once() {
+    fn hot_chunks_outlive_chunks_read_once() {
         let mut cache = ChunkCache::new(0);
         cache.insert(key(1, 0), chunk());
         for index in 0..100 {
@@ -167,8 +167,8 @@ mod tests {
                         prop_assert_eq!(cache.get(&key(byte, index)).map(Bytes::len), Some(length));
                     }
                 }
-                prop_assert_eq!(cache.places.len(), cache.slots.len());
-                prop_assert!(cache.places.iter().all(|(key, place)| cache.slots[*place].key == *key));
+                prop_assert_eq!(cache.indexes.len(), cache.slots.len());
+                prop_assert!(cache.indexes.iter().all(|(key, index)| cache.slots[*index].key == *key));
                 prop_assert_eq!(cache.bytes(), cache.slots.iter().map(|slot| cost(&slot.chunk)).sum::<u64>());
                 prop_assert!(cache.bytes() <= cache.bytes_max);
             }

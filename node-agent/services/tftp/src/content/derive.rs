@@ -14,7 +14,7 @@ use crate::state::ContentHash;
 /// Converts content; blocks. Returns the length of the conversion.
 pub(super) fn derive(store: &ContentStore, hash: ContentHash) -> Result<u64, ContentError> {
     let source = store.raw_path(&hash);
-    let mut file = File::open(&source).map_err(|error| store.unreadable(hash, &source, error))?;
+    let mut file = File::open(&source).map_err(|error| store.read_error(hash, &source, error))?;
     let mut temp = TempFile::create(store.temp_path())?;
     let mut input = vec![0; usize::try_from(CHUNK_BYTES).unwrap_or(usize::MAX)];
     let mut output = Vec::with_capacity(2 * input.len());

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use super::writer::{Partial, TempFile};
+use super::writer::{TempContent, TempFile};
 use super::*;
 
 struct Fixture {
@@ -39,8 +39,8 @@ fn noise(length: usize) -> Vec<u8> {
 impl Fixture {
     async fn write(&self, bytes: &[u8]) -> Result<ContentHash, ContentError> {
         let mut writer = self.store.writer(u64::MAX).await?;
-        for piece in bytes.chunks(100_000) {
-            writer.write(Bytes::copy_from_slice(piece)).await?;
+        for part in bytes.chunks(100_000) {
+            writer.write(Bytes::copy_from_slice(part)).await?;
         }
         let (hash, size) = writer.commit().await?;
         assert_eq!((hash, size), (hash_of(bytes), bytes.len() as u64));
@@ -133,14 +133,14 @@ async fn full_disk_is_named_and_leaves_nothing() {
     fs::write(&path, "").unwrap();
     // Every write to this device fails with ENOSPC.
     let file = File::options().write(true).open("/dev/full").unwrap();
-    let mut partial = Partial {
+    let mut partial = TempContent {
         temp: TempFile {
             file,
             path: path.clone(),
             kept: false,
         },
         hasher: Sha256::new(),
-        repeated: None,
+        matched: None,
     };
     let error = partial.write(b"bytes").unwrap_err();
     assert!(
@@ -169,8 +169,8 @@ async fn bytes_that_are_here_take_no_room_again() {
     ] {
         let store = &fixture.store;
         let mut writer = store.writer_again(u64::MAX, 700_000, likely).await.unwrap();
-        for piece in sent.chunks(300_000) {
-            writer.write(Bytes::copy_from_slice(piece)).await.unwrap();
+        for part in sent.chunks(300_000) {
+            writer.write(Bytes::copy_from_slice(part)).await.unwrap();
         }
         let (hash, size) = writer.commit().await.unwrap();
         assert_eq!((hash, size), (hash_of(sent), sent.len() as u64));
@@ -291,7 +291,7 @@ async fn netascii_of_a_long_file_is_that_of_its_bytes() {
 }
 
 #[tokio::test]
-async fn rotten_content_is_found_and_healed_by_writing_it_again() {
+async fn corrupt_content_is_detected_and_repaired_by_writing_it_again() {
     let fixture = fixture().await;
     let bytes = noise(1000);
     let hash = fixture.write(&bytes).await.unwrap();
@@ -327,7 +327,7 @@ async fn content_that_vanished_or_shrank_counts_as_missing() {
 }
 
 #[tokio::test]
-async fn strangers_in_the_directory_are_left_alone() {
+async fn foreign_files_in_the_directory_are_left_alone() {
     let fixture = fixture().await;
     let dir = &fixture.store.inner.dir;
     let name = hash_of(b"x").to_string();

@@ -23,7 +23,7 @@ pub struct BlobWriter {
     pending: Vec<u8>,
     pending_max: u64,
     /// `None` once a write failed or was cancelled half way.
-    partial: Option<Partial>,
+    partial: Option<TempContent>,
 }
 
 /// Content that is complete and synced, under a temporary name still.
@@ -36,11 +36,11 @@ pub struct Sealed {
 }
 
 #[derive(Debug)]
-pub(super) struct Partial {
+pub(super) struct TempContent {
     pub(super) temp: TempFile,
     pub(super) hasher: Sha256,
     /// While `temp` is another name of content that is here already: how many bytes have come, all of them the same.
-    pub(super) repeated: Option<u64>,
+    pub(super) matched: Option<u64>,
 }
 
 /// A file that is removed when dropped, unless it was kept.
@@ -61,7 +61,7 @@ impl BlobWriter {
     ) -> Result<Self, ContentError> {
         let path = store.temp_path();
         let known = known.map(|hash| store.raw_path(&hash));
-        let (temp, repeated) = blocking(move || {
+        let (temp, matched) = blocking(move || {
             // The content may be gone by now, and some file systems give a file one name only.
             let linked = known.and_then(|known| TempFile::link(&known, &path));
             match linked {
@@ -70,10 +70,10 @@ impl BlobWriter {
             }
         })
         .await?;
-        let partial = Some(Partial {
+        let partial = Some(TempContent {
             temp,
             hasher: Sha256::new(),
-            repeated,
+            matched,
         });
         Ok(Self {
             store,
@@ -93,7 +93,7 @@ impl BlobWriter {
         bytes_max: u64,
     ) -> Result<Self, ContentError> {
         let path = store.unfinished_path(&expected);
-        let (partial, size) = blocking(move || Partial::resume(path, bytes_max)).await?;
+        let (partial, size) = blocking(move || TempContent::resume(path, bytes_max)).await?;
         Ok(Self {
             store,
             expected: Some(expected),
@@ -137,10 +137,10 @@ impl BlobWriter {
     /// When the disk refuses, or the bytes are not those that were expected.
     pub async fn seal(mut self) -> Result<Sealed, ContentError> {
         self.flush().await?;
-        let Partial {
+        let TempContent {
             mut temp,
             hasher,
-            repeated,
+            matched,
         } = self.partial.take().ok_or(ContentError::Abandoned)?;
         let found = ContentHash(hasher.finalize().into());
         if let Some(expected) = self.expected
@@ -150,8 +150,8 @@ impl BlobWriter {
             return Err(ContentError::Mismatch { expected, found });
         }
         let temp = blocking(move || {
-            if let Some(repeated) = repeated {
-                temp.end_link_at(repeated)?;
+            if let Some(matched) = matched {
+                temp.truncate_link(matched)?;
             }
             temp.file
                 .sync_all()
@@ -168,10 +168,10 @@ impl BlobWriter {
     }
 
     /// Reads back what this writer has flushed, also after its end.
-    pub(crate) fn written(&self) -> Result<Written, ContentError> {
+    pub(crate) fn written(&self) -> Result<WrittenReader, ContentError> {
         let temp = &self.partial.as_ref().ok_or(ContentError::Abandoned)?.temp;
         let file = temp.file.try_clone();
-        Ok(Written {
+        Ok(WrittenReader {
             file: Arc::new(file.map_err(|error| ContentError::io("open", &temp.path, error))?),
             path: temp.path.clone(),
         })
@@ -206,12 +206,12 @@ impl BlobWriter {
 
 /// Reads back what a [`BlobWriter`] has written.
 #[derive(Debug, Clone)]
-pub(crate) struct Written {
+pub(crate) struct WrittenReader {
     file: Arc<File>,
     path: PathBuf,
 }
 
-impl Written {
+impl WrittenReader {
     /// Bytes that were written and flushed before.
     pub(crate) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, ContentError> {
         let Self { file, path } = self.clone();
@@ -263,7 +263,7 @@ impl Sealed {
             if is_new && let Some(parent) = shard.parent() {
                 sync_dir(parent)?;
             }
-            store.placed(hash, size);
+            store.mark_stored(hash, size);
             Ok((hash, size))
         })
         .await
@@ -273,7 +273,7 @@ impl Sealed {
 /// Bytes that wait for a write to content that comes slowly. A process that ends loses as many.
 const RESUMED_PENDING_MAX: u64 = 64 << 10;
 
-impl Partial {
+impl TempContent {
     /// Opens content that was begun, or begins it; blocks. Returns how many bytes there are.
     fn resume(path: PathBuf, bytes_max: u64) -> Result<(Self, u64), ContentError> {
         let failed = |action, error| ContentError::io(action, &path, error);
@@ -311,20 +311,20 @@ impl Partial {
         let partial = Self {
             temp,
             hasher,
-            repeated: None,
+            matched: None,
         };
         Ok((partial, size))
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
         self.hasher.update(bytes);
-        if let Some(repeated) = self.repeated {
-            if self.temp.has(bytes, repeated) {
-                self.repeated = Some(repeated + bytes.len() as u64);
+        if let Some(matched) = self.matched {
+            if self.temp.has(bytes, matched) {
+                self.matched = Some(matched + bytes.len() as u64);
                 return Ok(());
             }
-            self.repeated = None;
-            self.temp.part_from_link(repeated)?;
+            self.matched = None;
+            self.temp.copy_link_prefix(matched)?;
         }
         self.temp.write(bytes)
     }
@@ -363,17 +363,17 @@ impl TempFile {
     }
 
     /// Makes a link a file of its own, unless it ends here.
-    fn end_link_at(&mut self, length: u64) -> Result<(), ContentError> {
+    fn truncate_link(&mut self, length: u64) -> Result<(), ContentError> {
         let metadata = self.file.metadata();
         let metadata = metadata.map_err(|error| ContentError::io("examine", &self.path, error))?;
         if metadata.len() == length {
             return Ok(());
         }
-        self.part_from_link(length)
+        self.copy_link_prefix(length)
     }
 
     /// Makes a link a file of its own, with as many bytes of what it was.
-    fn part_from_link(&mut self, length: u64) -> Result<(), ContentError> {
+    fn copy_link_prefix(&mut self, length: u64) -> Result<(), ContentError> {
         let failed = |error| ContentError::io("write", &self.path, error);
         fs::remove_file(&self.path).map_err(failed)?;
         let mut own = File::create_new(&self.path).map_err(failed)?;

@@ -10,9 +10,9 @@
 //!   twice. A file gets its content once that is whole; until then it stays as it was.
 //! - Of several caches at one place, only one fetches each content from afar (`near.rs`).
 
-mod near;
-mod pace;
+mod neighbours;
 mod plan;
+mod rate_limit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -29,14 +29,14 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::list::{self, List, Part};
-use super::peer::{Answer, Request, decode_answer, decode_listed, encode_request};
+use super::peer::{ContentResponse, Request, decode_listed, decode_response, encode_request};
 use super::{FilesOf, Group, lock};
 use crate::content::{BlobWriter, ContentError};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, NewFile};
-use near::{Near, Wait};
-use pace::Pace;
+use neighbours::{NeighbourWait, Neighbours};
 use plan::{Plan, plan};
+use rate_limit::RateLimiter;
 
 /// What the digest of a part without files is not.
 const NO_DIGEST: u64 = u64::MAX;
@@ -54,13 +54,13 @@ const DISK_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// How often a cache looks for content that has vanished from its disk.
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
 /// Files that clients have asked for in vain, and that are fetched first.
-const ASKED_MAX: usize = 64;
+const PRIORITY_FILES_MAX: usize = 64;
 /// Files in one log entry.
-const ENTERED_MAX: usize = 1000;
+const FILES_PER_ENTRY_MAX: usize = 1000;
 
 /// What a cache holds, and what it may cost.
 #[derive(Debug, Clone, Default)]
-pub struct CacheTerms {
+pub struct FileCacheOptions {
     /// How the names of the files begin, the most important first; all files without any.
     pub prefixes: Vec<String>,
     /// Bytes of the files together. While a file is replaced, the old one counts beside them.
@@ -70,13 +70,13 @@ pub struct CacheTerms {
 }
 
 /// The way to the group that a cache follows.
-pub trait Line: Clone + Send + Sync + 'static {
+pub trait FileUpstream: Clone + Send + Sync + 'static {
     /// Asks a member that can be reached. Questions on different lanes do not wait for each other. With `lacks`, the
     /// bytes that the cache has yet to fetch, the member lists the cache.
     fn ask(
         &self,
         lane: usize,
-        question: Bytes,
+        request: Bytes,
         lacks: Option<u64>,
     ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send;
     /// Asks another member from now on.
@@ -94,14 +94,14 @@ pub trait Line: Clone + Send + Sync + 'static {
     }
 }
 
-impl Line for replication::Line {
+impl FileUpstream for replication::FileUpstream {
     fn ask(
         &self,
         lane: usize,
-        question: Bytes,
+        request: Bytes,
         lacks: Option<u64>,
     ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send {
-        Self::ask(self, lane, question, lacks)
+        Self::ask(self, lane, request, lacks)
     }
     fn turn(&self) {
         Self::turn(self);
@@ -124,21 +124,21 @@ pub struct Cache<G: Group, L> {
 
 struct Inner<G: Group, L> {
     files: FilesOf<G>,
-    line: L,
-    near: Near<L>,
-    terms: CacheTerms,
-    pace: Pace,
+    link: L,
+    near: Neighbours<L>,
+    options: FileCacheOptions,
+    rate_limiter: RateLimiter,
     /// The files of the followed group, as far as they are wanted.
     list: watch::Sender<Arc<List>>,
-    held: Mutex<Held>,
+    cache: Mutex<CacheState>,
     /// Notified when a client has asked for a file that is not here.
-    hurry: Notify,
+    missed: Notify,
     /// Notified when nothing is to be fetched any more.
     complete: Notify,
 }
 
 #[derive(Default)]
-struct Held {
+struct CacheState {
     /// Content to be fetched, with its size.
     lacking: BTreeMap<ContentHash, u64>,
     left_out: BTreeSet<FilePath>,
@@ -148,7 +148,7 @@ struct Held {
     index: u64,
     /// Whether the last answer was older than the one before.
     is_behind: bool,
-    has_heard: bool,
+    has_connected: bool,
     /// Whether the list is the group's. After a start it is that of the own files.
     has_list: bool,
     /// Since when there is no news of the group, and why.
@@ -157,7 +157,7 @@ struct Held {
 
 /// How far a cache is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress {
+pub struct FileCacheStatus {
     /// Files that it serves.
     pub files: usize,
     /// Their bytes.
@@ -171,32 +171,32 @@ pub struct Progress {
 }
 
 /// Why content did not come.
-enum Broken {
+enum DownloadError {
     /// The line, or who is there.
-    Line(String),
+    FileUpstream(String),
     /// This machine's disk.
     Disk(ContentError),
 }
 
-impl<G: Group, L: Line> Cache<G, L> {
+impl<G: Group, L: FileUpstream> Cache<G, L> {
     /// A cache whose own files are `files`. `near` are the caches at the same place by their addresses, with the ways to them;
     /// `own` is what they call this one. The caller has to await [`Cache::run`].
     #[must_use]
     pub fn new(
         files: FilesOf<G>,
-        line: L,
+        link: L,
         (own, near): (String, Vec<(String, L)>),
-        terms: CacheTerms,
+        options: FileCacheOptions,
     ) -> Self {
         let inner = Inner {
             files,
-            line,
-            near: Near::new(own, near),
-            pace: Pace::new(terms.rate_max),
-            terms,
+            link,
+            near: Neighbours::new(own, near),
+            rate_limiter: RateLimiter::new(options.rate_max),
+            options,
             list: watch::Sender::default(),
-            held: Mutex::default(),
-            hurry: Notify::new(),
+            cache: Mutex::default(),
+            missed: Notify::new(),
             complete: Notify::new(),
         };
         Self {
@@ -214,22 +214,22 @@ impl<G: Group, L: Line> Cache<G, L> {
         }
         self.inner.list.send_replace(Arc::new(self.own_list()));
         tokio::select! {
-            never = self.keep_listening() => never,
+            never = self.watch_list() => never,
             never = self.keep_fetching() => never,
         }
     }
 
     /// How far this cache is.
     #[must_use]
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> FileCacheStatus {
         let own = self.own_list();
-        let held = lock(&self.inner.held);
-        let trouble = held.trouble.as_ref();
-        Progress {
+        let cache = lock(&self.inner.cache);
+        let trouble = cache.trouble.as_ref();
+        FileCacheStatus {
             files: own.len(),
             bytes: self.inner.files.inner.group.local(|state| state.content_bytes()),
-            lacks: held.lacking.values().sum(),
-            left_out: held.left_out.len(),
+            lacks: cache.lacking.values().sum(),
+            left_out: cache.left_out.len(),
             trouble: trouble.map(|(since, why)| (since.elapsed(), why.clone())),
         }
     }
@@ -237,8 +237,8 @@ impl<G: Group, L: Line> Cache<G, L> {
     /// Why this cache is of no use yet: it has no file, and has not heard of its group.
     #[must_use]
     pub fn not_ready(&self) -> Option<String> {
-        let held = lock(&self.inner.held);
-        if held.has_heard
+        let cache = lock(&self.inner.cache);
+        if cache.has_connected
             || self
                 .inner
                 .files
@@ -248,7 +248,7 @@ impl<G: Group, L: Line> Cache<G, L> {
         {
             return None;
         }
-        let why = held.trouble.as_ref().map(|(_, why)| format!(": {why}"));
+        let why = cache.trouble.as_ref().map(|(_, why)| format!(": {why}"));
         Some(format!("no news of its group yet{}", why.unwrap_or_default()))
     }
 
@@ -258,12 +258,12 @@ impl<G: Group, L: Line> Cache<G, L> {
         if !self.inner.list.borrow().contains_key(path) {
             return None;
         }
-        let mut held = lock(&self.inner.held);
-        if held.left_out.contains(path) {
+        let mut cache = lock(&self.inner.cache);
+        if cache.left_out.contains(path) {
             return Some("this cache has no room for the file: ask its group".to_owned());
         }
-        if held.asked.len() < ASKED_MAX && held.asked.insert(path.clone()) {
-            self.inner.hurry.notify_one();
+        if cache.asked.len() < PRIORITY_FILES_MAX && cache.asked.insert(path.clone()) {
+            self.inner.missed.notify_one();
         }
         Some("the file is on its way to this cache: try again later".to_owned())
     }
@@ -272,38 +272,38 @@ impl<G: Group, L: Line> Cache<G, L> {
         self.inner.files.listed(&[])
     }
 
-    async fn keep_listening(&self) -> Infallible {
+    async fn watch_list(&self) -> Infallible {
         let mut failures = 0_u32;
         loop {
-            let Err(why) = self.listen().await else {
+            let Err(why) = self.poll_list().await else {
                 failures = 0;
                 continue;
             };
             failures = failures.saturating_add(1);
             // One broken answer is no trouble: the next question goes on.
             if failures > 1 {
-                self.note_trouble(&why);
+                self.note_failure(&why);
             }
             sleep(RETRY_AFTER).await;
         }
     }
 
     /// Waits for news of the group, and takes it in. An error says why there is none.
-    async fn listen(&self) -> Result<(), String> {
+    async fn poll_list(&self) -> Result<(), String> {
         let mut list = List::clone(&self.inner.list.borrow());
         let parts = list::parts(list.len());
         let mut known = list::digests(&list, parts);
-        if list.is_empty() && !lock(&self.inner.held).has_heard {
+        if list.is_empty() && !lock(&self.inner.cache).has_connected {
             // Of a group without files there is no news, and the first answer would take a minute.
             known.fill(NO_DIGEST);
         }
-        let question = encode_request(&Request::List {
-            prefixes: self.inner.terms.prefixes.clone(),
+        let request = encode_request(&Request::List {
+            prefixes: self.inner.options.prefixes.clone(),
             known,
         });
-        let question = self.inner.files.marked(question);
+        let request = self.inner.files.marked(request);
         let lacks = self.plan(&list).fetch.iter().map(|(_, size)| size).sum();
-        let asked = self.inner.line.ask(0, question, Some(lacks)).await;
+        let asked = self.inner.link.ask(0, request, Some(lacks)).await;
         let mut replies = asked.map_err(|error| error.to_string())?;
         let first = tokio::select! {
             first = replies.next() => first,
@@ -313,7 +313,7 @@ impl<G: Group, L: Line> Cache<G, L> {
         let (index, group) = match first {
             Some(Ok(message)) => decode_listed(&message)?,
             Some(Err(error)) => {
-                self.inner.line.turn();
+                self.inner.link.turn();
                 return Err(error.to_string());
             }
             None => return Err("the answer ended early".to_owned()),
@@ -322,7 +322,7 @@ impl<G: Group, L: Line> Cache<G, L> {
             sleep(RETRY_AFTER).await;
             return Ok(());
         }
-        let is_doubted = !list.is_empty() && self.is_unrelated(index, group);
+        let is_suspect = !list.is_empty() && self.is_unrelated(index, group);
         let (mut heard, mut has_files) = (Ok(()), false);
         while let Some(message) = replies.next().await {
             let part = message.map_err(|error| error.to_string());
@@ -342,21 +342,21 @@ impl<G: Group, L: Line> Cache<G, L> {
                 }
             }
         }
-        if is_doubted && !has_files {
+        if is_suspect && !has_files {
             heard.clone()?;
             if list.is_empty() {
-                return Err(self.inner.line.refuse_empty_group());
+                return Err(self.inner.link.refuse_empty_group());
             }
         }
         self.take_list(list, index, group);
-        lock(&self.inner.held).has_list |= heard.is_ok();
+        lock(&self.inner.cache).has_list |= heard.is_ok();
         heard
     }
 
     /// Takes the list of `group` as of its log index `index`.
     fn take_list(&self, list: List, index: u64, group: Option<Uuid>) {
-        self.note_news();
-        self.inner.line.accept_group(group);
+        self.note_success();
+        self.inner.link.accept_group(group);
         self.inner.list.send_if_modified(|known| {
             let is_new = **known != list;
             if is_new {
@@ -364,39 +364,39 @@ impl<G: Group, L: Line> Cache<G, L> {
             }
             is_new
         });
-        let mut held = lock(&self.inner.held);
-        (held.index, held.is_behind) = (index, false);
+        let mut cache = lock(&self.inner.cache);
+        (cache.index, cache.is_behind) = (index, false);
     }
 
     /// Whether a list comes from another group than the one that this cache has copied, and not from its successor. Where
     /// either group is unknown, a log index that went back says so.
     fn is_unrelated(&self, index: u64, group: Option<Uuid>) -> bool {
-        match (self.inner.line.followed_group(), group) {
+        match (self.inner.link.followed_group(), group) {
             (Some(followed), Some(group)) => !same_lineage(followed, group),
-            _ => index < lock(&self.inner.held).index.max(1),
+            _ => index < lock(&self.inner.cache).index.max(1),
         }
     }
 
     /// Whether this answer is older than the one before, since another member gave it. If the next one is, too, it counts:
     /// then the group was founded anew.
     fn is_behind(&self, index: u64) -> bool {
-        let mut held = lock(&self.inner.held);
-        let is_older = index < held.index;
-        !std::mem::replace(&mut held.is_behind, is_older) && is_older
+        let mut cache = lock(&self.inner.cache);
+        let is_older = index < cache.index;
+        !std::mem::replace(&mut cache.is_behind, is_older) && is_older
     }
 
-    fn note_trouble(&self, why: &str) {
-        let mut held = lock(&self.inner.held);
-        if held.trouble.is_none() {
+    fn note_failure(&self, why: &str) {
+        let mut cache = lock(&self.inner.cache);
+        if cache.trouble.is_none() {
             tracing::warn!(why, "no news of the group: this cache serves what it has");
-            held.trouble = Some((Instant::now(), why.to_owned()));
+            cache.trouble = Some((Instant::now(), why.to_owned()));
         }
     }
 
-    fn note_news(&self) {
-        let mut held = lock(&self.inner.held);
-        held.has_heard = true;
-        if let Some((since, _)) = held.trouble.take() {
+    fn note_success(&self) {
+        let mut cache = lock(&self.inner.cache);
+        cache.has_connected = true;
+        if let Some((since, _)) = cache.trouble.take() {
             tracing::info!(after = ?since.elapsed(), "there is news of the group again");
         }
     }
@@ -407,7 +407,7 @@ impl<G: Group, L: Line> Cache<G, L> {
         let mut under_way = BTreeSet::new();
         loop {
             let known = list.borrow_and_update().clone();
-            let fetch = self.settle(&known).await;
+            let fetch = self.apply_plan(&known).await;
             for (content, size) in fetch {
                 if under_way.len() < FETCHES_MAX && under_way.insert(content) {
                     running.push(self.fetch(content, size));
@@ -418,7 +418,7 @@ impl<G: Group, L: Line> Cache<G, L> {
                     under_way.remove(&content);
                 }
                 _ = list.changed() => {}
-                () = self.inner.hurry.notified() => {}
+                () = self.inner.missed.notified() => {}
                 () = sleep(RECHECK_EVERY) => {}
             }
         }
@@ -426,23 +426,26 @@ impl<G: Group, L: Line> Cache<G, L> {
 
     fn plan(&self, list: &List) -> Plan {
         let Inner {
-            files, terms, held, ..
+            files,
+            options,
+            cache,
+            ..
         } = &*self.inner;
         let own = self
             .own_list()
             .into_iter()
             .map(|(path, file)| (path, file.content));
-        let terms = plan::Terms {
-            prefixes: &terms.prefixes,
-            bytes_max: terms.bytes_max,
-            asked: &lock(held).asked,
+        let options = plan::CachePolicy {
+            prefixes: &options.prefixes,
+            bytes_max: options.bytes_max,
+            asked: &lock(cache).asked,
         };
         let is_here = |content: &ContentHash, size| files.inner.store.size(content) == Some(size);
-        plan(list, &own.collect(), &terms, is_here)
+        plan(list, &own.collect(), &options, is_here)
     }
 
     /// Enters and removes what can be now. Returns what is to be fetched, in its order.
-    async fn settle(&self, list: &List) -> Vec<(ContentHash, u64)> {
+    async fn apply_plan(&self, list: &List) -> Vec<(ContentHash, u64)> {
         let Plan {
             enter,
             remove,
@@ -452,7 +455,7 @@ impl<G: Group, L: Line> Cache<G, L> {
         let files = &self.inner.files;
         let lacking: BTreeMap<_, _> = fetch.iter().copied().collect();
         // Before the group has told its files, nobody knows which content is still wanted.
-        let has_list = lock(&self.inner.held).has_list;
+        let has_list = lock(&self.inner.cache).has_list;
         let unfinished = files
             .inner
             .store
@@ -466,35 +469,35 @@ impl<G: Group, L: Line> Cache<G, L> {
         } else if entered + removed > 0 {
             tracing::info!(entered, removed, "the files follow those of the group");
         }
-        let mut held = lock(&self.inner.held);
+        let mut cache = lock(&self.inner.cache);
         let is_awaited = |path: &FilePath| {
             list.get(path)
                 .is_some_and(|file| lacking.contains_key(&file.content))
         };
-        held.asked.retain(is_awaited);
-        held.left_out = left_out;
-        if lacking.is_empty() && !held.lacking.is_empty() {
+        cache.asked.retain(is_awaited);
+        cache.left_out = left_out;
+        if lacking.is_empty() && !cache.lacking.is_empty() {
             self.inner.complete.notify_one();
         }
-        held.lacking = lacking;
+        cache.lacking = lacking;
         fetch
     }
 
     fn is_wanted(&self, content: &ContentHash) -> bool {
-        lock(&self.inner.held).lacking.contains_key(content)
+        lock(&self.inner.cache).lacking.contains_key(content)
     }
 
     /// Fetches content until it is here or wanted no more, however often the line breaks.
     async fn fetch(&self, content: ContentHash, size: u64) -> ContentHash {
-        let (mut begun, mut wait) = (None, Wait::new(Instant::now()));
+        let (mut begun, mut wait) = (None, NeighbourWait::new(Instant::now()));
         while self.is_wanted(&content) {
             match self.advance(&mut begun, &mut wait, (content, size)).await {
                 Ok(()) => break,
-                Err(Broken::Line(why)) => {
+                Err(DownloadError::FileUpstream(why)) => {
                     tracing::debug!(%content, why, "content is still on its way");
                     sleep(RETRY_AFTER).await;
                 }
-                Err(Broken::Disk(error)) => {
+                Err(DownloadError::Disk(error)) => {
                     tracing::warn!(%content, error = error_chain(&error), "content cannot be kept here");
                     sleep(DISK_RETRY_AFTER).await;
                 }
@@ -507,20 +510,23 @@ impl<G: Group, L: Line> Cache<G, L> {
     async fn advance(
         &self,
         begun: &mut Option<BlobWriter>,
-        wait: &mut Wait,
+        wait: &mut NeighbourWait,
         (content, size): (ContentHash, u64),
-    ) -> Result<(), Broken> {
+    ) -> Result<(), DownloadError> {
         let store = &self.inner.files.inner.store;
         let mut writer = match begun.take() {
             Some(writer) => writer,
-            None => store.writer_on(content, size).await.map_err(Broken::Disk)?,
+            None => store
+                .writer_on(content, size)
+                .await
+                .map_err(DownloadError::Disk)?,
         };
         match self.pull(&mut writer, wait, (content, size)).await {
-            Ok(()) => writer.commit().await.map(drop).map_err(Broken::Disk),
-            Err(Broken::Line(why)) => {
-                writer.flush().await.map_err(Broken::Disk)?;
+            Ok(()) => writer.commit().await.map(drop).map_err(DownloadError::Disk),
+            Err(DownloadError::FileUpstream(why)) => {
+                writer.flush().await.map_err(DownloadError::Disk)?;
                 *begun = Some(writer);
-                Err(Broken::Line(why))
+                Err(DownloadError::FileUpstream(why))
             }
             Err(disk) => Err(disk),
         }
@@ -529,29 +535,34 @@ impl<G: Group, L: Line> Cache<G, L> {
     async fn pull(
         &self,
         writer: &mut BlobWriter,
-        wait: &mut Wait,
+        wait: &mut NeighbourWait,
         (content, size): (ContentHash, u64),
-    ) -> Result<(), Broken> {
+    ) -> Result<(), DownloadError> {
         let offset = writer.size();
         if offset == size {
             return Ok(());
         }
-        let question = encode_request(&Request::FetchSlowly { content, offset });
-        let (mut replies, is_far) = match self.ask_near(&question, wait, (content, size)).await? {
+        let request = encode_request(&Request::FetchSlowly { content, offset });
+        let (mut replies, is_far) = match self
+            .request_from_neighbours(&request, wait, (content, size))
+            .await?
+        {
             Some(replies) => (replies, false),
-            None => (self.ask_group(question, (content, size)).await?, true),
+            None => (self.request_from_group(request, (content, size)).await?, true),
         };
         while writer.size() < size {
-            let piece = next(&mut replies).await?;
-            if piece.len() as u64 > size - writer.size() {
-                return Err(Broken::Line("more came than was promised".to_owned()));
+            let chunk = next(&mut replies).await?;
+            if chunk.len() as u64 > size - writer.size() {
+                return Err(DownloadError::FileUpstream(
+                    "more came than was promised".to_owned(),
+                ));
             }
             if is_far {
-                self.inner.pace.take(piece.len()).await;
+                self.inner.rate_limiter.take(chunk.len()).await;
             }
-            writer.write(piece).await.map_err(Broken::Disk)?;
+            writer.write(chunk).await.map_err(DownloadError::Disk)?;
             if !self.is_wanted(&content) {
-                return Err(Broken::Line("nobody wants it any more".to_owned()));
+                return Err(DownloadError::FileUpstream("nobody wants it any more".to_owned()));
             }
         }
         Ok(())
@@ -559,77 +570,92 @@ impl<G: Group, L: Line> Cache<G, L> {
 
     /// The bytes of content that another cache at this place has; none if they have to come from the group. An error says
     /// that they are on their way to a cache whose turn it is.
-    async fn ask_near(
+    async fn request_from_neighbours(
         &self,
-        question: &Bytes,
-        wait: &mut Wait,
+        request: &Bytes,
+        wait: &mut NeighbourWait,
         (content, size): (ContentHash, u64),
-    ) -> Result<Option<ReplyStream>, Broken> {
-        let mut may_begin = false;
+    ) -> Result<Option<ReplyStream>, DownloadError> {
+        let mut may_start = false;
         for (neighbour, is_before) in self.inner.near.in_order(&content) {
-            let bytes = match ask(&neighbour.line, 0, question.clone()).await {
-                Ok((Answer::Found { size: found }, replies)) if found == size => return Ok(Some(replies)),
-                Ok((Answer::Coming { bytes }, _)) if is_before => bytes,
+            let bytes = match ask(&neighbour.link, 0, request.clone()).await {
+                Ok((ContentResponse::Found { size: found }, replies)) if found == size => {
+                    return Ok(Some(replies));
+                }
+                Ok((ContentResponse::Coming { bytes }, _)) if is_before => bytes,
                 Ok(_) => {
-                    may_begin |= is_before;
+                    may_start |= is_before;
                     continue;
                 }
                 Err(_) => {
-                    neighbour.note_silence();
+                    neighbour.mark_unreachable();
                     continue;
                 }
             };
-            if wait.goes_on(bytes, Instant::now()) {
-                return Err(Broken::Line("a cache nearby fetches it".to_owned()));
+            if wait.should_wait(bytes, Instant::now()) {
+                return Err(DownloadError::FileUpstream(
+                    "a cache nearby fetches it".to_owned(),
+                ));
             }
         }
-        if may_begin && wait.goes_on(0, Instant::now()) {
-            return Err(Broken::Line("it is the turn of a cache nearby".to_owned()));
+        if may_start && wait.should_wait(0, Instant::now()) {
+            return Err(DownloadError::FileUpstream(
+                "it is the turn of a cache nearby".to_owned(),
+            ));
         }
         Ok(None)
     }
 
     /// The bytes of content from a member of the group.
-    async fn ask_group(
+    async fn request_from_group(
         &self,
-        question: Bytes,
+        request: Bytes,
         (content, size): (ContentHash, u64),
-    ) -> Result<ReplyStream, Broken> {
+    ) -> Result<ReplyStream, DownloadError> {
         let lane = match size {
             LARGE_BYTES.. => 1 + usize::from(content.0[0]) % LARGE_LANES,
             _ => 0,
         };
-        match ask(&self.inner.line, lane, question).await? {
-            (Answer::Found { size: found }, replies) if found == size => Ok(replies),
+        match ask(&self.inner.link, lane, request).await? {
+            (ContentResponse::Found { size: found }, replies) if found == size => Ok(replies),
             // Perhaps it is only being fetched there.
             (other, _) => {
-                self.inner.line.turn();
-                Err(Broken::Line(format!("a member has no such content: {other:?}")))
+                self.inner.link.turn();
+                Err(DownloadError::FileUpstream(format!(
+                    "a member has no such content: {other:?}"
+                )))
             }
         }
     }
 }
 
 /// Asks for content. Returns the head of the answer, and the rest.
-async fn ask(line: &impl Line, lane: usize, question: Bytes) -> Result<(Answer, ReplyStream), Broken> {
-    let asked = line.ask(lane, question, None).await;
-    let mut replies = asked.map_err(|error| Broken::Line(error.to_string()))?;
+async fn ask(
+    link: &impl FileUpstream,
+    lane: usize,
+    request: Bytes,
+) -> Result<(ContentResponse, ReplyStream), DownloadError> {
+    let asked = link.ask(lane, request, None).await;
+    let mut replies = asked.map_err(|error| DownloadError::FileUpstream(error.to_string()))?;
     let head = next(&mut replies).await?;
-    Ok((decode_answer(&head).map_err(Broken::Line)?, replies))
+    Ok((
+        decode_response(&head).map_err(DownloadError::FileUpstream)?,
+        replies,
+    ))
 }
 
 /// The next message of an answer that is not over yet.
-async fn next(replies: &mut ReplyStream) -> Result<Bytes, Broken> {
+async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
     match replies.next().await {
-        Some(message) => message.map_err(|error| Broken::Line(error.to_string())),
-        None => Err(Broken::Line("the answer ended early".to_owned())),
+        Some(message) => message.map_err(|error| DownloadError::FileUpstream(error.to_string())),
+        None => Err(DownloadError::FileUpstream("the answer ended early".to_owned())),
     }
 }
 
 impl<G: Group> FilesOf<G> {
     /// Enters files whose content is here, and removes others; only where this member is a majority.
     async fn enter(&self, files: Vec<NewFile>, remove: Vec<FilePath>) -> Result<(), ProposeError> {
-        for files in files.chunks(ENTERED_MAX) {
+        for files in files.chunks(FILES_PER_ENTRY_MAX) {
             let put = Command::Put {
                 files: files.to_vec(),
                 // The plan has its own limits.

@@ -95,7 +95,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
     };
     let root = fs::canonicalize(dir).map_err(unreadable)?;
     let first = Directory {
-        place: root.clone(),
+        path: root.clone(),
         name: String::new(),
         parent: None,
     };
@@ -109,7 +109,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
     let mut directories = 0;
     while let Some(directory) = waiting.pop() {
         directories += 1;
-        let entries = fs::read_dir(&directory.place).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = fs::read_dir(&directory.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         match entries {
             Ok(entries) => waiting.extend(
                 entries
@@ -118,7 +118,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
                     .map(Rc::new),
             ),
             Err(error) if directory.parent.is_none() => return Err(unreadable(error)),
-            Err(error) => walk.skip(&directory.place, Trouble::from_io(&directory.name, &error)),
+            Err(error) => walk.skip(&directory.path, SkipReason::from_io(&directory.name, &error)),
         }
         // Directories count too: links between them can make many paths to few files.
         if walk.files.len() > IMPORT_FILES_MAX || directories > IMPORT_FILES_MAX {
@@ -137,7 +137,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
 /// A directory to go into.
 struct Directory {
     /// Where it is, without symbolic links.
-    place: PathBuf,
+    path: PathBuf,
     /// Its name in the import, by way of the links that led to it; empty for the first one.
     name: String,
     /// The one in which it, or the link to it, was found.
@@ -146,31 +146,31 @@ struct Directory {
 
 impl Directory {
     /// This directory, the one in which it was found, and so on to the first.
-    fn way(&self) -> impl Iterator<Item = &Self> {
+    fn ancestors(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |directory| directory.parent.as_deref())
     }
 }
 
 /// Why an entry is left out.
-struct Trouble {
+struct SkipReason {
     reason: String,
     /// The entry's name in the import, if it exists but could not be read.
     unread: Option<String>,
 }
 
-impl From<String> for Trouble {
+impl From<String> for SkipReason {
     fn from(reason: String) -> Self {
         Self { reason, unread: None }
     }
 }
 
-impl From<&str> for Trouble {
+impl From<&str> for SkipReason {
     fn from(reason: &str) -> Self {
         reason.to_owned().into()
     }
 }
 
-impl Trouble {
+impl SkipReason {
     fn from_io(name: &str, error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::NotFound {
             return "it went away just now, or is a symbolic link to nothing".into();
@@ -196,13 +196,13 @@ impl Walk {
     /// Records a file, or returns a directory to go into.
     fn visit(&mut self, source: &Path, parent: &Rc<Directory>) -> Option<Directory> {
         let examined = self.examine(source, parent);
-        examined.unwrap_or_else(|trouble| {
-            self.skip(source, trouble);
+        examined.unwrap_or_else(|skip| {
+            self.skip(source, skip);
             None
         })
     }
 
-    fn examine(&mut self, source: &Path, parent: &Rc<Directory>) -> Result<Option<Directory>, Trouble> {
+    fn examine(&mut self, source: &Path, parent: &Rc<Directory>) -> Result<Option<Directory>, SkipReason> {
         let segment = source
             .file_name()
             .and_then(|name| name.to_str())
@@ -222,7 +222,7 @@ impl Walk {
             format!("{}/{segment}", parent.name)
         };
         let path = FilePath::try_new(&name).map_err(|error| error.to_string())?;
-        let unreadable = |error: io::Error| Trouble::from_io(&name, &error);
+        let unreadable = |error: io::Error| SkipReason::from_io(&name, &error);
         let target = fs::canonicalize(source).map_err(unreadable)?;
         // By components, not by text: `/var/data-private` is not inside `/var/data`.
         if !target.starts_with(&self.root) {
@@ -231,14 +231,17 @@ impl Walk {
         let metadata = fs::metadata(&target).map_err(unreadable)?;
         if metadata.is_dir() {
             // Such a link would be walked again and again.
-            if parent.way().any(|directory| directory.place.starts_with(&target)) {
+            if parent
+                .ancestors()
+                .any(|directory| directory.path.starts_with(&target))
+            {
                 return Err("it is a symbolic link to a directory that contains it".into());
             }
-            if parent.way().count() >= DEPTH_MAX {
+            if parent.ancestors().count() >= DEPTH_MAX {
                 return Err(format!("it is more than {DEPTH_MAX} directories deep").into());
             }
             return Ok(Some(Directory {
-                place: target,
+                path: target,
                 name,
                 parent: Some(Rc::clone(parent)),
             }));
@@ -255,11 +258,11 @@ impl Walk {
         Ok(None)
     }
 
-    fn skip(&mut self, source: &Path, trouble: Trouble) {
-        self.unread.extend(trouble.unread);
+    fn skip(&mut self, source: &Path, skip: SkipReason) {
+        self.unread.extend(skip.unread);
         self.skipped.push(Skipped {
             source: source.to_owned(),
-            reason: trouble.reason,
+            reason: skip.reason,
         });
     }
 }

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use crate::state::ContentHash;
 
 /// For how long content may be on its way.
-const ON_ITS_WAY_MAX: Duration = Duration::from_secs(1);
+const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(1);
 /// How many contents, and how many bytes, may be on their way.
-const CONTENTS_ON_THEIR_WAY_MAX: usize = 64;
-const BYTES_ON_THEIR_WAY_MAX: u64 = 16 << 20;
+const IN_FLIGHT_CONTENTS_MAX: usize = 64;
+const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 
 /// The content that was missing at the last look, and since when.
 #[derive(Debug, Default)]
@@ -49,8 +49,8 @@ impl Lag {
         let overdue = self
             .since
             .values()
-            .any(|since| now.duration_since(*since) > ON_ITS_WAY_MAX);
-        let catching_up = missing.len() > CONTENTS_ON_THEIR_WAY_MAX || bytes > BYTES_ON_THEIR_WAY_MAX;
+            .any(|since| now.duration_since(*since) > IN_FLIGHT_TIME_MAX);
+        let catching_up = missing.len() > IN_FLIGHT_CONTENTS_MAX || bytes > IN_FLIGHT_BYTES_MAX;
         if overdue || catching_up { missing.len() } else { 0 }
     }
 }
@@ -71,24 +71,24 @@ mod tests {
         let (mut lag, now) = (Lag::default(), Instant::now());
         assert_eq!(lag.lacking(&missing(3, 10), 1, now), 0);
         // Others are missing now: the first ones have come.
-        let later = now + 2 * ON_ITS_WAY_MAX;
+        let later = now + 2 * IN_FLIGHT_TIME_MAX;
         let others = missing(3, 10)
             .into_keys()
             .map(|hash| (ContentHash([hash.0[0] + 9; 32]), 10))
             .collect();
         assert_eq!(lag.lacking(&others, 2, later), 0);
-        assert_eq!(lag.lacking(&others, 2, later + 2 * ON_ITS_WAY_MAX), 3);
+        assert_eq!(lag.lacking(&others, 2, later + 2 * IN_FLIGHT_TIME_MAX), 3);
     }
 
     #[test]
     fn much_content_is_a_lack_at_once() {
         let (mut lag, now) = (Lag::default(), Instant::now());
         assert_eq!(lag.lacking(&missing(65, 1), 1, now), 65);
-        assert_eq!(lag.lacking(&missing(1, BYTES_ON_THEIR_WAY_MAX + 1), 2, now), 1);
+        assert_eq!(lag.lacking(&missing(1, IN_FLIGHT_BYTES_MAX + 1), 2, now), 1);
     }
 
     #[test]
-    fn nobody_looks_again_at_what_is_complete() {
+    fn complete_content_is_not_checked_again() {
         let (mut lag, now) = (Lag::default(), Instant::now());
         assert_eq!(lag.lacking(&BTreeMap::new(), 7, now), 0);
         assert!(lag.is_complete_at(7));

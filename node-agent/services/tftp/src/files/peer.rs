@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::handed::{Declined, Handed};
+use super::forward::{Declined, ForwardedPut};
 use super::list::{self, List, Listed};
-use super::{FilesOf, Group, Inner, Pin, drafts, sharing};
+use super::{FilesOf, Group, Inner, Pin, partial, sharing};
 use crate::content::{BlobKey, BlobWriter, CHUNK_BYTES, ContentError};
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, TftpState};
@@ -31,22 +31,22 @@ use crate::state::{ContentHash, FileVersion, TftpState};
 const REQUEST_VERSION: u8 = 1;
 
 /// A peer that says nothing for this long is given up: five times what it takes to say `Working`.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a peer that works on a `Hold` says so.
 const WORKING_EVERY: Duration = Duration::from_secs(1);
 
 /// The largest message to a cache: a tenth of a second on a line of a megabit.
-const SLOW_BYTES: usize = 16 << 10;
+const WAN_MESSAGE_BYTES: usize = 16 << 10;
 
 /// How long a cache waits at most for news of files. It learns then how new its list is.
 const LIST_WAIT: Duration = Duration::from_secs(60);
 
 /// The pause after which files are listed that have changed: changes come in bursts.
-const LIST_PAUSE: Duration = Duration::from_millis(100);
+const LIST_DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// How often a member looks whether it still hears its leader while a cache waits for news.
-const LEADER_LOOK: Duration = Duration::from_secs(5);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A wire format between members of different versions: variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,11 +70,11 @@ pub(super) enum Request {
         known: Vec<u64>,
     },
     /// Enter this file into the log. Only a leader can.
-    Enter(Handed),
+    Commit(ForwardedPut),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum ContentResponse {
     /// The bytes follow; the content has this many in all.
     Found { size: u64 },
     /// The content is not here.
@@ -90,7 +90,7 @@ pub(super) enum Answer {
     /// Only of a cache: it has so many bytes of the content, and fetches the rest.
     Coming { bytes: u64 },
     /// The log has the file.
-    Entered(FileVersion),
+    Committed(FileVersion),
     /// The file was not entered.
     Declined(Declined),
 }
@@ -99,7 +99,7 @@ pub(super) enum Answer {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
     /// No member that can be reached has the whole content.
-    #[error("no member could send content {content}: {}", tried(.attempts))]
+    #[error("no member could send content {content}: {}", format_attempts(.attempts))]
     Unavailable {
         /// SHA-256 of the content.
         content: ContentHash,
@@ -112,14 +112,14 @@ pub enum FetchError {
 }
 
 /// What one peer's attempt came to.
-enum Pulled {
+enum PullOutcome {
     /// All bytes are there.
     All,
     /// This peer cannot go on; what it sent is kept.
     Stuck(String),
 }
 
-fn tried(attempts: &[(NodeId, String)]) -> String {
+fn format_attempts(attempts: &[(NodeId, String)]) -> String {
     if attempts.is_empty() {
         return "this member knows no other".to_owned();
     }
@@ -148,15 +148,15 @@ fn decode_request(bytes: &[u8]) -> Result<Request, String> {
     }
 }
 
-pub(super) fn encode_answer(answer: &Answer) -> Bytes {
-    postcard::to_stdvec(answer)
+pub(super) fn encode_response(response: &ContentResponse) -> Bytes {
+    postcard::to_stdvec(response)
         .expect("a vector takes any bytes")
         .into()
 }
 
 fn encode_listed(index: u64, group: Option<Uuid>) -> Bytes {
     let group = group.as_ref().map_or(&[][..], |group| &group.as_bytes()[..]);
-    [&encode_answer(&Answer::Listed { index })[..], group]
+    [&encode_response(&ContentResponse::Listed { index })[..], group]
         .concat()
         .into()
 }
@@ -164,7 +164,7 @@ fn encode_listed(index: u64, group: Option<Uuid>) -> Bytes {
 /// The log index and the group in the first message of the response to a `List`.
 pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), String> {
     match postcard::take_from_bytes(message) {
-        Ok((Answer::Listed { index }, rest)) => {
+        Ok((ContentResponse::Listed { index }, rest)) => {
             Ok((index, rest.first_chunk().copied().map(Uuid::from_bytes)))
         }
         Ok((other, _)) => Err(format!("unexpected answer {other:?}")),
@@ -174,19 +174,19 @@ pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), Strin
 
 /// The next message of an answer; silence and the end of the stream are errors.
 pub(super) async fn next_message(replies: &mut ReplyStream) -> Result<Bytes, String> {
-    match timeout(SILENCE_MAX, replies.next()).await {
+    match timeout(IDLE_TIMEOUT, replies.next()).await {
         Ok(Some(Ok(message))) => Ok(message),
         Ok(Some(Err(error))) => Err(error.to_string()),
         Ok(None) => Err("answer ended early".to_owned()),
-        Err(_) => Err(format!("silent for {} s", SILENCE_MAX.as_secs())),
+        Err(_) => Err(format!("silent for {} s", IDLE_TIMEOUT.as_secs())),
     }
 }
 
-pub(super) async fn next_answer(replies: &mut ReplyStream) -> Result<Answer, String> {
-    decode_answer(&next_message(replies).await?)
+pub(super) async fn next_response(replies: &mut ReplyStream) -> Result<ContentResponse, String> {
+    decode_response(&next_message(replies).await?)
 }
 
-pub(super) fn decode_answer(message: &[u8]) -> Result<Answer, String> {
+pub(super) fn decode_response(message: &[u8]) -> Result<ContentResponse, String> {
     postcard::from_bytes(message).map_err(|error| format!("answer does not decode: {error}"))
 }
 
@@ -197,77 +197,79 @@ impl<G: Group> FilesOf<G> {
     pub fn answerer(&self) -> Answerer {
         let weak = Arc::downgrade(&self.inner);
         Arc::new(move |request| match weak.upgrade() {
-            Some(inner) => Self { inner }.answer(&request),
+            Some(inner) => Self { inner }.handle_request(&request),
             None => refused("member is stopping"),
         })
     }
 
-    fn answer(&self, request: &[u8]) -> ReplyStream {
-        if let Some((&drafts::REQUEST_VERSION, request)) = request.split_first() {
-            return self.answer_about_drafts(request);
+    fn handle_request(&self, request: &[u8]) -> ReplyStream {
+        if let Some((&partial::REQUEST_VERSION, request)) = request.split_first() {
+            return self.handle_upload_request(request);
         }
         match decode_request(request) {
-            Ok(Request::Fetch { content, offset }) => self.answer_fetch(content, offset),
+            Ok(Request::Fetch { content, offset }) => self.handle_fetch(content, offset),
             Ok(Request::FetchSlowly { content, offset }) => {
                 if let Some(bytes) = self.inner.store.unfinished_bytes(&content) {
-                    return stream::iter([Ok(encode_answer(&Answer::Coming { bytes }))]).boxed();
+                    return stream::iter([Ok(encode_response(&ContentResponse::Coming { bytes }))]).boxed();
                 }
-                let messages = self.answer_fetch(content, offset);
-                messages.flat_map(|message| stream::iter(cut(message))).boxed()
+                let messages = self.handle_fetch(content, offset);
+                messages
+                    .flat_map(|message| stream::iter(split_message(message)))
+                    .boxed()
             }
             Ok(Request::List { prefixes, known }) => {
-                self.answer_list(prefixes, known, sharing::has_rules(request))
+                self.handle_list(prefixes, known, sharing::has_rules(request))
             }
             Ok(Request::Hold {
                 content,
                 size,
                 source,
-            }) => self.answer_hold(content, size, source),
-            Ok(Request::Enter(file)) => {
+            }) => self.handle_hold(content, size, source),
+            Ok(Request::Commit(file)) => {
                 let files = self.clone();
-                while_working(async move { files.answer_enter(&file).await })
+                with_keepalives(async move { files.handle_commit(&file).await })
             }
             Err(reason) => refused(&reason),
         }
     }
 
-    fn answer_fetch(&self, content: ContentHash, offset: u64) -> ReplyStream {
+    fn handle_fetch(&self, content: ContentHash, offset: u64) -> ReplyStream {
         let pin = self.pin(content);
         let Some(size) = self.inner.store.size(&content) else {
-            return stream::iter([Ok(encode_answer(&Answer::Absent))]).boxed();
+            return stream::iter([Ok(encode_response(&ContentResponse::Absent))]).boxed();
         };
-        let head = stream::iter([Ok(encode_answer(&Answer::Found { size }))]);
+        let head = stream::iter([Ok(encode_response(&ContentResponse::Found { size }))]);
         let bytes =
-            read_from(pin, size, offset).map(|piece| piece.map_err(|error| AskError(error.to_string())));
+            read_from(pin, size, offset).map(|bytes| bytes.map_err(|error| AskError(error.to_string())));
         head.chain(bytes).boxed()
     }
 
-    fn answer_hold(&self, content: ContentHash, size: u64, source: NodeId) -> ReplyStream {
+    fn handle_hold(&self, content: ContentHash, size: u64, source: NodeId) -> ReplyStream {
         let files = self.clone();
-        while_working(async move {
+        with_keepalives(async move {
             let _pin = files.pin(content);
-            files.settle_drafts(size).await;
+            files.wait_for_uploads(size).await;
             match files.obtain(content, Some(size), Some(source)).await {
-                Ok(()) => Answer::Held,
-                Err(error) => Answer::Failed {
+                Ok(()) => ContentResponse::Held,
+                Err(error) => ContentResponse::Failed {
                     reason: error_chain(&error),
                 },
             }
         })
     }
 
-    fn answer_list(&self, prefixes: Vec<String>, known: Vec<u64>, has_rules: bool) -> ReplyStream {
+    fn handle_list(&self, prefixes: Vec<String>, known: Vec<u64>, has_rules: bool) -> ReplyStream {
         if known.is_empty() || known.len() > list::PARTS_MAX {
             return refused(&format!("a list has 1 to {} parts", list::PARTS_MAX));
         }
         let files = self.clone();
-        let news = async move { files.news(&prefixes, &known, has_rules).await };
-        stream::once(news).flat_map(stream::iter).boxed()
+        let list_changes = async move { files.list_changes(&prefixes, &known, has_rules).await };
+        stream::once(list_changes).flat_map(stream::iter).boxed()
     }
 
     /// Waits until the files are others than those with these digests, for [`LIST_WAIT`] at most. Returns the messages of
     /// the answer.
-    async fn news(
+    async fn list_changes(
         &self,
         prefixes: &[String],
         known: &[u64],
@@ -303,11 +305,11 @@ impl<G: Group> FilesOf<G> {
                 }
                 tokio::select! {
                     changed = applied.changed() => match changed {
-                        Ok(()) => sleep(LIST_PAUSE).await,
+                        Ok(()) => sleep(LIST_DEBOUNCE).await,
                         Err(_) => return vec![Err(AskError("the member is stopping".to_owned()))],
                     },
                     () = &mut wait => {}
-                    () = sleep(LEADER_LOOK) => {}
+                    () = sleep(LEADER_CHECK_INTERVAL) => {}
                 }
             }
         }
@@ -329,7 +331,12 @@ impl<G: Group> FilesOf<G> {
     }
 
     /// Asks a peer to hold content, and waits until it does.
-    pub(super) async fn ask_hold(&self, peer: NodeId, content: ContentHash, size: u64) -> Result<(), String> {
+    pub(super) async fn request_hold(
+        &self,
+        peer: NodeId,
+        content: ContentHash,
+        size: u64,
+    ) -> Result<(), String> {
         let request = encode_request(&Request::Hold {
             content,
             size,
@@ -337,19 +344,19 @@ impl<G: Group> FilesOf<G> {
         });
         let mut replies = self.ask(peer, request).await?;
         loop {
-            match next_answer(&mut replies).await? {
-                Answer::Working => {}
-                Answer::Held => return Ok(()),
-                Answer::Failed { reason } => return Err(reason),
+            match next_response(&mut replies).await? {
+                ContentResponse::Working => {}
+                ContentResponse::Held => return Ok(()),
+                ContentResponse::Failed { reason } => return Err(reason),
                 other => return Err(format!("unexpected answer {other:?}")),
             }
         }
     }
 
     pub(super) async fn ask(&self, peer: NodeId, request: Bytes) -> Result<ReplyStream, String> {
-        match timeout(SILENCE_MAX, self.inner.group.ask(peer, request)).await {
+        match timeout(IDLE_TIMEOUT, self.inner.group.ask(peer, request)).await {
             Ok(asked) => asked.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("silent for {} s", SILENCE_MAX.as_secs())),
+            Err(_) => Err(format!("silent for {} s", IDLE_TIMEOUT.as_secs())),
         }
     }
 
@@ -361,7 +368,7 @@ impl<G: Group> FilesOf<G> {
         size: Option<u64>,
         source: Option<NodeId>,
     ) -> Result<(), FetchError> {
-        let flight = Flight::board(&self.inner, content);
+        let flight = SharedFetch::join(&self.inner, content);
         let _only = flight.lock.lock().await;
         let here = self.inner.store.size(&content);
         if here.is_some() && size.is_none_or(|size| here == Some(size)) {
@@ -394,11 +401,11 @@ impl<G: Group> FilesOf<G> {
             loop {
                 let is_alone = writer.size() == 0;
                 match self.pull(peer, &mut writer, content, size).await? {
-                    Pulled::Stuck(reason) => {
+                    PullOutcome::Stuck(reason) => {
                         attempts.push((peer, reason));
                         break;
                     }
-                    Pulled::All => match writer.commit().await {
+                    PullOutcome::All => match writer.commit().await {
                         Ok(_) => return Ok(()),
                         Err(error @ ContentError::Mismatch { .. }) => {
                             attempts.push((peer, error.to_string()));
@@ -433,38 +440,43 @@ impl<G: Group> FilesOf<G> {
         writer: &mut BlobWriter,
         content: ContentHash,
         expected: Option<u64>,
-    ) -> Result<Pulled, FetchError> {
+    ) -> Result<PullOutcome, FetchError> {
         let request = encode_request(&Request::Fetch {
             content,
             offset: writer.size(),
         });
         let mut replies = match self.ask(peer, request).await {
             Ok(replies) => replies,
-            Err(reason) => return Ok(Pulled::Stuck(reason)),
+            Err(reason) => return Ok(PullOutcome::Stuck(reason)),
         };
-        let size = match next_answer(&mut replies).await {
-            Ok(Answer::Found { size }) => size,
-            Ok(Answer::Absent) => return Ok(Pulled::Stuck("does not have it".to_owned())),
-            Ok(other) => return Ok(Pulled::Stuck(format!("unexpected answer {other:?}"))),
-            Err(reason) => return Ok(Pulled::Stuck(reason)),
+        let size = match next_response(&mut replies).await {
+            Ok(ContentResponse::Found { size }) => size,
+            Ok(ContentResponse::Absent) => return Ok(PullOutcome::Stuck("does not have it".to_owned())),
+            Ok(other) => return Ok(PullOutcome::Stuck(format!("unexpected answer {other:?}"))),
+            Err(reason) => return Ok(PullOutcome::Stuck(reason)),
         };
         let size_max = self.inner.limits.content_bytes_max;
         if expected.map_or(size > size_max, |expected| size != expected) {
-            return Ok(Pulled::Stuck(format!(
+            return Ok(PullOutcome::Stuck(format!(
                 "has {size} bytes under that name, expected {}",
                 expected.unwrap_or(size_max)
             )));
         }
         while writer.size() < size {
             match next_message(&mut replies).await {
-                Ok(piece) if piece.len() as u64 > size - writer.size() => {
-                    return Ok(Pulled::Stuck("sent more than it promised".to_owned()));
+                Ok(bytes) if bytes.len() as u64 > size - writer.size() => {
+                    return Ok(PullOutcome::Stuck("sent more than it promised".to_owned()));
                 }
-                Ok(piece) => writer.write(piece).await.map_err(FetchError::Storage)?,
-                Err(reason) => return Ok(Pulled::Stuck(format!("{reason} after {} bytes", writer.size()))),
+                Ok(bytes) => writer.write(bytes).await.map_err(FetchError::Storage)?,
+                Err(reason) => {
+                    return Ok(PullOutcome::Stuck(format!(
+                        "{reason} after {} bytes",
+                        writer.size()
+                    )));
+                }
             }
         }
-        Ok(Pulled::All)
+        Ok(PullOutcome::All)
     }
 }
 
@@ -487,37 +499,37 @@ pub(super) fn read_from<G: Group>(
         if within >= chunk.len() {
             return Err(ContentError::Missing(pin.hash));
         }
-        let piece = chunk.split_off(within);
-        let next = offset + piece.len() as u64;
-        Ok(Some((piece, (pin, next))))
+        let bytes = chunk.split_off(within);
+        let next = offset + bytes.len() as u64;
+        Ok(Some((bytes, (pin, next))))
     })
 }
 
 /// Says `Working` now and then until the answer is there. The work goes on only while the asker listens. If it asks again,
 /// content that is complete is found at once.
-fn while_working(work: impl Future<Output = Answer> + Send + 'static) -> ReplyStream {
+fn with_keepalives(work: impl Future<Output = ContentResponse> + Send + 'static) -> ReplyStream {
     stream::unfold(Some(work.boxed()), |work| async move {
         let mut work = work?;
         Some(match timeout(WORKING_EVERY, &mut work).await {
-            Ok(answer) => (Ok(encode_answer(&answer)), None),
-            Err(_) => (Ok(encode_answer(&Answer::Working)), Some(work)),
+            Ok(response) => (Ok(encode_response(&response)), None),
+            Err(_) => (Ok(encode_response(&ContentResponse::Working)), Some(work)),
         })
     })
     .boxed()
 }
 
 /// A message in pieces of at most [`SLOW_BYTES`].
-fn cut(message: Result<Bytes, AskError>) -> Vec<Result<Bytes, AskError>> {
+fn split_message(message: Result<Bytes, AskError>) -> Vec<Result<Bytes, AskError>> {
     let mut rest = match message {
         Ok(message) => message,
         Err(error) => return vec![Err(error)],
     };
-    let mut pieces = Vec::with_capacity(rest.len() / SLOW_BYTES + 1);
-    while rest.len() > SLOW_BYTES {
-        pieces.push(Ok(rest.split_to(SLOW_BYTES)));
+    let mut chunks = Vec::with_capacity(rest.len() / WAN_MESSAGE_BYTES + 1);
+    while rest.len() > WAN_MESSAGE_BYTES {
+        chunks.push(Ok(rest.split_to(WAN_MESSAGE_BYTES)));
     }
-    pieces.push(Ok(rest));
-    pieces
+    chunks.push(Ok(rest));
+    chunks
 }
 
 pub(super) fn refused(reason: &str) -> ReplyStream {
@@ -525,20 +537,20 @@ pub(super) fn refused(reason: &str) -> ReplyStream {
 }
 
 /// A fetch that is under way; whoever wants the same content waits for it.
-struct Flight<'a, G: Group> {
+struct SharedFetch<'a, G: Group> {
     inner: &'a Inner<G>,
     content: ContentHash,
     lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl<'a, G: Group> Flight<'a, G> {
-    fn board(inner: &'a Inner<G>, content: ContentHash) -> Self {
+impl<'a, G: Group> SharedFetch<'a, G> {
+    fn join(inner: &'a Inner<G>, content: ContentHash) -> Self {
         let lock = super::lock(&inner.flights).entry(content).or_default().clone();
         Self { inner, content, lock }
     }
 }
 
-impl<G: Group> Drop for Flight<'_, G> {
+impl<G: Group> Drop for SharedFetch<'_, G> {
     fn drop(&mut self) {
         let mut flights = super::lock(&self.inner.flights);
         // The reference is dropped while the map is locked. Of two flights that end at once, the second one
@@ -587,19 +599,19 @@ mod tests {
             assert_eq!(hex::encode(&bytes), expected);
             assert_eq!(decode_request(&bytes), Ok(request));
         }
-        for (answer, expected) in [
-            (Answer::Found { size: 300 }, "00ac02"),
-            (Answer::Absent, "01"),
-            (Answer::Working, "02"),
-            (Answer::Held, "03"),
+        for (response, expected) in [
+            (ContentResponse::Found { size: 300 }, "00ac02"),
+            (ContentResponse::Absent, "01"),
+            (ContentResponse::Working, "02"),
+            (ContentResponse::Held, "03"),
             (
-                Answer::Failed {
+                ContentResponse::Failed {
                     reason: "no".to_owned(),
                 },
                 "04026e6f",
             ),
         ] {
-            assert_eq!(hex::encode(encode_answer(&answer)), expected);
+            assert_eq!(hex::encode(encode_response(&response)), expected);
         }
     }
 

@@ -73,14 +73,14 @@ impl Pins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::keeper;
+    use crate::files::background;
 
     #[test]
     fn blob_pinned_for_a_moment_is_no_longer_idle() {
         let hash = ContentHash([1; 32]);
         let key = BlobKey::Raw(hash);
         let idle = BTreeSet::from([key]);
-        let start = keeper::now();
+        let start = background::now();
         let mut pins = Pins::default();
         assert!(pins.expired(&idle, start).is_empty());
         assert_eq!(pins.expired(&idle, start + GRACE), [key]);

@@ -6,7 +6,7 @@ use std::error::Error;
 use bytes::Bytes;
 use futures::Stream;
 
-use super::{FilesOf, Group, Promised, PutError, PutTerms, RemoveError};
+use super::{ExpectedContent, FilesOf, Group, PutError, PutMode, RemoveError};
 use crate::path::FilePath;
 use crate::state::{Command, ContentHash, FileVersion, Outcome};
 
@@ -26,11 +26,11 @@ impl<G: Group> FilesOf<G> {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let promised = Promised {
+        let expected = ExpectedContent {
             size: None,
             content: Some(content),
         };
-        self.put_of(source, path, bytes, promised).await
+        self.put_of(source, path, bytes, expected).await
     }
 
     /// As [`FilesOf::put_from`], for a source that may not know the size or the hash of
@@ -43,13 +43,14 @@ impl<G: Group> FilesOf<G> {
         source: &str,
         path: FilePath,
         bytes: S,
-        promised: Promised,
+        expected: ExpectedContent,
     ) -> Result<FileVersion, PutError>
     where
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.put_on(path, bytes, promised, PutTerms::Of(source)).await
+        self.put_with_mode(path, bytes, expected, PutMode::Of(source))
+            .await
     }
 
     /// As [`FilesOf::remove`], for a source.

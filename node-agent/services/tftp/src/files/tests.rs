@@ -1,7 +1,7 @@
 mod abandoned;
 mod cache;
-mod drafts;
-mod handed;
+mod forward;
+mod partial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -235,7 +235,7 @@ impl Fixture {
 
     async fn put(&self, name: &str, bytes: &[u8]) -> Result<FileVersion, PutError> {
         self.files[&1]
-            .put(path(name), pieces(bytes), Some(bytes.len() as u64))
+            .put(path(name), chunks(bytes), Some(bytes.len() as u64))
             .await
     }
 
@@ -248,11 +248,11 @@ impl Fixture {
 
     async fn read(&self, id: NodeId, content: ContentHash) -> Vec<u8> {
         let size = self.store(id).size(&content).unwrap();
-        let pieces: Vec<Bytes> = peer::read_from(self.files[&id].pin(content), size, 0)
+        let chunks: Vec<Bytes> = peer::read_from(self.files[&id].pin(content), size, 0)
             .try_collect()
             .await
             .unwrap();
-        pieces.concat()
+        chunks.concat()
     }
 
     fn enter(&self, name: &str, content: ContentHash, size: usize) {
@@ -273,11 +273,11 @@ fn path(name: &str) -> FilePath {
     FilePath::try_new(name).unwrap()
 }
 
-fn pieces(bytes: &[u8]) -> impl Stream<Item = Result<Bytes, String>> + Send + 'static {
+fn chunks(bytes: &[u8]) -> impl Stream<Item = Result<Bytes, String>> + Send + 'static {
     stream::iter(
         bytes
             .chunks(10_000)
-            .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+            .map(|chunk| Ok(Bytes::copy_from_slice(chunk)))
             .collect::<Vec<_>>(),
     )
 }
@@ -361,7 +361,7 @@ async fn deposed_leader_gives_a_put_up() {
 async fn follower_refuses_a_put_and_names_the_leader() {
     let fixture = fixture(3).await;
     let error = fixture.files[&2]
-        .put(path("a"), pieces(b"x"), None)
+        .put(path("a"), chunks(b"x"), None)
         .await
         .unwrap_err();
     assert!(
@@ -395,7 +395,7 @@ async fn broken_puts_leave_nothing() {
         matches!(&error, PutError::Receive(reason) if reason == "connection reset"),
         "{error}"
     );
-    let error = files.put(path("a"), pieces(b"abc"), Some(4)).await.unwrap_err();
+    let error = files.put(path("a"), chunks(b"abc"), Some(4)).await.unwrap_err();
     assert!(
         matches!(
             error,
@@ -408,7 +408,7 @@ async fn broken_puts_leave_nothing() {
     );
     for declared in [None, Some(2_000_001)] {
         let error = files
-            .put(path("a"), pieces(&pattern(2_000_001)), declared)
+            .put(path("a"), chunks(&pattern(2_000_001)), declared)
             .await
             .unwrap_err();
         assert!(
@@ -452,7 +452,7 @@ async fn any_member_reads_a_file_and_fetches_it_first() {
     let (version, stream) = fixture.files[&3].get(&path("a")).await.unwrap();
     // Removed in the middle, and long ago: the stream keeps the bytes here.
     fixture.net.apply(&Command::Remove { path: path("a") });
-    let later = keeper::now() + 10 * pins::GRACE;
+    let later = background::now() + 10 * pins::GRACE;
     fixture.files[&3].collect(true, later);
     fixture.files[&3].collect(true, later + pins::GRACE);
     let read: Vec<Bytes> = stream.try_collect().await.unwrap();
@@ -486,7 +486,7 @@ async fn check_fetch_despite(fault: Fault) {
 }
 
 #[tokio::test]
-async fn fetch_goes_on_with_another_peer() {
+async fn fetch_resumes_from_another_peer() {
     for fault in [
         Fault::Down,
         Fault::Truncates(0),
@@ -500,7 +500,7 @@ async fn fetch_goes_on_with_another_peer() {
 }
 
 #[tokio::test]
-async fn content_that_nobody_has_whole_is_refused() {
+async fn fetch_fails_when_no_peer_has_intact_content() {
     let fixture = fixture(3).await;
     let content = fixture.plant(2, b"bytes").await;
     fixture.enter("a", content, 5);
@@ -514,7 +514,7 @@ async fn content_that_nobody_has_whole_is_refused() {
 }
 
 #[tokio::test]
-async fn concurrent_wishes_share_one_fetch() {
+async fn concurrent_requests_share_one_fetch() {
     let fixture = fixture(2).await;
     let bytes = pattern(700_000);
     let content = fixture.plant(1, &bytes).await;
@@ -526,7 +526,7 @@ async fn concurrent_wishes_share_one_fetch() {
 }
 
 #[tokio::test]
-async fn hold_says_that_it_works_while_it_works() {
+async fn hold_sends_keepalives_while_it_works() {
     let fixture = fixture(2).await;
     let content = ContentHash([7; 32]);
     // Somebody is fetching it already, and takes his time.
@@ -543,7 +543,7 @@ async fn hold_says_that_it_works_while_it_works() {
     let mut replies = fixture.files[&2].answerer()(request);
     assert_eq!(
         replies.next().await.unwrap().unwrap(),
-        peer::encode_answer(&peer::Answer::Working)
+        peer::encode_response(&peer::ContentResponse::Working)
     );
     assert!(lock(&fixture.files[&2].inner.pins).is_pinned(&content));
     drop(running);
@@ -586,7 +586,7 @@ async fn idle_content_goes_after_its_grace_and_nothing_else() {
         fixture.store(1).netascii(content).await.unwrap();
     }
 
-    let start = keeper::now();
+    let start = background::now();
     files.collect(true, start);
     files.collect(true, start + pins::GRACE - Duration::from_millis(1));
     assert_eq!(fixture.store(1).list().len(), 7);
@@ -612,7 +612,7 @@ async fn idle_content_goes_after_its_grace_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn member_fetches_what_it_lacks_and_heals_what_rots() {
+async fn member_fetches_missing_and_corrupt_content() {
     let fixture = fixture(3).await;
     fixture.net.fail(3, Fault::Down);
     let bytes = pattern(300_000);
@@ -715,7 +715,7 @@ fn work_on_files_can_move_between_threads() {
     fn is_send<T: Send>(_: T) {}
     // Never called: the test is that this compiles.
     let _ = |files: &Files, content: ContentHash| {
-        is_send(files.put(path("a"), pieces(b""), None));
+        is_send(files.put(path("a"), chunks(b""), None));
         is_send(files.remove(path("a")));
         is_send(files.ensure(content));
         is_send(files.run(Shutdown::new()));

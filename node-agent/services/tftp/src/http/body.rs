@@ -140,15 +140,15 @@ mod tests {
     /// What is read of a body that comes in pieces of `step` bytes, and what is left on the connection.
     fn read(framing: Framing, sent: &[u8], step: usize) -> Result<(String, String), &'static str> {
         let (mut decoder, mut waiting, mut body) = (Decoder::new(framing), BytesMut::new(), Vec::new());
-        let mut pieces = sent.chunks(step);
+        let mut chunks = sent.chunks(step);
         while !decoder.is_over() {
             match decoder.take(&mut waiting)? {
                 Some(part) => body.extend_from_slice(&part),
                 None if decoder.is_over() => break,
-                None => waiting.extend_from_slice(pieces.next().ok_or("it ends early")?),
+                None => waiting.extend_from_slice(chunks.next().ok_or("it ends early")?),
             }
         }
-        let rest = [&waiting, pieces.collect::<Vec<_>>().concat().as_slice()].concat();
+        let rest = [&waiting, chunks.collect::<Vec<_>>().concat().as_slice()].concat();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         Ok((text(body), text(rest)))
     }

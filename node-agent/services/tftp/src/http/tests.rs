@@ -26,24 +26,24 @@ fn request(text: &str) -> Request {
 
 /// The status and the bytes that a request with these fields gets of a file of 1000 bytes.
 fn asked(fields: &str) -> (u16, Option<Range<u64>>) {
-    let answer = request(&format!("GET /a HTTP/1.1\n{fields}\n")).answer(&file(1000));
-    let bytes = match answer.body {
+    let response = request(&format!("GET /a HTTP/1.1\n{fields}\n")).respond(&file(1000));
+    let bytes = match response.body {
         Body::File(range) => Some(range),
         Body::Nothing | Body::Text(_) => None,
     };
-    (answer.status.code(), bytes)
+    (response.status.code(), bytes)
 }
 
 fn check(request_text: &str, expected: Expect) {
     let request = request(request_text);
-    let answer = request.answer(&file(1000));
+    let response = request.respond(&file(1000));
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(NOON);
-    let head = String::from_utf8(answer.head(Some(&request), now)).unwrap();
+    let head = String::from_utf8(response.head(Some(&request), now)).unwrap();
     expected.assert_eq(&head.replace('\r', ""));
 }
 
 #[test]
-fn head_says_what_clients_go_by() {
+fn head_has_the_fields_that_clients_need() {
     check(
         "GET /boot/BOOTX64.EFI HTTP/1.1\nRange: bytes=10-19\n\n",
         expect![[r#"
@@ -93,7 +93,7 @@ fn ranges_are_cut_to_the_file() {
 }
 
 #[test]
-fn client_goes_on_only_in_the_same_file() {
+fn range_resumes_only_in_the_same_file() {
     let tag = format!("\"{}\"", "ab".repeat(32));
     let date = "Sun, 21 Dec 2025 12:00:00 GMT";
     for (own, status) in [
@@ -230,7 +230,7 @@ fn upload_is_a_whole_file_of_known_length() {
     ] {
         let upload = request(&format!("PUT /a HTTP/1.1\n{fields}\n")).upload();
         assert_eq!(
-            upload.map_err(|answer| answer.status.code()),
+            upload.map_err(|response| response.status.code()),
             expected,
             "{fields}"
         );
@@ -239,7 +239,7 @@ fn upload_is_a_whole_file_of_known_length() {
 
 #[test]
 fn directory_is_on_the_same_server() {
-    let head = Answer::moved("//other.example/a").head(None, SystemTime::UNIX_EPOCH);
+    let head = HttpResponse::moved("//other.example/a").head(None, SystemTime::UNIX_EPOCH);
     assert!(
         String::from_utf8(head)
             .unwrap()

@@ -14,6 +14,9 @@ use std::net::IpAddr;
 
 use regex_lite::{Captures, Regex, RegexBuilder};
 
+#[doc(hidden)]
+pub use crate::compat::map_file::*;
+
 /// Rules that are carried out for one name at most, as in tftpd-hpa.
 const STEPS_MAX: usize = 4096;
 
@@ -87,7 +90,7 @@ enum Then {
 
 /// Why a name is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum RemapError {
     /// A rule with the operation `a` matches.
     #[error("line {line} of the map file refuses it")]
     ByRule {
@@ -101,7 +104,7 @@ pub enum Refused {
 
 /// What a client asks for.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked<'a> {
+pub struct NameRequest<'a> {
     /// The name as the client sent it.
     pub name: &'a str,
     /// The client's address.
@@ -145,7 +148,11 @@ impl MapFile {
     ///
     /// # Errors
     /// When a rule refuses the request, or the rules do not come to an end.
-    pub fn apply(&self, asked: Asked<'_>, is_file: &dyn Fn(&str) -> bool) -> Result<String, Refused> {
+    pub fn apply(
+        &self,
+        asked: NameRequest<'_>,
+        is_file: &dyn Fn(&str) -> bool,
+    ) -> Result<String, RemapError> {
         let mut name = asked.name.to_owned();
         let mut next = 0;
         let mut steps = 0;
@@ -156,7 +163,7 @@ impl MapFile {
             }
             steps += 1;
             if steps > STEPS_MAX {
-                return Err(Refused::Endless);
+                return Err(RemapError::Endless);
             }
             if rule.pattern.is_match(&name) == rule.when.is_inverse {
                 continue;
@@ -174,7 +181,7 @@ impl MapFile {
                 Then::EndIfFile if is_file(&name) => break,
                 Then::EndIfFile => name = before,
                 Then::Restart => next = 0,
-                Then::Refuse => return Err(Refused::ByRule { line: rule.line }),
+                Then::Refuse => return Err(RemapError::ByRule { line: rule.line }),
                 Then::Jump(to) => next = to,
             }
         }
@@ -183,7 +190,7 @@ impl MapFile {
 }
 
 impl When {
-    fn is_for(&self, asked: Asked<'_>) -> bool {
+    fn is_for(&self, asked: NameRequest<'_>) -> bool {
         !(self.only_reads && asked.writes
             || self.only_writes && !asked.writes
             || self.only_ipv4 && asked.client.is_ipv6()
@@ -266,7 +273,7 @@ impl Rule {
         repeat: Repeat,
         client: IpAddr,
         steps: &mut usize,
-    ) -> Result<String, Refused> {
+    ) -> Result<String, RemapError> {
         let mut name = name.to_owned();
         let mut from = 0;
         while let Some(groups) = self.pattern.captures(&name[from..]) {
@@ -283,7 +290,7 @@ impl Rule {
             name.replace_range(start..end, &new);
             *steps += 1;
             if *steps > STEPS_MAX || name.len() > NAME_BYTES_MAX {
-                return Err(Refused::Endless);
+                return Err(RemapError::Endless);
             }
             match repeat {
                 Repeat::Once => break,
@@ -375,9 +382,9 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(map: &str, name: &str, expected: Result<&str, Refused>) {
+    fn check(map: &str, name: &str, expected: Result<&str, RemapError>) {
         let map = MapFile::parse(map).unwrap();
-        let asked = Asked {
+        let asked = NameRequest {
             name,
             client: [192, 0, 2, 169].into(),
             writes: false,
@@ -398,8 +405,8 @@ mod tests {
         check("ri ^/?TFTPBOOT/", "/tftpboot/a", Ok("a"));
         check("re a b\nr b c", "a", Ok("b"));
         check("r a b\nr b c", "a", Ok("c"));
-        check("a ^private/", "private/key", Err(Refused::ByRule { line: 1 }));
-        check("a~ ^public/", "private/key", Err(Refused::ByRule { line: 1 }));
+        check("a ^private/", "private/key", Err(RemapError::ByRule { line: 1 }));
+        check("a~ ^public/", "private/key", Err(RemapError::ByRule { line: 1 }));
         check("a~ ^public/", "public/key", Ok("public/key"));
         check("rP a b", "a", Ok("a"));
         check("r6 a b\nr4 a c", "a", Ok("c"));
@@ -416,9 +423,9 @@ mod tests {
 
     #[test]
     fn tables_without_an_end_are_refused() {
-        check("rg a aa", "a", Err(Refused::Endless));
-        check("s ^", "a", Err(Refused::Endless));
-        check("rg ^ x", "a", Err(Refused::Endless));
+        check("rg a aa", "a", Err(RemapError::Endless));
+        check("s ^", "a", Err(RemapError::Endless));
+        check("rg ^ x", "a", Err(RemapError::Endless));
     }
 
     #[test]

@@ -136,7 +136,7 @@ fn sloppy_but_clear_packets_are_read() {
 }
 
 #[test]
-fn unreadable_packets_name_their_answer() {
+fn malformed_packets_name_their_error_code() {
     let long = [b"\0\x01".as_slice(), &[b'a'; 1100], b"\0octet\0"].concat();
     let table: Vec<(&[u8], Option<ErrorCode>)> = vec![
         (b"", None),

@@ -28,16 +28,16 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
-use super::made::NotMade;
-use super::{Absent, Metrics, Naming, Options, Uploads};
+use super::templates::RenderError;
+use super::{ExplainCacheMiss, Metrics, Naming, Options, Uploads};
 use crate::content::CHUNK_BYTES;
 use crate::files::{Files, GetError, OpenFile};
-use crate::http::{Answer, Body, Method, Parsed, Request, Status, parse};
-use crate::names::Named;
-use crate::names::map_file::Asked;
+use crate::http::{Body, HttpResponse, Method, Parsed, Request, Status, parse};
+use crate::names::Resolution;
+use crate::names::map_file::NameRequest;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, TftpState};
-use upload::Places;
+use upload::UploadSlots;
 
 /// How long the head of a request may take, and the pause between two requests on one connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
@@ -50,7 +50,7 @@ const FROM_MEMORY_RATE_MIN: u64 = 16 << 10;
 /// Bytes of a file that stay in memory for a client whose socket is full.
 const WAITING_BYTES_MAX: usize = 32 << 10;
 /// How long what a refused client still sends is read, so that it gets the answer.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long running answers may take when the service ends: the longest `drainSeconds`, after which the member ends them in
 /// any case. Boot firmware does not ask again for the rest of a file.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -76,7 +76,7 @@ pub struct HttpOptions {
 }
 
 /// The files over HTTP.
-pub struct Web {
+pub struct HttpServer {
     /// The port.
     options: HttpOptions,
     /// The rules for names.
@@ -86,15 +86,15 @@ pub struct Web {
     /// What the member knows of them.
     replica: Replica<TftpState>,
     /// Set on a cache: says why a file is not here that its group has.
-    absent: Option<Absent>,
+    absent: Option<ExplainCacheMiss>,
     /// Which files clients may upload.
     uploads: Uploads,
     /// Where requests are counted.
     metrics: Metrics,
-    uploading: Places,
+    uploading: UploadSlots,
 }
 
-impl Web {
+impl HttpServer {
     /// The files of `options`, which also say what clients may do with them, on the port of `http`.
     #[must_use]
     pub fn new(http: HttpOptions, options: &Options, replica: Replica<TftpState>) -> Self {
@@ -106,7 +106,7 @@ impl Web {
             absent: options.absent.clone(),
             uploads: options.uploads.clone(),
             metrics: options.metrics.clone(),
-            uploading: Places::default(),
+            uploading: UploadSlots::default(),
         }
     }
 
@@ -130,12 +130,12 @@ impl Web {
         let port = Port::tcp("HTTP port", self.options.listen, self.replica.health());
         let limit = ConnectionLimit::new(self.options.connections_max, 0);
         let web = Arc::new(self);
-        let visit = Visit {
+        let handler = ConnectionHandler {
             web: web.clone(),
             certificate,
             until: until.clone(),
         };
-        let connections = Connections::new(limit, visit);
+        let connections = Connections::new(limit, handler);
         let accepting = async {
             let options = &web.options;
             let listener = port
@@ -154,11 +154,11 @@ impl Web {
     }
 
     /// Decides on a request, and finds the bytes that are to be sent.
-    async fn answer(&self, request: &Request, client: IpAddr) -> (Answer, Option<Source>) {
+    async fn respond(&self, request: &Request, client: IpAddr) -> (HttpResponse, Option<BodySource>) {
         if request.method == Method::Other {
-            return (Answer::not_allowed(!self.uploads.rules.is_empty()), None);
+            return (HttpResponse::not_allowed(!self.uploads.rules.is_empty()), None);
         }
-        let asked = Asked {
+        let asked = NameRequest {
             name: &request.name,
             client,
             writes: false,
@@ -167,36 +167,39 @@ impl Web {
         self.replica.caught_up().await;
         let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
         let path = match self.replica.local(resolve) {
-            Named::File(path, terms) if terms.tables.is_some() => {
+            Resolution::File(path, terms) if terms.tables.is_some() => {
                 return match self.naming.render(&self.files, &path, &terms, client).await {
-                    Ok(bytes) => (request.answer(&version_of(&bytes)), Some(Source::Made(bytes))),
+                    Ok(bytes) => (
+                        request.respond(&version_of(&bytes)),
+                        Some(BodySource::Memory(bytes)),
+                    ),
                     Err(error) => {
                         let reason = error.to_string();
                         warn!(%client, %path, reason, "a file cannot be made from its template");
                         let status = match error {
-                            NotMade::Busy => Status::Unavailable,
-                            NotMade::Failed(_) => Status::ServerError,
+                            RenderError::Busy => Status::Unavailable,
+                            RenderError::Failed(_) => Status::ServerError,
                         };
-                        (Answer::text(status, &reason), None)
+                        (HttpResponse::text(status, &reason), None)
                     }
                 };
             }
-            Named::File(path, _) => path,
-            Named::Refused => {
+            Resolution::File(path, _) => path,
+            Resolution::Refused => {
                 return (
-                    Answer::text(Status::Forbidden, "you may not have this file"),
+                    HttpResponse::text(Status::Forbidden, "you may not have this file"),
                     None,
                 );
             }
-            Named::Missing(path) => return self.missing(request, client, path.as_ref()),
+            Resolution::Missing(path) => return self.missing(request, client, path.as_ref()),
         };
         match self.files.open(&path).await {
-            Ok(file) => (request.answer(&file.version), Some(Source::File(file))),
+            Ok(file) => (request.respond(&file.version), Some(BodySource::File(file))),
             Err(GetError::NotFound(path)) => self.missing(request, client, Some(&path)),
             Err(error @ GetError::Fetch(_)) => {
                 warn!(%path, error = error_chain(&error), "content cannot be read");
                 let text = "the file cannot be read now: try again later";
-                (Answer::text(Status::Unavailable, text), None)
+                (HttpResponse::text(Status::Unavailable, text), None)
             }
         }
     }
@@ -207,7 +210,7 @@ impl Web {
         request: &Request,
         client: IpAddr,
         path: Option<&FilePath>,
-    ) -> (Answer, Option<Source>) {
+    ) -> (HttpResponse, Option<BodySource>) {
         if let Some(listed) = self.list(request, client, path) {
             return listed;
         }
@@ -217,17 +220,20 @@ impl Web {
             .zip(path)
             .and_then(|(absent, path)| absent(path));
         match why {
-            Some(why) => (Answer::text(Status::Unavailable, &why), None),
-            None => (Answer::text(Status::NotFound, "there is no such file"), None),
+            Some(why) => (HttpResponse::text(Status::Unavailable, &why), None),
+            None => (
+                HttpResponse::text(Status::NotFound, "there is no such file"),
+                None,
+            ),
         }
     }
 }
 
 /// Where the bytes of an answer come from.
-enum Source {
+enum BodySource {
     File(OpenFile),
     /// They were made for this client.
-    Made(Bytes),
+    Memory(Bytes),
 }
 
 /// A file that is made anew for each request, as clients know it.
@@ -261,31 +267,31 @@ fn log_change(alarm: Option<&str>) {
 
 /// Serves one connection.
 #[derive(Clone)]
-struct Visit {
-    web: Arc<Web>,
+struct ConnectionHandler {
+    web: Arc<HttpServer>,
     certificate: Option<Certificate>,
     until: Shutdown,
 }
 
 /// A connection that may let the kernel send files by itself.
-trait Line: AsyncRead + AsyncWrite + Unpin + Send {
+trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// The socket, if what is written to it arrives as it is.
     fn socket(&self) -> Option<&TcpStream>;
 }
 
-impl Line for TcpStream {
+impl HttpStream for TcpStream {
     fn socket(&self) -> Option<&TcpStream> {
         Some(self)
     }
 }
 
-impl Line for TlsStream<TcpStream> {
+impl HttpStream for TlsStream<TcpStream> {
     fn socket(&self) -> Option<&TcpStream> {
         None
     }
 }
 
-impl Serve for Visit {
+impl Serve for ConnectionHandler {
     async fn serve(self, stream: TcpStream, is_full: bool) {
         let Ok(client) = stream.peer_addr() else {
             return;
@@ -300,11 +306,11 @@ impl Serve for Visit {
             .set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
             .ok();
         let ended = match &self.certificate {
-            None => self.converse(stream, client, is_full).await,
+            None => self.serve_requests(stream, client, is_full).await,
             Some(certificate) => {
                 let handshake = TlsAcceptor::from(certificate.config()).accept(stream);
                 match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-                    Ok(Ok(stream)) => self.converse(stream, client, is_full).await,
+                    Ok(Ok(stream)) => self.serve_requests(stream, client, is_full).await,
                     Ok(Err(error)) => Err(error),
                     Err(_) => Err(io::ErrorKind::TimedOut.into()),
                 }
@@ -316,13 +322,18 @@ impl Serve for Visit {
     }
 }
 
-impl Visit {
+impl ConnectionHandler {
     /// Answers the requests of a connection, one after the other.
-    async fn converse(&self, mut line: impl Line, client: SocketAddr, is_full: bool) -> io::Result<()> {
+    async fn serve_requests(
+        &self,
+        mut connection: impl HttpStream,
+        client: SocketAddr,
+        is_full: bool,
+    ) -> io::Result<()> {
         let mut bytes = BytesMut::new();
         loop {
             let parsed = tokio::select! {
-                parsed = timeout(HEAD_TIMEOUT, next(&mut line, &mut bytes)) => parsed,
+                parsed = timeout(HEAD_TIMEOUT, next(&mut connection, &mut bytes)) => parsed,
                 () = self.until.requested() => return Ok(()),
             };
             let mut request = match parsed {
@@ -331,59 +342,59 @@ impl Visit {
                     request
                 }
                 Ok(Ok(Parsed::Refused(status, why))) => {
-                    let answer = Answer::text(status, why);
-                    self.send(&mut line, client, None, &answer, None).await?;
-                    return part(line).await;
+                    let response = HttpResponse::text(status, why);
+                    self.send(&mut connection, client, None, &response, None).await?;
+                    return close_lingering(connection).await;
                 }
                 Ok(Ok(Parsed::Partial)) | Err(_) => return Ok(()),
                 Ok(Err(error)) => return Err(error),
             };
-            let (answer, file, is_read) = if is_full {
+            let (response, file, is_read) = if is_full {
                 let text =
                     "this member has as many clients as it may have (http.connectionsMax): ask another one";
-                (Answer::text(Status::Unavailable, text), None, false)
+                (HttpResponse::text(Status::Unavailable, text), None, false)
             } else if request.method == Method::Put {
-                let taking = self.web.take(&mut line, &mut bytes, &request, client.ip());
-                let (answer, is_read) = taking.await?;
-                (answer, None, is_read)
+                let taking = self.web.take(&mut connection, &mut bytes, &request, client.ip());
+                let (response, is_read) = taking.await?;
+                (response, None, is_read)
             } else {
-                let (answer, file) = self.web.answer(&request, client.ip()).await;
-                (answer, file, !request.has_body())
+                let (response, file) = self.web.respond(&request, client.ip()).await;
+                (response, file, !request.has_body())
             };
             request.keeps_alive &= is_read && !self.until.is_requested();
-            self.send(&mut line, client, Some(&request), &answer, file)
+            self.send(&mut connection, client, Some(&request), &response, file)
                 .await?;
             if !request.keeps_alive {
-                return part(line).await;
+                return close_lingering(connection).await;
             }
         }
     }
 
     async fn send(
         &self,
-        line: &mut impl Line,
+        connection: &mut impl HttpStream,
         client: SocketAddr,
         request: Option<&Request>,
-        answer: &Answer,
-        source: Option<Source>,
+        response: &HttpResponse,
+        source: Option<BodySource>,
     ) -> io::Result<()> {
         let began = tokio::time::Instant::now();
-        let head = answer.head(request, now());
+        let head = response.head(request, now());
         let is_head = request.is_some_and(|request| request.method == Method::Head);
         let name = request
             .map_or("", |request| &request.name)
             .escape_debug()
             .to_string();
-        let status = answer.status.code();
+        let status = response.status.code();
         self.web.metrics.http_request(status);
-        match (&answer.body, source) {
+        match (&response.body, source) {
             (Body::File(range), Some(source)) if !is_head => {
                 match source {
-                    Source::File(file) => send_file(line, head, &file, range.clone()).await?,
-                    Source::Made(bytes) => {
+                    BodySource::File(file) => send_file(connection, head, &file, range.clone()).await?,
+                    BodySource::Memory(bytes) => {
                         let within = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
                         let part = &bytes[within(range.start)..within(range.end)];
-                        send_from_memory(line, &head, part).await?;
+                        send_from_memory(connection, &head, part).await?;
                     }
                 }
                 let bytes = range.end - range.start;
@@ -396,37 +407,37 @@ impl Visit {
                     info!(%client, file = name, status, reason = text.trim_end(), "HTTP request refused");
                 }
                 let body = if is_head { "" } else { text };
-                send_from_memory(line, &head, body.as_bytes()).await?;
+                send_from_memory(connection, &head, body.as_bytes()).await?;
             }
-            _ => line.write_all(&head).await?,
+            _ => connection.write_all(&head).await?,
         }
-        line.flush().await
+        connection.flush().await
     }
 }
 
 /// Reads until the head of a request is there. `Partial` means that the client has closed the connection.
-async fn next(line: &mut impl Line, bytes: &mut BytesMut) -> io::Result<Parsed> {
+async fn next(connection: &mut impl HttpStream, bytes: &mut BytesMut) -> io::Result<Parsed> {
     loop {
         let parsed = if bytes.is_empty() {
             Parsed::Partial
         } else {
             parse(bytes)
         };
-        if parsed != Parsed::Partial || line.read_buf(bytes).await? == 0 {
+        if parsed != Parsed::Partial || connection.read_buf(bytes).await? == 0 {
             return Ok(parsed);
         }
     }
 }
 
 /// Sends a response that holds memory until it is sent. A client that trickles it is cut off, so that others get that memory.
-async fn send_from_memory(line: &mut impl Line, head: &[u8], body: &[u8]) -> io::Result<()> {
+async fn send_from_memory(connection: &mut impl HttpStream, head: &[u8], body: &[u8]) -> io::Result<()> {
     let time = WRITE_TIMEOUT + Duration::from_secs(body.len() as u64 / FROM_MEMORY_RATE_MIN);
-    timeout(time, line.write_all_buf(&mut Buf::chain(head, body))).await?
+    timeout(time, connection.write_all_buf(&mut Buf::chain(head, body))).await?
 }
 
 /// Sends a part of a file behind the head of its answer.
 async fn send_file(
-    line: &mut impl Line,
+    connection: &mut impl HttpStream,
     head: Vec<u8>,
     file: &OpenFile,
     range: Range<u64>,
@@ -437,12 +448,12 @@ async fn send_file(
     } = range;
     let mut waiting = head;
     // Small files travel in one packet with their heads, from memory.
-    let opened = if end - offset > CHUNK_BYTES && line.socket().is_some() {
+    let opened = if end - offset > CHUNK_BYTES && connection.socket().is_some() {
         Some(file.file().map_err(io::Error::other)?)
     } else {
         None
     };
-    if let (Some(socket), Some(opened)) = (line.socket(), &opened) {
+    if let (Some(socket), Some(opened)) = (connection.socket(), &opened) {
         let mut rest = waiting.as_slice();
         while !rest.is_empty() {
             socket.writable().await?;
@@ -452,27 +463,27 @@ async fn send_file(
                 Err(error) => return Err(error),
             }
         }
-        return let_kernel_send(socket, opened, offset..end).await;
+        return sendfile_range(socket, opened, offset..end).await;
     }
     while offset < end {
-        let piece = file.piece(offset..end).await.map_err(io::Error::other)?;
-        offset += piece.len() as u64;
-        let mut unsent = Buf::chain(waiting.as_slice(), piece);
-        line.write_all_buf(&mut unsent).now_or_never().transpose()?;
+        let chunk = file.piece(offset..end).await.map_err(io::Error::other)?;
+        offset += chunk.len() as u64;
+        let mut unsent = Buf::chain(waiting.as_slice(), chunk);
+        connection.write_all_buf(&mut unsent).now_or_never().transpose()?;
         // A slow client must not keep a whole chunk of the cache alive: copy a little, and load the rest again later.
-        let (head, piece) = unsent.into_inner();
-        let kept = piece.len().min(WAITING_BYTES_MAX);
-        offset -= (piece.len() - kept) as u64;
-        let copy = [head, &piece[..kept]].concat();
-        drop(piece);
+        let (head, chunk) = unsent.into_inner();
+        let kept = chunk.len().min(WAITING_BYTES_MAX);
+        offset -= (chunk.len() - kept) as u64;
+        let copy = [head, &chunk[..kept]].concat();
+        drop(chunk);
         waiting = Vec::new();
-        line.write_all(&copy).await?;
+        connection.write_all(&copy).await?;
     }
     // An empty file has a head all the same.
-    line.write_all(&waiting).await
+    connection.write_all(&waiting).await
 }
 
-async fn let_kernel_send(socket: &TcpStream, file: &File, range: Range<u64>) -> io::Result<()> {
+async fn sendfile_range(socket: &TcpStream, file: &File, range: Range<u64>) -> io::Result<()> {
     let mut offset = range.start;
     while offset < range.end {
         socket.writable().await?;
@@ -492,10 +503,10 @@ async fn let_kernel_send(socket: &TcpStream, file: &File, range: Range<u64>) -> 
 
 /// Closes a connection whose client may still be sending. Otherwise the kernel would tell it that the connection broke,
 /// and it might never see the answer (RFC 9112 §9.6).
-async fn part(mut line: impl Line) -> io::Result<()> {
-    line.shutdown().await?;
+async fn close_lingering(mut connection: impl HttpStream) -> io::Result<()> {
+    connection.shutdown().await?;
     let mut rest = [0; 4096];
-    let silent = async { while line.read(&mut rest).await.is_ok_and(|read| read > 0) {} };
-    timeout(FAREWELL_TIMEOUT, silent).await.ok();
+    let drain = async { while connection.read(&mut rest).await.is_ok_and(|read| read > 0) {} };
+    timeout(LINGER_TIMEOUT, drain).await.ok();
     Ok(())
 }

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::content::ContentError;
-use crate::files::Draft;
+use crate::files::PartialUpload;
 use crate::packet::Packet;
 use crate::server::Context;
 use crate::server::metrics::end_name;
@@ -34,8 +34,8 @@ use crate::state::{Outcome, SessionId, SessionKey};
 use crate::transfer::{End, Input, Output};
 use blocks::Packets;
 use egress::Egress;
-use requests::Opening;
-use uploads::{Incoming, Progress};
+use requests::PendingOpen;
+use uploads::{IncomingUploads, UploadEvent};
 
 /// For how long datagrams are taken in before timers and finished work get their turn.
 const TURN_MAX: Duration = Duration::from_micros(500);
@@ -44,12 +44,12 @@ const TURN_MAX: Duration = Duration::from_micros(500);
 const POLL_MAX: Duration = Duration::from_micros(150);
 /// How often the other members are told how far the clients are. A new leader is behind by this much, and by
 /// what the network takes.
-const TELL_INTERVAL: Duration = Duration::from_millis(2);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
 /// How much less often for each client that has read on. The more there are, the slower each one reads, so a new leader is
 /// behind by no more blocks.
-const TELL_LESS_OFTEN: Duration = Duration::from_micros(20);
+const PUBLISH_INTERVAL_PER_CLIENT: Duration = Duration::from_micros(20);
 /// The others are told this often in any case.
-const TELL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// How long ended sessions wait to be recorded again after that failed.
 const CLOSE_RETRY: Duration = Duration::from_secs(1);
 /// A timer that fires this late was delayed like everything else. The socket is then read first, since
@@ -67,9 +67,9 @@ enum Done {
     Closed(Vec<SessionId>, Result<Outcome, ProposeError>),
     Loaded(SessionKey, Result<(), ContentError>),
     LoadedAhead,
-    Uploading(SessionKey, u64, Progress),
+    Uploading(SessionKey, u64, UploadEvent),
     Forgotten,
-    FoundUploads(Vec<Arc<Draft>>),
+    FoundUploads(Vec<Arc<PartialUpload>>),
 }
 
 #[expect(
@@ -78,7 +78,7 @@ enum Done {
 )]
 enum Event {
     Stop,
-    Look,
+    LeadershipChanged,
     Readable,
     Timer,
     Done(Done),
@@ -94,7 +94,7 @@ pub(crate) struct Leader {
     epoch: Instant,
     sessions: BTreeMap<SessionKey, Session>,
     keys: BTreeMap<SessionId, SessionKey>,
-    opening: BTreeMap<SessionKey, Opening>,
+    opening: BTreeMap<SessionKey, PendingOpen>,
     /// Each session is in here at least once, at its deadline or earlier.
     timers: BinaryHeap<Reverse<(Duration, SessionId)>>,
     jobs: FuturesUnordered<BoxFuture<'static, Done>>,
@@ -104,14 +104,14 @@ pub(crate) struct Leader {
     close_at: Duration,
     checkpoints: BTreeMap<SessionId, u64>,
     checkpoint_runs: bool,
-    moved: Vec<SessionKey>,
-    told_at: Duration,
+    unpublished: Vec<SessionKey>,
+    published_at: Duration,
     /// When the last datagrams had been answered.
-    answered_at: Duration,
+    handled_at: Duration,
     /// See [`POLL_MAX`].
     polls_until: Duration,
     packets: Packets,
-    incoming: Incoming,
+    incoming: IncomingUploads,
 }
 
 impl Leader {
@@ -131,12 +131,12 @@ impl Leader {
             close_at: Duration::ZERO,
             checkpoints: BTreeMap::new(),
             checkpoint_runs: false,
-            moved: Vec::new(),
-            told_at: Duration::ZERO,
-            answered_at: Duration::ZERO,
+            unpublished: Vec::new(),
+            published_at: Duration::ZERO,
+            handled_at: Duration::ZERO,
             polls_until: Duration::ZERO,
             packets: Packets::default(),
-            incoming: Incoming::default(),
+            incoming: IncomingUploads::default(),
         }
     }
 
@@ -153,7 +153,7 @@ impl Leader {
     ) {
         let address_moves = self.context.options.address_moves.is_some();
         let mut batch = self.context.options.batch();
-        self.look_for_uploads();
+        self.start_upload_recovery();
         self.take_over(&mut batch);
         let timer = tokio::time::sleep_until(self.epoch);
         tokio::pin!(timer);
@@ -162,7 +162,7 @@ impl Leader {
         tokio::pin!(stop);
         loop {
             self.propose();
-            self.tell();
+            self.publish_positions();
             let timer_due = self.next_wake();
             let wake = self.epoch + timer_due;
             if timer.deadline() != wake {
@@ -172,7 +172,7 @@ impl Leader {
             let event = tokio::select! {
                 biased;
                 () = &mut stop => Event::Stop,
-                changed = leadership.changed() => if changed.is_ok() { Event::Look } else { Event::Stop },
+                changed = leadership.changed() => if changed.is_ok() { Event::LeadershipChanged } else { Event::Stop },
                 Some(done) = self.jobs.next(), if !self.jobs.is_empty() => Event::Done(done),
                 // Timers come before the socket, which is always readable under a flood.
                 () = &mut timer => Event::Timer,
@@ -194,29 +194,29 @@ impl Leader {
             }
             match event {
                 Event::Stop => break,
-                Event::Look => {}
+                Event::LeadershipChanged => {}
                 Event::Readable => self.receive(&mut batch),
                 Event::Timer => {
                     if self.epoch.elapsed() > timer_due + LATE {
                         self.receive(&mut batch);
                     }
-                    self.egress.routes.is_unasked = true;
+                    self.egress.routes.is_unsolicited = true;
                     self.fire();
                     self.fire_uploads();
-                    self.egress.routes.is_unasked = false;
+                    self.egress.routes.is_unsolicited = false;
                 }
                 Event::Done(done) => self.finish_job(done),
                 Event::Relayed(relayed) => self.take_relayed(&relayed),
             }
         }
         let leads_on = *leadership.borrow() == Leadership::Leader { term: self.term };
-        self.say_last_words(until.is_requested() || !leads_on);
+        self.publish_final_positions(until.is_requested() || !leads_on);
     }
 
     /// Adds a session and carries out its first outputs.
     fn admit(&mut self, key: SessionKey, session: Session) {
         self.enter(key, session);
-        self.carry_out(key);
+        self.drain_outputs(key);
     }
 
     fn enter(&mut self, key: SessionKey, session: Session) {
@@ -242,15 +242,15 @@ impl Leader {
             for datagram in batch.datagrams(self.egress.socket.bound()) {
                 packets += 1;
                 let key = SessionKey::new(datagram.peer, datagram.local);
-                self.egress.routes.heard_here(key);
+                self.egress.routes.note_direct(key);
                 self.handle_datagram(datagram);
             }
             if packets > 0 {
                 self.context.options.metrics.received(packets);
-                let is_quick = now.saturating_sub(self.answered_at) < POLL_MAX;
-                self.answered_at = self.now();
+                let is_quick = now.saturating_sub(self.handled_at) < POLL_MAX;
+                self.handled_at = self.now();
                 if is_quick {
-                    self.polls_until = self.answered_at + POLL_MAX;
+                    self.polls_until = self.handled_at + POLL_MAX;
                 }
             } else if self.egress.socket.is_drained() {
                 std::thread::yield_now();
@@ -274,7 +274,7 @@ impl Leader {
         for (peer, bytes) in &relayed.datagrams {
             let (peer, key) = (*peer, SessionKey::new(*peer, local));
             let session = self.sessions.get(&key);
-            if self.egress.routes.heard_through(key, &relayed.back, session) {
+            if self.egress.routes.note_relayed(key, &relayed.back, session) {
                 self.handle_datagram(Datagram {
                     peer,
                     local,
@@ -306,7 +306,7 @@ impl Leader {
                 // Only what looks like a request is answered: an ERROR must never get
                 // an answer (RFC 1350 §7).
                 if let Some(code) = error.error_code()
-                    && open::is_answered(&key)
+                    && open::may_respond(&key)
                 {
                     // What follows the opcode begins with the name.
                     let name = String::from_utf8_lossy(datagram.bytes.get(2..).unwrap_or_default());
@@ -318,27 +318,27 @@ impl Leader {
         };
         // An unknown client is not told "unknown transfer": right after a change of leader, or on a packet
         // that was long under way, the ERROR would end a transfer that is well.
-        self.egress.routes.is_at_its_own(key);
-        if !self.hear(key, input)
+        self.egress.routes.note_own_port(key);
+        if !self.handle_input(key, input)
             && let Some(session) =
                 self.egress
                     .routes
-                    .session_behind(key, input, &self.sessions, self.epoch.elapsed())
+                    .find_remapped_session(key, input, &self.sessions, self.epoch.elapsed())
         {
-            self.hear(session, input);
+            self.handle_input(session, input);
         }
     }
 
     /// Hands a client's packet to its session. Returns whether there is one.
-    fn hear(&mut self, key: SessionKey, input: Input) -> bool {
+    fn handle_input(&mut self, key: SessionKey, input: Input) -> bool {
         let now = self.now();
         let Some(session) = self.sessions.get_mut(&key) else {
             return false;
         };
         session.wake(now);
-        session.is_led_here |= self.egress.routes.is_here(key);
+        session.is_routed_here |= self.egress.routes.is_here(key);
         session.transfer.handle(input, now);
-        self.carry_out(key);
+        self.drain_outputs(key);
         true
     }
 
@@ -364,7 +364,7 @@ impl Leader {
             Done::Loaded(key, loaded) => self.finish_load(key, loaded),
             Done::LoadedAhead | Done::Forgotten => {}
             Done::Uploading(key, id, progress) => self.finish_upload_job(key, id, progress),
-            Done::FoundUploads(drafts) => self.resume_uploads(drafts),
+            Done::FoundUploads(partials) => self.resume_uploads(partials),
         }
     }
 
@@ -374,13 +374,17 @@ impl Leader {
             && let Some(session) = self.sessions.get_mut(&key)
         {
             session.transfer.handle(input, now);
-            self.carry_out(key);
+            self.drain_outputs(key);
         }
     }
 
     /// Carries out all outputs of a session, then sets its timer.
-    fn carry_out(&mut self, key: SessionKey) {
-        while let Some(session) = self.sessions.get_mut(&key).filter(|session| !session.is_asleep()) {
+    fn drain_outputs(&mut self, key: SessionKey) {
+        while let Some(session) = self
+            .sessions
+            .get_mut(&key)
+            .filter(|session| !session.is_dormant())
+        {
             let Some(output) = session.transfer.poll_output() else {
                 break;
             };
@@ -407,15 +411,15 @@ impl Leader {
         };
         // A silent client's position is told again: the repetition tells a new leader that the
         // client stands still there.
-        let stands_still = session.transfer.is_client_silent() && !session.transfer.is_unheard();
-        let is_news = session.acked() != session.told || stands_still;
-        if session.acked().is_some() && is_news && !session.moved {
-            session.moved = true;
-            self.moved.push(key);
+        let is_stalled = session.transfer.is_client_silent() && !session.transfer.is_unheard();
+        let should_publish = session.acked() != session.published || is_stalled;
+        if session.acked().is_some() && should_publish && !session.unpublished {
+            session.unpublished = true;
+            self.unpublished.push(key);
             if session.acked() == Some(0) {
                 // Whether the OACK was acknowledged is the one position that a new leader
                 // cannot find out by trying.
-                self.told_at = Duration::ZERO;
+                self.published_at = Duration::ZERO;
             }
         }
         let deadline = session.deadline();

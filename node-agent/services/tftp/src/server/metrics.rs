@@ -2,7 +2,7 @@
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-use crate::server::positions::Board;
+use crate::server::positions::PositionTable;
 use crate::state::SessionId;
 use crate::transfer::End;
 
@@ -64,7 +64,7 @@ pub struct Metrics {
     http_requests: IntCounterVec,
     http_bytes: IntCounter,
     open_seconds: Histogram,
-    board: Board,
+    position_table: PositionTable,
 }
 
 impl Metrics {
@@ -112,7 +112,7 @@ impl Metrics {
             )?,
             http_bytes: counter("http_sent_bytes_total", "Bytes of files sent over HTTP.")?,
             open_seconds: Histogram::with_opts(open_seconds)?,
-            board: Board::default(),
+            position_table: PositionTable::default(),
         };
         // Each counter begins at 0. If it appeared with its first event, Prometheus'
         // `increase` would miss that event.
@@ -201,13 +201,13 @@ impl Metrics {
     }
 
     /// The board of positions that belongs to these counters' service.
-    pub(crate) fn board(&self) -> Board {
-        self.board.clone()
+    pub(crate) fn position_table(&self) -> PositionTable {
+        self.position_table.clone()
     }
 
     /// The last block that the client of a session is known to have.
     pub(crate) fn position(&self, id: SessionId) -> u64 {
-        self.board.place(id).map_or(0, |place| place.acked)
+        self.position_table.get(id).map_or(0, |position| position.acked)
     }
 }
 

@@ -14,12 +14,12 @@ const IPV6_HEADERS: u32 = 40 + 8 + 4;
 
 /// The largest block that reaches `client` in one packet, as far as this machine knows the way; any size if blocks may be
 /// fragmented. Firmware that puts fragments together wrongly is common, and each lost fragment costs a whole block.
-pub(super) fn whole_block_max(options: &Options, client: SocketAddr) -> u16 {
+pub(super) fn unfragmented_block_max(options: &Options, client: SocketAddr) -> u16 {
     if options.fragments {
         return u16::MAX;
     }
     let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-    let largest = packet_bytes_max(client).map(|bytes| {
+    let largest = path_mtu(client).map(|bytes| {
         let headers = if client.is_ipv4() {
             IPV4_HEADERS
         } else {
@@ -32,7 +32,7 @@ pub(super) fn whole_block_max(options: &Options, client: SocketAddr) -> u16 {
 }
 
 /// The MTU of the way to a client. Asking for it sends nothing.
-fn packet_bytes_max(client: SocketAddr) -> io::Result<u32> {
+fn path_mtu(client: SocketAddr) -> io::Result<u32> {
     let unspecified = match client {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
@@ -51,9 +51,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn way_over_loopback_carries_the_largest_block() {
+    fn loopback_mtu_fits_the_largest_block() {
         for client in ["127.0.0.1:9", "[::1]:9"] {
-            let bytes = packet_bytes_max(client.parse().unwrap()).unwrap();
+            let bytes = path_mtu(client.parse().unwrap()).unwrap();
             assert!(bytes >= 65_464 + IPV6_HEADERS, "{client}: {bytes}");
         }
     }

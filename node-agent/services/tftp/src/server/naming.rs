@@ -11,11 +11,11 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::Uploads;
-use super::made::{Maker, NotMade};
 use super::memory::ResponseMemory;
+use super::templates::{RenderError, TemplatePool};
 use crate::files::Files;
-use crate::names::map_file::{Asked, MapFile};
-use crate::names::{Named, Names, Terms};
+use crate::names::map_file::{MapFile, NameRequest};
+use crate::names::{Names, Resolution, RuleSettings};
 use crate::packet::REQUEST_BYTES_MAX;
 use crate::path::FilePath;
 use crate::state::TftpState;
@@ -33,7 +33,7 @@ pub struct Naming {
     /// Prefixes of the files that no client may read.
     write_only: Vec<String>,
     /// Fills in the templates that the rules lead to.
-    pub(super) maker: Maker,
+    pub(super) templates: TemplatePool,
     /// The budget of rendered templates and listings.
     pub(super) memory: ResponseMemory,
 }
@@ -47,7 +47,7 @@ impl Naming {
             names,
             ignores_case,
             write_only: Vec::new(),
-            maker: Maker::default(),
+            templates: TemplatePool::default(),
             memory: ResponseMemory::default(),
         }
     }
@@ -57,7 +57,7 @@ impl Naming {
     /// value that contains itself ends the whole process.
     #[must_use]
     pub fn with_template_workers(mut self, command: fn() -> std::process::Command) -> Self {
-        self.maker.command = Some(command);
+        self.templates.command = Some(command);
         self
     }
 
@@ -66,31 +66,33 @@ impl Naming {
         &self,
         files: &Files,
         path: &FilePath,
-        terms: &Terms,
+        terms: &RuleSettings,
         client: IpAddr,
-    ) -> Result<Bytes, NotMade> {
+    ) -> Result<Bytes, RenderError> {
         let mut tables = terms.tables.iter().flatten();
         if let Some(table) = tables.find(|table| self.is_write_only(table)) {
-            return Err(NotMade::Failed(format!("the table {table} is write-only")));
+            return Err(RenderError::Failed(format!("the table {table} is write-only")));
         }
-        self.maker.make((files, &self.memory), path, terms, client).await
+        self.templates
+            .make((files, &self.memory), path, terms, client)
+            .await
     }
 
     /// Finds the file that a client asks for; `note` is told each step in words.
     pub fn resolve(
         &self,
         state: &TftpState,
-        asked: Asked<'_>,
+        asked: NameRequest<'_>,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Named {
-        let asked = Asked {
+    ) -> Resolution {
+        let asked = NameRequest {
             // A socket of both families names IPv4 clients in IPv6 form.
             client: asked.client.to_canonical(),
             ..asked
         };
         if asked.name.len() > REQUEST_BYTES_MAX {
             note(format_args!("a name has at most {REQUEST_BYTES_MAX} bytes"));
-            return Named::Missing(None);
+            return Resolution::Missing(None);
         }
         let is_folded = Cell::new(false);
         let write_only = RefCell::new(None);
@@ -108,35 +110,37 @@ impl Naming {
             note(format_args!(
                 "`{path}` is write-only, so it counts as absent even if it is there"
             ));
-            if matches!(named, Named::Missing(_)) {
-                return Named::Refused;
+            if matches!(named, Resolution::Missing(_)) {
+                return Resolution::Refused;
             }
         }
         let (file, terms) = match named {
-            Named::File(file, terms) if is_folded.get() => (file, terms),
+            Resolution::File(file, terms) if is_folded.get() => (file, terms),
             named => return named,
         };
         // Patterns mind letter case. Another spelling must not get a file that is refused, or the source of a template.
         let name = &spelled_like(asked.name, &file);
         if name != asked.name {
             note(format_args!("the rules for `{}` count, too", name.escape_debug()));
-            match self.apply_rules(Asked { name, ..asked }, &find, note) {
-                Named::Refused => return Named::Refused,
-                Named::File(same, own) if same == file && own.tables.is_some() && terms.tables.is_none() => {
-                    return Named::File(file, own);
+            match self.apply_rules(NameRequest { name, ..asked }, &find, note) {
+                Resolution::Refused => return Resolution::Refused,
+                Resolution::File(same, own)
+                    if same == file && own.tables.is_some() && terms.tables.is_none() =>
+                {
+                    return Resolution::File(file, own);
                 }
-                Named::File(..) | Named::Missing(_) => {}
+                Resolution::File(..) | Resolution::Missing(_) => {}
             }
         }
-        Named::File(file, terms)
+        Resolution::File(file, terms)
     }
 
     fn apply_rules(
         &self,
-        asked: Asked<'_>,
+        asked: NameRequest<'_>,
         find: &dyn Fn(&FilePath) -> Option<FilePath>,
         note: &mut dyn FnMut(fmt::Arguments<'_>),
-    ) -> Named {
+    ) -> Resolution {
         let Some(map_file) = &self.map_file else {
             return self.names.resolve(asked.name, asked.client, find, note);
         };
@@ -149,16 +153,21 @@ impl Naming {
             }
             Err(refused) => {
                 note(format_args!("`{}`: {refused}", asked.name.escape_debug()));
-                Named::Refused
+                Resolution::Refused
             }
         }
     }
 
     /// The name under which an upload is stored, which is the first that the rules lead to, and their limits. `None` if they
     /// refuse it, or lead it to a template: one client's file must not replace what all are made from.
-    pub(crate) fn of_upload(&self, uploads: &Uploads, name: &str, client: IpAddr) -> Option<(String, Terms)> {
+    pub(crate) fn of_upload(
+        &self,
+        uploads: &Uploads,
+        name: &str,
+        client: IpAddr,
+    ) -> Option<(String, RuleSettings)> {
         let client = client.to_canonical();
-        let asked = Asked {
+        let asked = NameRequest {
             name,
             client,
             writes: true,
@@ -169,15 +178,17 @@ impl Naming {
         };
         let prefix_of = |path: &FilePath| uploads.rule(path, client).map(|rule| rule.prefix.as_str());
         match self.names.resolve_upload(&name, client, &prefix_of) {
-            Named::File(path, terms)
+            Resolution::File(path, terms)
                 if terms.tables.is_some() && !FilePath::try_new(&name).is_ok_and(|own| own == path) =>
             {
                 None
             }
-            Named::File(path, terms) => Some((path.as_str().to_owned(), terms)),
+            Resolution::File(path, terms) => Some((path.as_str().to_owned(), terms)),
             // What is wrong with the name is told by who checks it next.
-            Named::Missing(_) if FilePath::try_new(&name).is_err() => Some((name, Terms::default())),
-            Named::Missing(_) | Named::Refused => None,
+            Resolution::Missing(_) if FilePath::try_new(&name).is_err() => {
+                Some((name, RuleSettings::default()))
+            }
+            Resolution::Missing(_) | Resolution::Refused => None,
         }
     }
 
@@ -199,12 +210,12 @@ fn spelled_like(name: &str, file: &FilePath) -> String {
     let is_gap = |character: char| character.is_ascii() && !character.is_ascii_alphanumeric();
     let mut unpaired: Vec<&str> = file.as_str().split(is_gap).collect();
     let mut spelled = String::new();
-    for piece in name.split_inclusive(is_gap).rev() {
-        let word = piece.trim_end_matches(is_gap);
+    for part in name.split_inclusive(is_gap).rev() {
+        let word = part.trim_end_matches(is_gap);
         let lower = word.to_lowercase();
         let pair = unpaired.iter().rposition(|own| own.to_lowercase() == lower);
-        spelled.insert_str(0, &piece[word.len()..]);
-        spelled.insert_str(0, pair.map_or(word, |place| unpaired.remove(place)));
+        spelled.insert_str(0, &part[word.len()..]);
+        spelled.insert_str(0, pair.map_or(word, |position| unpaired.remove(position)));
     }
     spelled
 }
@@ -246,13 +257,13 @@ mod tests {
     }
 
     pub(super) fn resolved(naming: &Naming, state: &TftpState, name: &str) -> Option<String> {
-        let asked = Asked {
+        let asked = NameRequest {
             name,
             client: [192, 0, 2, 7].into(),
             writes: false,
         };
         match naming.resolve(state, asked, &mut |_| {}) {
-            Named::File(path, _) => Some(path.to_string()),
+            Resolution::File(path, _) => Some(path.to_string()),
             _ => None,
         }
     }
@@ -306,13 +317,13 @@ mod tests {
         let mut template = rule("^menu$", Action::Keep);
         template.terms.tables = Some(Vec::new());
         let naming = Naming::new(None, Names::new(vec![template]), true);
-        let asked = Asked {
+        let asked = NameRequest {
             name: "MENU",
             client: [192, 0, 2, 7].into(),
             writes: false,
         };
         let named = naming.resolve(&state(&["menu"]), asked, &mut |_| {});
-        assert!(matches!(named, Named::File(_, terms) if terms.tables.is_some()));
+        assert!(matches!(named, Resolution::File(_, terms) if terms.tables.is_some()));
     }
 
     #[test]
@@ -321,16 +332,16 @@ mod tests {
             pattern: "$".parse().unwrap(),
             from: vec!["192.0.2.0/24".parse().unwrap()],
             action: Action::Try(vec!["-${address}".to_owned()]),
-            terms: Terms::default(),
+            terms: RuleSettings::default(),
         };
         let naming = Naming::new(None, Names::new(vec![rule]), false);
-        let asked = Asked {
+        let asked = NameRequest {
             name: "a",
             client: "::ffff:192.0.2.7".parse().unwrap(),
             writes: false,
         };
         let named = naming.resolve(&state(&["a-192.0.2.7"]), asked, &mut |_| {});
-        assert!(matches!(named, Named::File(..)), "{named:?}");
+        assert!(matches!(named, Resolution::File(..)), "{named:?}");
     }
 
     #[test]
@@ -349,7 +360,7 @@ mod tests {
             pattern: pattern.parse().unwrap(),
             from: Vec::new(),
             action,
-            terms: Terms::default(),
+            terms: RuleSettings::default(),
         }
     }
 

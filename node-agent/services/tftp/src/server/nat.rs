@@ -5,8 +5,8 @@
 //! leader answers each client by the way that its packets came ([`Routes`]). Elsewhere none of this happens.
 
 mod kept_port;
+mod pause;
 mod ports;
-mod pulse;
 pub(super) mod relay;
 mod routes;
 

@@ -7,13 +7,13 @@ use base::error_chain;
 use replication::ProposeError;
 use tracing::warn;
 
-use crate::files::Made;
-use crate::names::map_file::Asked;
-use crate::names::{Named, Terms};
+use crate::files::RenderedContent;
+use crate::names::map_file::NameRequest;
+use crate::names::{Resolution, RuleSettings};
 use crate::packet::{self, ErrorCode, Mode, Request};
 use crate::path::FilePath;
-use crate::server::mtu::whole_block_max;
-use crate::server::socket::is_to_many;
+use crate::server::mtu::unfragmented_block_max;
+use crate::server::socket::is_broadcast_or_multicast;
 use crate::server::{Context, Options};
 use crate::state::{Command, NewSession, Outcome, SessionId, SessionKey, TransferMode};
 
@@ -26,11 +26,11 @@ const REOPEN_MAX: usize = 3;
 
 /// What a read request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ReadRequest {
     pub(crate) path: FilePath,
     pub(crate) mode: TransferMode,
     /// What the rules for names let the client have.
-    pub(crate) terms: Terms,
+    pub(crate) terms: RuleSettings,
 }
 
 /// What came of a request.
@@ -73,13 +73,13 @@ impl Refusal {
 }
 
 /// Whether a request of `key` may be answered at all.
-pub(crate) fn is_answered(key: &SessionKey) -> bool {
+pub(crate) fn may_respond(key: &SessionKey) -> bool {
     // RFC 1123 §4.2.3.5: a request to a broadcast address is silently ignored.
-    !is_to_many(key.local().ip()) && !LOOP_PORTS.contains(&key.peer().port())
+    !is_broadcast_or_multicast(key.local().ip()) && !LOOP_PORTS.contains(&key.peer().port())
 }
 
 /// Finds out which file a read request is for.
-pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Result<Wanted, Refusal> {
+pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Result<ReadRequest, Refusal> {
     let mode = match &request.mode {
         Mode::Octet => TransferMode::Octet,
         Mode::Netascii => TransferMode::Netascii,
@@ -88,7 +88,7 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
             return Err(Refusal::new(ErrorCode::IllegalOperation, message, "bad_mode"));
         }
     };
-    let asked = Asked {
+    let asked = NameRequest {
         name: &request.path,
         client: key.client(),
         writes: false,
@@ -98,14 +98,14 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
         .replica
         .local(|state| naming.resolve(state, asked, &mut |_| {}));
     match named {
-        Named::File(path, terms) => Ok(Wanted { path, mode, terms }),
-        Named::Refused => {
+        Resolution::File(path, terms) => Ok(ReadRequest { path, mode, terms }),
+        Resolution::Refused => {
             let message = "you may not have this file";
             Err(Refusal::new(ErrorCode::AccessViolation, message, "refused"))
         }
-        Named::Missing(Some(path)) => Err(missing(context, &path)),
+        Resolution::Missing(Some(path)) => Err(missing(context, &path)),
         // A name that no file can have here is treated as that of a missing file.
-        Named::Missing(None) => Err(not_found()),
+        Resolution::Missing(None) => Err(not_found()),
     }
 }
 
@@ -127,32 +127,32 @@ pub(crate) async fn open(
     context: Arc<Context>,
     key: SessionKey,
     request: Request,
-    wanted: Wanted,
-    give_way: Vec<SessionId>,
+    wanted: ReadRequest,
+    evicted: Vec<SessionId>,
 ) -> Opened {
-    if !give_way.is_empty() {
-        let close = Command::Close { sessions: give_way };
+    if !evicted.is_empty() {
+        let close = Command::Close { sessions: evicted };
         if let Err(error) = context.replica.propose(close).await {
             warn!(peer = %key.peer(), %error, "request not answered: the client asks again");
             return Opened::Nothing;
         }
     }
     for _ in 0..REOPEN_MAX {
-        let (fixed, made) = match agree(&context, key, &request, &wanted).await {
+        let (fixed, rendered) = match agree(&context, key, &request, &wanted).await {
             Ok(agreed) => agreed,
             Err(refusal) => return Opened::Refused(refusal),
         };
         let (session, sessions_max) = (fixed.clone(), context.options.sessions_max);
         let sessions_per_client_max = context.options.sessions_per_client_max;
-        let command = match &made {
+        let command = match &rendered {
             None => Command::Open {
                 session,
                 sessions_max,
                 sessions_per_client_max,
             },
-            Some(made) => Command::OpenMade {
+            Some(rendered) => Command::OpenMade {
                 session,
-                content_size: made.size,
+                content_size: rendered.size,
                 sessions_max,
                 sessions_per_client_max,
             },
@@ -189,7 +189,7 @@ fn negotiate(
     options: &Options,
     key: SessionKey,
     request: &Request,
-    terms: &Terms,
+    terms: &RuleSettings,
     file_len: u64,
 ) -> packet::Negotiated {
     let (block_size_max, window_size_max) = sizes_max(options, key, terms);
@@ -198,31 +198,36 @@ fn negotiate(
         window_size_max,
         file_len,
     };
-    packet::negotiate(&heard(request, terms).options, &limits)
+    packet::negotiate(&without_ignored_options(request, terms).options, &limits)
 }
 
 /// The largest block, in bytes, and the largest window, in blocks, for a transfer in either direction.
-pub(crate) fn sizes_max(options: &Options, key: SessionKey, terms: &Terms) -> (u16, u16) {
+pub(crate) fn sizes_max(options: &Options, key: SessionKey, terms: &RuleSettings) -> (u16, u16) {
     let block_size_max = terms.block_size_max.unwrap_or(options.block_size_max);
     (
-        whole_block_max(options, key.peer()).min(block_size_max),
+        unfragmented_block_max(options, key.peer()).min(block_size_max),
         terms.window_size_max.unwrap_or(options.window_size_max),
     )
 }
 
 /// The request without the options that rules ignore.
-pub(crate) fn heard(request: &Request, terms: &Terms) -> Request {
-    let (mut heard, ignored) = (request.clone(), &terms.ignored_options);
-    heard
+pub(crate) fn without_ignored_options(request: &Request, terms: &RuleSettings) -> Request {
+    let (mut filtered, ignored) = (request.clone(), &terms.ignored_options);
+    filtered
         .options
         .retain(|option| !ignored.contains(&option.name.to_ascii_lowercase()));
-    heard
+    filtered
 }
 
 /// Whether `request` would get the same OACK as the session, so that it is a repetition of the session's
 /// request. Boot ROMs ask for the size first and for the file then, from the same port, and refuse options
 /// that they did not ask for.
-pub(crate) fn is_agreed(options: &Options, request: &Request, terms: &Terms, fixed: &NewSession) -> bool {
+pub(crate) fn is_agreed(
+    options: &Options,
+    request: &Request,
+    terms: &RuleSettings,
+    fixed: &NewSession,
+) -> bool {
     let agreed = negotiate(options, fixed.key, request, terms, fixed.size);
     agreed.oack.unwrap_or_default() == fixed.oack
 }
@@ -232,16 +237,16 @@ async fn agree(
     context: &Context,
     key: SessionKey,
     request: &Request,
-    Wanted { path, mode, terms }: &Wanted,
-) -> Result<(NewSession, Option<Made>), Refusal> {
+    ReadRequest { path, mode, terms }: &ReadRequest,
+) -> Result<(NewSession, Option<RenderedContent>), Refusal> {
     let file = context
         .replica
         .local(|state| state.lookup(path))
         .ok_or_else(|| missing(context, path))?;
-    let made = make_file(context, key, path, terms).await?;
-    let (content, size) = made
-        .as_ref()
-        .map_or((file.content, file.size), |made| (made.content, made.size));
+    let rendered = render_file(context, key, path, terms).await?;
+    let (content, size) = rendered.as_ref().map_or((file.content, file.size), |rendered| {
+        (rendered.content, rendered.size)
+    });
     let unreadable = |error: String| {
         warn!(%path, error, "content cannot be read");
         Refusal::new(
@@ -278,21 +283,21 @@ async fn agree(
         timeout_ms: agreed.timeout.map_or(0, |seconds| u32::from(seconds) * 1000),
         oack: agreed.oack.unwrap_or_default(),
     };
-    Ok((session, made))
+    Ok((session, rendered))
 }
 
 /// Makes the file for this client, if the rules for names say that it is a template.
-async fn make_file(
+async fn render_file(
     context: &Context,
     key: SessionKey,
     path: &FilePath,
-    terms: &Terms,
-) -> Result<Option<Made>, Refusal> {
+    terms: &RuleSettings,
+) -> Result<Option<RenderedContent>, Refusal> {
     if terms.tables.is_none() {
         return Ok(None);
     }
     let files = &context.options.files;
-    let not_made = |reason: String| {
+    let render_failed = |reason: String| {
         warn!(peer = %key.peer(), %path, reason, "a file cannot be made from its template");
         Refusal::new(ErrorCode::NotDefined, reason, "not_made")
     };
@@ -300,7 +305,7 @@ async fn make_file(
     let bytes = naming
         .render(files, path, terms, key.client().to_canonical())
         .await;
-    let bytes = bytes.map_err(|error| not_made(error.to_string()))?;
-    let kept = files.keep(bytes).await;
-    kept.map(Some).map_err(|error| not_made(error_chain(&error)))
+    let bytes = bytes.map_err(|error| render_failed(error.to_string()))?;
+    let kept = files.store_rendered(bytes).await;
+    kept.map(Some).map_err(|error| render_failed(error_chain(&error)))
 }

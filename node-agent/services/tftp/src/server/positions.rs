@@ -36,12 +36,12 @@ struct Message {
     /// The last acknowledged block of each session, counted without rolling over.
     acked: Vec<(SessionId, u64)>,
     /// The leader has stopped sending: these, and those told before, are its last positions.
-    last_words: bool,
+    is_final: bool,
 }
 
 /// Where a session's client was when last heard of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ClientPosition {
     /// The last block that it acknowledged.
     pub(crate) acked: u64,
     /// When this member learned of it.
@@ -50,7 +50,7 @@ pub(crate) struct Place {
     pace: u64,
 }
 
-impl Place {
+impl ClientPosition {
     fn new(acked: u64, now: Instant) -> Self {
         Self {
             acked,
@@ -59,7 +59,7 @@ impl Place {
         }
     }
 
-    fn hear(&mut self, acked: u64, now: Instant) {
+    fn update(&mut self, acked: u64, now: Instant) {
         match acked.checked_sub(self.acked) {
             // An old message.
             None => {}
@@ -85,29 +85,29 @@ impl Place {
 
 /// The newest positions that this member knows.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Board(Arc<Mutex<Positions>>);
+pub(crate) struct PositionTable(Arc<Mutex<Positions>>);
 
 #[derive(Debug, Default)]
 struct Positions {
-    places: BTreeMap<SessionId, Place>,
+    by_session: BTreeMap<SessionId, ClientPosition>,
     /// The highest term of all messages so far.
     term: u64,
     /// The term whose leader said its last words.
     exact_term: Option<u64>,
 }
 
-impl Board {
+impl PositionTable {
     fn lock(&self) -> MutexGuard<'_, Positions> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes one session's position, on the leader.
     pub(crate) fn note(&self, id: SessionId, acked: u64) {
-        self.lock().hear(id, acked, Instant::now());
+        self.lock().update(id, acked, Instant::now());
     }
 
     /// Notes what a leader told; what an older leader tells late is ignored.
-    pub(crate) fn hear(&self, told: &Told) {
+    pub(crate) fn update(&self, told: &Told) {
         let Some((&MESSAGE_VERSION, body)) = told.message.split_first() else {
             return;
         };
@@ -121,9 +121,9 @@ impl Board {
         positions.term = told.term;
         let now = Instant::now();
         for (id, acked) in message.acked {
-            positions.hear(id, acked, now);
+            positions.update(id, acked, now);
         }
-        if message.last_words {
+        if message.is_final {
             positions.exact_term = Some(told.term);
         } else if positions.exact_term == Some(told.term) {
             // The leader served on after its last words.
@@ -132,8 +132,8 @@ impl Board {
     }
 
     /// Where the session's client was when last heard of.
-    pub(crate) fn place(&self, id: SessionId) -> Option<Place> {
-        self.lock().places.get(&id).copied()
+    pub(crate) fn get(&self, id: SessionId) -> Option<ClientPosition> {
+        self.lock().by_session.get(&id).copied()
     }
 
     /// Whether the positions are exact for the leader of `term`: its predecessor said its last words.
@@ -144,24 +144,24 @@ impl Board {
     /// Forgets sessions that ended, once there are many.
     pub(crate) fn forget_unless(&self, running: usize, lives: impl Fn(SessionId) -> bool) {
         let mut positions = self.lock();
-        if positions.places.len() > 2 * running + SLACK {
-            positions.places.retain(|id, _| lives(*id));
+        if positions.by_session.len() > 2 * running + SLACK {
+            positions.by_session.retain(|id, _| lives(*id));
         }
     }
 }
 
 impl Positions {
-    fn hear(&mut self, id: SessionId, acked: u64, now: Instant) {
-        match self.places.get_mut(&id) {
-            Some(place) => place.hear(acked, now),
-            None => drop(self.places.insert(id, Place::new(acked, now))),
+    fn update(&mut self, id: SessionId, acked: u64, now: Instant) {
+        match self.by_session.get_mut(&id) {
+            Some(position) => position.update(acked, now),
+            None => drop(self.by_session.insert(id, ClientPosition::new(acked, now))),
         }
     }
 }
 
 /// A message with these positions.
-pub(crate) fn message(acked: Vec<(SessionId, u64)>, last_words: bool) -> Bytes {
-    postcard::to_extend(&Message { acked, last_words }, vec![MESSAGE_VERSION])
+pub(crate) fn message(acked: Vec<(SessionId, u64)>, is_final: bool) -> Bytes {
+    postcard::to_extend(&Message { acked, is_final }, vec![MESSAGE_VERSION])
         .expect("numbers in memory always serialise")
         .into()
 }
@@ -170,72 +170,75 @@ pub(crate) fn message(acked: Vec<(SessionId, u64)>, last_words: bool) -> Bytes {
 mod tests {
     use super::*;
 
-    fn told(term: u64, acked: &[(u64, u64)], last_words: bool) -> Told {
+    fn told(term: u64, acked: &[(u64, u64)], is_final: bool) -> Told {
         let acked = acked.iter().map(|(id, block)| (SessionId(*id), *block)).collect();
         Told {
             from: 1,
             term,
-            message: message(acked, last_words),
+            message: message(acked, is_final),
         }
     }
 
     #[test]
     fn positions_only_grow_and_old_leaders_are_not_heard() {
-        let board = Board::default();
-        board.hear(&told(2, &[(7, 100)], false));
-        board.hear(&told(2, &[(7, 90)], false));
-        board.hear(&told(1, &[(7, 500)], false));
-        assert_eq!(board.place(SessionId(7)).map(|place| place.acked), Some(100));
-        assert_eq!(board.place(SessionId(8)), None);
+        let position_table = PositionTable::default();
+        position_table.update(&told(2, &[(7, 100)], false));
+        position_table.update(&told(2, &[(7, 90)], false));
+        position_table.update(&told(1, &[(7, 500)], false));
+        assert_eq!(
+            position_table.get(SessionId(7)).map(|position| position.acked),
+            Some(100)
+        );
+        assert_eq!(position_table.get(SessionId(8)), None);
     }
 
     #[test]
     fn a_client_can_be_as_far_ahead_as_it_is_fast() {
         let start = Instant::now();
         let after = |ms| start + std::time::Duration::from_millis(ms);
-        let mut place = Place::new(0, start);
+        let mut position = ClientPosition::new(0, start);
         for message in 1..20 {
-            place.hear(message * 2, after(message * 2));
+            position.update(message * 2, after(message * 2));
         }
-        assert_eq!(place.ahead(), AHEAD_MIN + MESSAGES_LOST * 2);
+        assert_eq!(position.ahead(), AHEAD_MIN + MESSAGES_LOST * 2);
         // An old message changes nothing, a repeated one says that the client is silent.
-        place.hear(7, after(50));
-        assert_eq!((place.acked, place.since), (38, after(38)));
-        place.hear(38, after(240));
-        assert_eq!((place.ahead(), place.since), (AHEAD_MIN, after(38)));
-        place.hear(10_000, after(242));
-        assert_eq!(place.ahead(), AHEAD_MIN + MESSAGES_LOST * PACE_MAX);
+        position.update(7, after(50));
+        assert_eq!((position.acked, position.since), (38, after(38)));
+        position.update(38, after(240));
+        assert_eq!((position.ahead(), position.since), (AHEAD_MIN, after(38)));
+        position.update(10_000, after(242));
+        assert_eq!(position.ahead(), AHEAD_MIN + MESSAGES_LOST * PACE_MAX);
     }
 
     #[test]
-    fn last_words_are_exact_for_the_next_term_only() {
-        let board = Board::default();
-        board.hear(&told(2, &[], true));
-        assert!(board.is_exact_for(3));
-        assert!(!board.is_exact_for(4), "somebody led in between");
-        board.hear(&told(3, &[], false));
-        assert!(!board.is_exact_for(5));
+    fn final_positions_are_exact_for_the_next_term_only() {
+        let position_table = PositionTable::default();
+        position_table.update(&told(2, &[], true));
+        assert!(position_table.is_exact_for(3));
+        assert!(!position_table.is_exact_for(4), "somebody led in between");
+        position_table.update(&told(3, &[], false));
+        assert!(!position_table.is_exact_for(5));
     }
 
     #[test]
-    fn last_words_of_a_leader_that_goes_on_are_not_exact() {
-        let board = Board::default();
-        board.hear(&told(2, &[(7, 100)], true));
-        board.hear(&told(2, &[(7, 200)], false));
-        assert!(!board.is_exact_for(3));
+    fn final_positions_of_a_leader_that_continues_are_not_exact() {
+        let position_table = PositionTable::default();
+        position_table.update(&told(2, &[(7, 100)], true));
+        position_table.update(&told(2, &[(7, 200)], false));
+        assert!(!position_table.is_exact_for(3));
     }
 
     #[test]
     fn garbage_is_ignored() {
-        let board = Board::default();
+        let position_table = PositionTable::default();
         for bytes in [&b""[..], b"\x01", b"\x02\x00\x00", b"\x01\xff\xff\xff"] {
-            board.hear(&Told {
+            position_table.update(&Told {
                 from: 1,
                 term: 1,
                 message: Bytes::copy_from_slice(bytes),
             });
         }
-        assert_eq!(board.lock().term, 0);
+        assert_eq!(position_table.lock().term, 0);
     }
 
     #[test]

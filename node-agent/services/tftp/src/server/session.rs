@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::content::BlobKey;
 use crate::packet::Packet;
 use crate::state::{NewSession, SessionId, SessionRecord, TransferMode};
-use crate::transfer::{Input, Known, Limits, Position, Terms, Transfer};
+use crate::transfer::{DownloadParams, Input, Limits, Position, ResumeState, Transfer};
 
 /// A running transfer.
 pub(crate) struct Session {
@@ -16,9 +16,9 @@ pub(crate) struct Session {
     /// When the timer of this session is set to fire; the machine's own deadline may have moved since.
     pub(crate) scheduled: Duration,
     /// Whether the other members are to be told its position.
-    pub(crate) moved: bool,
+    pub(crate) unpublished: bool,
     /// The position that the other members were told last.
-    pub(crate) told: Option<u64>,
+    pub(crate) published: Option<u64>,
     /// Blocks that wait for content to come from the disk: the first one, and how many.
     pub(crate) waiting: Option<(u64, u16)>,
     /// Whether content is on its way from the disk for `waiting`.
@@ -28,23 +28,23 @@ pub(crate) struct Session {
     /// When this leader took the transfer on.
     pub(crate) since: Duration,
     /// Whether its client was heard at this leader's own port.
-    pub(crate) is_led_here: bool,
+    pub(crate) is_routed_here: bool,
     /// Blocks sent by this leader.
     pub(crate) sent: u64,
     /// Set while a transfer that was taken over has not begun here; see [`Session::wake`].
-    asleep: Option<Asleep>,
+    dormant: Option<Dormant>,
 }
 
 /// What is known of a transfer that was taken over.
 #[derive(Clone, Copy)]
-struct Asleep {
-    known: Known,
+struct Dormant {
+    known: ResumeState,
     limits: Limits,
     /// When it begins even if its client says nothing.
     until: Duration,
 }
 
-impl Asleep {
+impl Dormant {
     fn forgotten_at(&self, since: Duration) -> Duration {
         since + self.limits.idle_max.saturating_sub(self.known.silent_for)
     }
@@ -61,7 +61,7 @@ impl Session {
     /// client has sent something.
     pub(crate) fn resume(
         record: &SessionRecord,
-        known: Known,
+        known: ResumeState,
         until: Duration,
         limits: Limits,
         now: Duration,
@@ -69,34 +69,34 @@ impl Session {
         let transfer = Transfer::resume(terms(&record.fixed), limits, known, now);
         let mut session = Self::new(record.id, record.fixed.clone(), transfer, now);
         // The other members know this position as well, and need not be told.
-        session.told = session.acked();
-        session.asleep = Some(Asleep { known, limits, until });
+        session.published = session.acked();
+        session.dormant = Some(Dormant { known, limits, until });
         session
     }
 
     /// For how long nothing has come from the client.
     pub(crate) fn silent_for(&self, now: Duration) -> Duration {
-        match &self.asleep {
-            Some(asleep) => asleep.known.silent_for + now.saturating_sub(self.since),
+        match &self.dormant {
+            Some(dormant) => dormant.known.silent_for + now.saturating_sub(self.since),
             None => self.transfer.silent_for(now),
         }
     }
 
     /// Whether nothing is sent yet.
-    pub(crate) fn is_asleep(&self) -> bool {
-        self.asleep.is_some()
+    pub(crate) fn is_dormant(&self) -> bool {
+        self.dormant.is_some()
     }
 
     /// Whether nothing may be sent before the client has sent something.
     pub(crate) fn awaits_client(&self) -> bool {
-        self.asleep.is_some_and(|asleep| asleep.until == Duration::MAX)
+        self.dormant.is_some_and(|dormant| dormant.until == Duration::MAX)
     }
 
     /// Begins a transfer that was taken over, because its client has sent something or its turn has come.
     pub(crate) fn wake(&mut self, now: Duration) {
-        if let Some(Asleep {
+        if let Some(Dormant {
             mut known, limits, ..
-        }) = self.asleep.take()
+        }) = self.dormant.take()
         {
             known.silent_for += now.saturating_sub(self.since);
             self.transfer = Transfer::resume(terms(&self.fixed), limits, known, now);
@@ -107,9 +107,9 @@ impl Session {
     /// was silent for too long.
     #[must_use]
     pub(crate) fn fire(&mut self, now: Duration) -> bool {
-        match &self.asleep {
-            Some(asleep) if now >= asleep.forgotten_at(self.since) => return true,
-            Some(asleep) if now >= asleep.until => self.wake(now),
+        match &self.dormant {
+            Some(dormant) if now >= dormant.forgotten_at(self.since) => return true,
+            Some(dormant) if now >= dormant.until => self.wake(now),
             Some(_) => {}
             None if now >= self.transfer.deadline() => self.transfer.handle(Input::Deadline, now),
             None => {}
@@ -119,8 +119,8 @@ impl Session {
 
     /// When [`Session::fire`] has something to do.
     pub(crate) fn deadline(&self) -> Duration {
-        match &self.asleep {
-            Some(asleep) => asleep.until.min(asleep.forgotten_at(self.since)),
+        match &self.dormant {
+            Some(dormant) => dormant.until.min(dormant.forgotten_at(self.since)),
             None => self.transfer.deadline(),
         }
     }
@@ -136,15 +136,15 @@ impl Session {
             transfer,
             blob,
             scheduled: Duration::MAX,
-            moved: false,
-            told: None,
+            unpublished: false,
+            published: None,
             waiting: None,
             loading: false,
             ahead: 0,
             since: now,
-            is_led_here: false,
+            is_routed_here: false,
             sent: 0,
-            asleep: None,
+            dormant: None,
         }
     }
 
@@ -158,7 +158,7 @@ impl Session {
     }
 
     /// Whether this leader knows more of the client's position than it was told itself.
-    pub(crate) fn is_position_news(&self) -> bool {
+    pub(crate) fn has_newer_position(&self) -> bool {
         !self.transfer.is_unheard() || self.is_position_exact()
     }
 
@@ -176,8 +176,8 @@ impl Session {
     }
 }
 
-fn terms(fixed: &NewSession) -> Terms {
-    Terms {
+fn terms(fixed: &NewSession) -> DownloadParams {
+    DownloadParams {
         length: fixed.size,
         block_size: fixed.block_size,
         window_size: fixed.window_size,

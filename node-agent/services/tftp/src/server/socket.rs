@@ -111,7 +111,7 @@ impl Batch {
         let received = self.metas.iter().zip(&self.buffers).take(self.filled);
         received.flat_map(move |(meta, buffer)| {
             let to = meta.dst_ip.unwrap_or(bound.ip());
-            let to = if self.address_moves && !is_to_many(to) {
+            let to = if self.address_moves && !is_broadcast_or_multicast(to) {
                 unspecified(bound).ip()
             } else {
                 to
@@ -133,7 +133,7 @@ impl Batch {
 }
 
 /// Whether packets to this address reach many hosts.
-pub(crate) fn is_to_many(address: IpAddr) -> bool {
+pub(crate) fn is_broadcast_or_multicast(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(ip) => ip.is_broadcast() || ip.is_multicast(),
         IpAddr::V6(ip) => ip.is_multicast(),
@@ -259,7 +259,7 @@ impl ServerSocket {
             self.state.try_send(self.socket.get_ref().into(), &transmit)
         };
         let sent = match send(contents) {
-            Err(error) if contents.len() > segment && is_about_windows(&error) => {
+            Err(error) if contents.len() > segment && is_gso_unsupported(&error) => {
                 contents.chunks(segment).try_for_each(send)
             }
             sent => sent,
@@ -306,7 +306,7 @@ fn allow_fragments(socket: &std::net::UdpSocket, address: SocketAddr) -> io::Res
 /// Whether the error says that the kernel sends these packets only one by one. Segmentation offload
 /// takes no packets that IP would have to fragment (EMSGSIZE, EINVAL before Linux 6.14), and none
 /// that IPsec encrypts (EIO).
-fn is_about_windows(error: &io::Error) -> bool {
+fn is_gso_unsupported(error: &io::Error) -> bool {
     matches!(
         Errno::from_io_error(error),
         Some(Errno::MSGSIZE | Errno::INVAL | Errno::IO)

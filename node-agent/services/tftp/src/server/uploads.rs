@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::open::Refusal;
 use crate::packet::{self, ErrorCode, Mode, Request};
 use crate::path::FilePath;
-use crate::upload::Terms;
+use crate::upload::UploadParams;
 
 /// Limit of blocks between two ACKs, whatever the option says. With the largest blocks that is 2 MiB, and an
 /// upload can have twice as much in memory.
@@ -37,14 +37,14 @@ pub struct UploadRule {
 }
 
 /// A write request that may be carried out.
-pub(crate) struct Wanted {
+pub(crate) struct WriteRequest {
     pub(crate) path: FilePath,
     pub(crate) netascii: bool,
     pub(crate) overwrite: bool,
     pub(crate) leader_only: bool,
     /// The file's size, if the client says it (RFC 2349) and it is the size of what will be stored.
     pub(crate) declared: Option<u64>,
-    pub(crate) terms: Terms,
+    pub(crate) terms: UploadParams,
     /// The OACK; empty when there is none.
     pub(crate) oack: Vec<u8>,
 }
@@ -80,7 +80,7 @@ impl Uploads {
         name: &str,
         client: IpAddr,
         (block_size_max, window_size_max): (u16, u16),
-    ) -> Result<Wanted, Refusal> {
+    ) -> Result<WriteRequest, Refusal> {
         let refused = |code, message: &str, result| Err(Refusal::new(code, message, result));
         if self.rules.is_empty() {
             // U-Boot starts anew, for ever, after any code but 1 and 2.
@@ -113,13 +113,13 @@ impl Uploads {
             file_len: announced,
         };
         let agreed = packet::negotiate(&request.options, &limits);
-        Ok(Wanted {
+        Ok(WriteRequest {
             path,
             netascii,
             overwrite: rule.overwrite,
             leader_only: rule.leader_only,
             declared: (announced > 0 && !netascii).then_some(announced),
-            terms: Terms {
+            terms: UploadParams {
                 block_size: agreed.block_size,
                 window_size: agreed.window_size,
                 timeout: agreed.timeout.map(|seconds| Duration::from_secs(seconds.into())),
@@ -145,7 +145,7 @@ mod tests {
         }
     }
 
-    fn ask(name: &str, client: &str, options: &[(&str, &str)]) -> Result<Wanted, Refusal> {
+    fn ask(name: &str, client: &str, options: &[(&str, &str)]) -> Result<WriteRequest, Refusal> {
         let uploads = Uploads {
             rules: vec![
                 rule("backup/", true, &[]),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(result: Result<Wanted, Refusal>) -> ErrorCode {
+    fn refused(result: Result<WriteRequest, Refusal>) -> ErrorCode {
         result.err().expect("it is refused").code
     }
 

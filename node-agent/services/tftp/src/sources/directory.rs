@@ -15,9 +15,9 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-use super::keeper::Opened;
-use super::news::Watch;
-use super::plan::Wanted;
+use super::inotify::DirectoryWatch;
+use super::plan::SourceListing;
+use super::sync::SourceFile;
 use crate::files::{Import, ImportedFile, Skipped, import};
 use crate::path::FilePath;
 use crate::state::ContentHash;
@@ -26,29 +26,29 @@ use crate::state::ContentHash;
 pub(super) struct Directory {
     directory: PathBuf,
     prefix: String,
-    found: Arc<BTreeMap<FilePath, Found>>,
+    found: Arc<BTreeMap<FilePath, ScannedFile>>,
     /// Device and inode of the directory when it last held anything. An unmounted file system leaves an empty
     /// directory with another inode behind; a directory that somebody empties keeps its own.
-    filled: Option<Place>,
+    filled: Option<FileId>,
     /// How long the last look took.
-    look_took: Duration,
+    scan_took: Duration,
     /// Files that the last look left out. The log names them again only when they change.
     skipped: Vec<Skipped>,
     /// What tells of changes, and the directory that it was begun for. None if the kernel does not tell of all.
-    watch: Option<(Option<Watch>, Option<Place>)>,
+    watch: Option<(Option<DirectoryWatch>, Option<FileId>)>,
 }
 
-struct Found {
+struct ScannedFile {
     source: PathBuf,
-    stamp: Stamp,
+    stamp: FileStamp,
     /// Known once two looks in a row found the same stamp: before that, somebody may still be writing.
     content: Option<ContentHash>,
 }
 
 /// Changes whenever the bytes of the file do.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
-    place: Place,
+struct FileStamp {
+    id: FileId,
     size: u64,
     modified: (i64, i64),
     /// The time of the last change of any kind (`ctime`). Programs that copy files can set `modified`, but
@@ -58,15 +58,15 @@ struct Stamp {
 
 /// Device and inode: they identify a file or directory whatever its name is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place(u64, u64);
+struct FileId(u64, u64);
 
 /// What one look found.
 #[derive(Default)]
-struct Look {
-    found: BTreeMap<FilePath, Found>,
+struct Scan {
+    found: BTreeMap<FilePath, ScannedFile>,
     skipped: Vec<Skipped>,
     unread: Vec<FilePath>,
-    place: Option<Place>,
+    id: Option<FileId>,
     is_empty: bool,
 }
 
@@ -77,7 +77,7 @@ impl Directory {
             prefix: prefix.to_owned(),
             found: Arc::default(),
             filled: None,
-            look_took: Duration::ZERO,
+            scan_took: Duration::ZERO,
             skipped: Vec::new(),
             watch: None,
         }
@@ -90,23 +90,23 @@ impl Directory {
             Some((Some(watch), watched)) => {
                 tokio::select! {
                     () = watch.changed() => {}
-                    () = self.is_elsewhere(*watched) => {}
+                    () = self.directory_replaced(*watched) => {}
                     () = self.file_changed_unreported() => {}
-                    () = tokio::time::sleep(LOOK_EVERY_WATCHED) => {}
+                    () = tokio::time::sleep(RESCAN_INTERVAL) => {}
                 }
-                tokio::time::sleep(BURST).await;
+                tokio::time::sleep(DEBOUNCE).await;
             }
-            _ => tokio::time::sleep(LOOK_EVERY.max(self.look_took * IDLE_PART)).await,
+            _ => tokio::time::sleep(POLL_INTERVAL.max(self.scan_took * SCAN_TIME_DIVISOR)).await,
         }
     }
 
     /// Resolves when another directory is at this path, as when a file system is mounted there: the kernel does not tell of
     /// that.
-    async fn is_elsewhere(&self, watched: Option<Place>) {
+    async fn directory_replaced(&self, watched: Option<FileId>) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let metadata = tokio::fs::metadata(&self.directory).await.ok();
-            if metadata.map(|metadata| Place(metadata.dev(), metadata.ino())) != watched {
+            if metadata.map(|metadata| FileId(metadata.dev(), metadata.ino())) != watched {
                 return;
             }
         }
@@ -115,32 +115,33 @@ impl Directory {
     /// Resolves when a known file has changed. inotify misses writes through a hard link outside of the directory, a
     /// bind mount or a memory map.
     async fn file_changed_unreported(&self) {
-        let mut pause = LOOK_EVERY;
+        let mut pause = POLL_INTERVAL;
         loop {
             tokio::time::sleep(pause).await;
             let (found, began) = (Arc::clone(&self.found), Instant::now());
-            let is_same = |found: &Found| Stamp::of(&found.source).is_ok_and(|stamp| stamp == found.stamp);
+            let is_same =
+                |found: &ScannedFile| FileStamp::of(&found.source).is_ok_and(|stamp| stamp == found.stamp);
             let compared = tokio::task::spawn_blocking(move || found.values().all(is_same));
             if !compared.await.unwrap_or(false) {
                 return;
             }
-            pause = LOOK_EVERY.max(began.elapsed() * COMPARING_PART);
+            pause = POLL_INTERVAL.max(began.elapsed() * COMPARE_TIME_DIVISOR);
         }
     }
 
     /// Sees to it that changes from now on are told, also when another directory has taken the place of the former.
-    async fn begin_to_watch(&mut self) {
-        let place = Place::of(&self.directory).ok();
+    async fn ensure_watch(&mut self) {
+        let id = FileId::of(&self.directory).ok();
         if let Some((watch, watched)) = &self.watch
-            && *watched == place
-            && !watch.as_ref().is_some_and(Watch::is_over)
+            && *watched == id
+            && !watch.as_ref().is_some_and(DirectoryWatch::is_over)
         {
             return;
         }
         // The old watch must not count towards the kernel's limit.
         self.watch = None;
         let directory = self.directory.clone();
-        let started = tokio::task::spawn_blocking(move || Watch::start(&directory)).await;
+        let started = tokio::task::spawn_blocking(move || DirectoryWatch::start(&directory)).await;
         let watch = match started.context("watching").flatten() {
             Ok(watch) => Some(watch),
             Err(error) => {
@@ -149,44 +150,44 @@ impl Directory {
                 None
             }
         };
-        self.watch = Some((watch, place));
+        self.watch = Some((watch, id));
     }
 
     /// Lists the files of the directory, and reads the bytes of new and changed files only.
-    pub(super) async fn look(&mut self) -> Wanted {
-        self.begin_to_watch().await;
+    pub(super) async fn scan(&mut self) -> SourceListing {
+        self.ensure_watch().await;
         let began = Instant::now();
         let (directory, prefix, known) = (
             self.directory.clone(),
             self.prefix.clone(),
             Arc::clone(&self.found),
         );
-        let looked = tokio::task::spawn_blocking(move || look(&directory, &prefix, &known)).await;
-        let looked = looked.context("looking for files").and_then(|looked| looked);
-        self.look_took = began.elapsed();
-        let look = match looked {
-            Ok(look) => look,
+        let outcome = tokio::task::spawn_blocking(move || scan(&directory, &prefix, &known)).await;
+        let outcome = outcome.context("looking for files").and_then(|outcome| outcome);
+        self.scan_took = began.elapsed();
+        let scan = match outcome {
+            Ok(scan) => scan,
             Err(error) => {
-                return Wanted {
+                return SourceListing {
                     trouble: Some(format!("{error:#}")),
-                    doubt: Some("it could not be read".to_owned()),
-                    ..Wanted::default()
+                    uncertainty: Some("it could not be read".to_owned()),
+                    ..SourceListing::default()
                 };
             }
         };
-        self.say_skipped(&look);
-        let doubt = (look.is_empty && self.filled != look.place).then(|| {
+        self.log_skipped(&scan);
+        let uncertainty = (scan.is_empty && self.filled != scan.id).then(|| {
             format!(
                 "the directory {} is empty: is something to be mounted there? If not, remove its files by hand",
                 self.directory.display()
             )
         });
-        if !look.is_empty {
-            self.filled = look.place;
+        if !scan.is_empty {
+            self.filled = scan.id;
         }
-        let first = look.unread.first();
-        self.found = Arc::new(look.found);
-        Wanted {
+        let first = scan.unread.first();
+        self.found = Arc::new(scan.found);
+        SourceListing {
             files: self
                 .found
                 .iter()
@@ -195,29 +196,29 @@ impl Directory {
             trouble: first.map(|first| {
                 format!(
                     "{} of its files or directories cannot be read, one is {first}",
-                    look.unread.len()
+                    scan.unread.len()
                 )
             }),
-            unread: look.unread,
-            doubt,
+            unread: scan.unread,
+            uncertainty,
         }
     }
 
-    fn say_skipped(&mut self, look: &Look) {
-        if self.skipped == look.skipped {
+    fn log_skipped(&mut self, scan: &Scan) {
+        if self.skipped == scan.skipped {
             return;
         }
-        for Skipped { source, reason } in look.skipped.iter().take(SKIPPED_SHOWN_MAX) {
+        for Skipped { source, reason } in scan.skipped.iter().take(SKIPPED_SHOWN_MAX) {
             tracing::warn!(file = ?source, reason, "a source's file is left out");
         }
-        if let Some(more @ 1..) = look.skipped.len().checked_sub(SKIPPED_SHOWN_MAX) {
+        if let Some(more @ 1..) = scan.skipped.len().checked_sub(SKIPPED_SHOWN_MAX) {
             tracing::warn!(directory = %self.directory.display(), "{more} more files of a source are left out");
         }
-        self.skipped.clone_from(&look.skipped);
+        self.skipped.clone_from(&scan.skipped);
     }
 
     /// Opens a file that the last look found.
-    pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<Opened> {
+    pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
         let found = self
             .found
             .get(path)
@@ -228,8 +229,8 @@ impl Directory {
             .await
             .context("opening a file")?
             .with_context(|| format!("opening {}", found.source.display()))?;
-        let bytes = ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE_BYTES);
-        Ok(Opened {
+        let bytes = ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ_BYTES);
+        Ok(SourceFile {
             bytes: bytes.map_err(anyhow::Error::from).boxed(),
             size: Some(found.stamp.size),
         })
@@ -237,9 +238,9 @@ impl Directory {
 }
 
 /// Finds the files, and computes the hashes of those that changed and are the same in two looks. Blocks.
-fn look(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, Found>) -> anyhow::Result<Look> {
-    let place = || Place::of(directory).with_context(|| format!("looking at {}", directory.display()));
-    let before = place()?;
+fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>) -> anyhow::Result<Scan> {
+    let id = || FileId::of(directory).with_context(|| format!("looking at {}", directory.display()));
+    let before = id()?;
     let Import {
         files,
         skipped,
@@ -247,51 +248,51 @@ fn look(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, Found>) -> an
     } = import(directory)?;
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
     ensure!(
-        place()? == before,
+        id()? == before,
         "{} was mounted or unmounted just now",
         directory.display()
     );
     let named = |name: &str| FilePath::try_new(&format!("{prefix}/{name}"));
-    let mut look = Look {
+    let mut scan = Scan {
         skipped,
         // What has no valid name cannot be a file of the group.
         unread: unread.iter().filter_map(|name| named(name).ok()).collect(),
-        place: Some(before),
+        id: Some(before),
         is_empty,
-        ..Look::default()
+        ..Scan::default()
     };
     for ImportedFile { path, source, .. } in files {
         let path = match named(path.as_str()) {
             Ok(path) => path,
             Err(error) => {
-                look.skip(source, error.to_string());
+                scan.skip(source, error.to_string());
                 continue;
             }
         };
-        match Found::at(directory, &source, known.get(&path)) {
+        match ScannedFile::at(directory, &source, known.get(&path)) {
             Ok(found) => {
-                look.found.insert(path, found);
+                scan.found.insert(path, found);
             }
             // A file may be removed between two system calls. It then counts as removed before the look.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                look.skip(source, error.to_string());
-                look.unread.push(path);
+                scan.skip(source, error.to_string());
+                scan.unread.push(path);
             }
         }
     }
-    Ok(look)
+    Ok(scan)
 }
 
-impl Look {
+impl Scan {
     fn skip(&mut self, source: PathBuf, reason: String) {
         self.skipped.push(Skipped { source, reason });
     }
 }
 
-impl Found {
+impl ScannedFile {
     fn at(directory: &Path, source: &Path, before: Option<&Self>) -> io::Result<Self> {
-        let stamp = Stamp::of(source)?;
+        let stamp = FileStamp::of(source)?;
         let content = match before {
             Some(before) if before.stamp == stamp && before.content.is_some() => before.content,
             Some(before) if before.stamp == stamp => Some(digest(directory, source)?),
@@ -305,11 +306,11 @@ impl Found {
     }
 }
 
-impl Stamp {
+impl FileStamp {
     fn of(file: &Path) -> io::Result<Self> {
         let metadata = std::fs::symlink_metadata(file)?;
         Ok(Self {
-            place: Place(metadata.dev(), metadata.ino()),
+            id: FileId(metadata.dev(), metadata.ino()),
             size: metadata.size(),
             modified: (metadata.mtime(), metadata.mtime_nsec()),
             changed: (metadata.ctime(), metadata.ctime_nsec()),
@@ -317,7 +318,7 @@ impl Stamp {
     }
 }
 
-impl Place {
+impl FileId {
     fn of(directory: &Path) -> io::Result<Self> {
         let metadata = std::fs::metadata(directory)?;
         Ok(Self(metadata.dev(), metadata.ino()))
@@ -326,11 +327,11 @@ impl Place {
 
 fn digest(directory: &Path, source: &Path) -> io::Result<ContentHash> {
     let mut file = open_beneath(directory, source)?;
-    let (mut digest, mut piece) = (Sha256::new(), vec![0; PIECE_BYTES]);
+    let (mut digest, mut chunk) = (Sha256::new(), vec![0; READ_BYTES]);
     loop {
-        match file.read(&mut piece)? {
+        match file.read(&mut chunk)? {
             0 => return Ok(ContentHash(digest.finalize().into())),
-            length => digest.update(&piece[..length]),
+            length => digest.update(&chunk[..length]),
         }
     }
 }
@@ -359,22 +360,22 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
 }
 
 /// How often a directory is looked at whose changes the kernel does not tell.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Such looks take at most one part in so many of the time, however many files there are.
-const IDLE_PART: u32 = 20;
+const SCAN_TIME_DIVISOR: u32 = 20;
 
 /// Comparing the stamps of a watched directory's files takes at most one part in so many of the time.
-const COMPARING_PART: u32 = 200;
+const COMPARE_TIME_DIVISOR: u32 = 200;
 
 /// How often a directory is looked at whose changes the kernel tells: something else may be mounted below it.
-const LOOK_EVERY_WATCHED: Duration = Duration::from_secs(300);
+const RESCAN_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Changes come in bursts, such as those of a program that unpacks an archive.
-const BURST: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Bytes that are read at once.
-const PIECE_BYTES: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 /// How many of the files that were left out are named in the log.
 const SKIPPED_SHOWN_MAX: usize = 20;
@@ -390,14 +391,14 @@ mod tests {
 
     /// Looks twice, since the first look gives no hashes. Returns the names that were found, and the bytes of
     /// each file.
-    async fn look(directory: &mut Directory) -> Vec<(String, String)> {
-        directory.look().await;
-        let wanted = directory.look().await;
+    async fn scan(directory: &mut Directory) -> Vec<(String, String)> {
+        directory.scan().await;
+        let listing = directory.scan().await;
         let mut found = Vec::new();
-        for (path, content) in wanted.files {
+        for (path, content) in listing.files {
             let opened = directory.open(&path).await.unwrap();
-            let pieces: Vec<_> = opened.bytes.try_collect().await.unwrap();
-            let bytes = pieces.concat();
+            let chunks: Vec<_> = opened.bytes.try_collect().await.unwrap();
+            let bytes = chunks.concat();
             assert_eq!(
                 content,
                 Some(ContentHash(Sha256::digest(&bytes).into())),
@@ -442,33 +443,33 @@ mod tests {
         let mut directory = Directory::new(root.path(), "boot");
         swap(root.path(), "1", &[("a", "one"), ("b", "two")]);
         assert_eq!(
-            look(&mut directory).await,
+            scan(&mut directory).await,
             pairs(&[("boot/a", "one"), ("boot/b", "two")])
         );
         swap(root.path(), "2", &[("a", "uno"), ("b", "two")]);
         assert_eq!(
-            look(&mut directory).await,
+            scan(&mut directory).await,
             pairs(&[("boot/a", "uno"), ("boot/b", "two")])
         );
         swap(root.path(), "3", &[("a", "uno")]);
         fs::remove_file(root.path().join("b")).unwrap();
-        assert_eq!(look(&mut directory).await, pairs(&[("boot/a", "uno")]));
+        assert_eq!(scan(&mut directory).await, pairs(&[("boot/a", "uno")]));
     }
 
     #[tokio::test]
-    async fn file_is_taken_when_two_looks_found_the_same() {
+    async fn file_is_hashed_when_two_scans_agree() {
         let root = tempfile::tempdir().unwrap();
         let mut directory = Directory::new(root.path(), "");
         let path = FilePath::try_new("a").unwrap();
         fs::write(root.path().join("a"), "half").unwrap();
-        assert_eq!(directory.look().await.files[&path], None, "seen once");
+        assert_eq!(directory.scan().await.files[&path], None, "seen once");
         fs::write(root.path().join("a"), "half and half").unwrap();
         assert_eq!(
-            directory.look().await.files[&path],
+            directory.scan().await.files[&path],
             None,
             "it is still being written"
         );
-        assert!(directory.look().await.files[&path].is_some());
+        assert!(directory.scan().await.files[&path].is_some());
     }
 
     #[tokio::test]
@@ -478,7 +479,7 @@ mod tests {
         fs::write(root.path().join("a"), "a").unwrap();
         symlink(outside.path().join("secret"), root.path().join("leak")).unwrap();
         let mut directory = Directory::new(root.path(), "");
-        assert_eq!(look(&mut directory).await, pairs(&[("a", "a")]));
+        assert_eq!(scan(&mut directory).await, pairs(&[("a", "a")]));
         // Nor is a link followed that is made between the look and the reading.
         fs::remove_file(root.path().join("a")).unwrap();
         symlink(outside.path().join("secret"), root.path().join("a")).unwrap();
@@ -490,20 +491,20 @@ mod tests {
         let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(root.path().join("a"), "old").unwrap();
         let mut directory = Directory::new(root.path(), "");
-        assert_eq!(look(&mut directory).await, pairs(&[("a", "old")]));
+        assert_eq!(scan(&mut directory).await, pairs(&[("a", "old")]));
         fs::hard_link(root.path().join("a"), outside.path().join("link")).unwrap();
         fs::write(outside.path().join("link"), "newer").unwrap();
-        let noticed = tokio::time::timeout(LOOK_EVERY_WATCHED / 10, directory.changed());
+        let noticed = tokio::time::timeout(RESCAN_INTERVAL / 10, directory.changed());
         noticed.await.unwrap();
-        assert_eq!(look(&mut directory).await, pairs(&[("a", "newer")]));
+        assert_eq!(scan(&mut directory).await, pairs(&[("a", "newer")]));
     }
 
     #[tokio::test]
     async fn directory_that_cannot_be_read_takes_nothing_away() {
         let root = tempfile::tempdir().unwrap();
-        let wanted = Directory::new(&root.path().join("gone"), "").look().await;
-        assert!(wanted.trouble.unwrap().contains("gone"));
-        assert!(wanted.doubt.is_some());
+        let listing = Directory::new(&root.path().join("gone"), "").scan().await;
+        assert!(listing.trouble.unwrap().contains("gone"));
+        assert!(listing.uncertainty.is_some());
     }
 
     #[tokio::test]
@@ -516,22 +517,22 @@ mod tests {
         };
         fill();
         let mut directory = Directory::new(&served, "");
-        assert_eq!(directory.look().await.doubt, None);
+        assert_eq!(directory.scan().await.uncertainty, None);
         fs::remove_file(served.join("a")).unwrap();
-        assert_eq!(directory.look().await.doubt, None, "somebody emptied it");
+        assert_eq!(directory.scan().await.uncertainty, None, "somebody emptied it");
         // Another, empty directory is in its place, as when a file system is unmounted.
         fs::rename(&served, root.path().join("before")).unwrap();
         fs::create_dir(&served).unwrap();
-        assert!(directory.look().await.doubt.is_some());
+        assert!(directory.scan().await.uncertainty.is_some());
         // A member that has just begun to lead does not know what was there.
-        assert!(Directory::new(&served, "").look().await.doubt.is_some());
+        assert!(Directory::new(&served, "").scan().await.uncertainty.is_some());
         // The kubelet mounts an empty ConfigMap like any other.
         swap(&served, "1", &[]);
-        assert_eq!(directory.look().await.doubt, None);
+        assert_eq!(directory.scan().await.uncertainty, None);
     }
 
     #[tokio::test]
-    async fn file_that_changed_with_equal_size_and_time_is_taken_anew() {
+    async fn file_that_changed_with_equal_size_and_time_is_imported_again() {
         let root = tempfile::tempdir().unwrap();
         let file = root.path().join("a");
         let times = fs::FileTimes::new().set_modified(std::time::UNIX_EPOCH);
@@ -550,9 +551,9 @@ mod tests {
         };
         write("one");
         let mut directory = Directory::new(root.path(), "");
-        assert_eq!(look(&mut directory).await, pairs(&[("a", "one")]));
+        assert_eq!(scan(&mut directory).await, pairs(&[("a", "one")]));
         write("two");
-        assert_eq!(look(&mut directory).await, pairs(&[("a", "two")]));
+        assert_eq!(scan(&mut directory).await, pairs(&[("a", "two")]));
     }
 
     #[tokio::test]
@@ -563,7 +564,7 @@ mod tests {
         let prefix = "p".repeat(400);
         let mut directory = Directory::new(root.path(), &prefix);
         assert_eq!(
-            look(&mut directory).await,
+            scan(&mut directory).await,
             pairs(&[(&format!("{prefix}/a"), "a")])
         );
     }

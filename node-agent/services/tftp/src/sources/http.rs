@@ -10,8 +10,8 @@ use hyper::{Request, Response, StatusCode};
 use outbound::{Body, Client, Failure, Proxies, Timing, Trust, userinfo};
 use url::Url;
 
-use super::keeper::Opened;
-use super::plan::Wanted;
+use super::plan::SourceListing;
+use super::sync::SourceFile;
 use crate::path::FilePath;
 use crate::state::ContentHash;
 
@@ -75,16 +75,16 @@ impl Download {
     }
 
     /// The one file, with the hash from the configuration. Asks no server.
-    pub(super) fn wanted(&self) -> Wanted {
-        Wanted {
+    pub(super) fn listing(&self) -> SourceListing {
+        SourceListing {
             files: [(self.path.clone(), Some(self.content))].into(),
-            ..Wanted::default()
+            ..SourceListing::default()
         }
     }
 
     /// Downloads the file, and resumes when the connection breaks. More than `bytes_max` bytes are an error. The
     /// caller checks the hash, and retries if the first request fails.
-    pub(super) async fn open(&self) -> anyhow::Result<Opened> {
+    pub(super) async fn open(&self) -> anyhow::Result<SourceFile> {
         let what = format!("downloading {}", userinfo::shown(&self.remote.url));
         let first = self.first_response().await.with_context(|| what.clone())?;
         let remote = self.remote.clone();
@@ -100,7 +100,7 @@ impl Download {
         };
         let bytes = outbound::resuming(&self.remote.client, first, get_again)
             .map(move |chunk| chunk.and_then(&mut count).with_context(|| what.clone()));
-        Ok(Opened {
+        Ok(SourceFile {
             bytes: bytes.boxed(),
             size: None,
         })

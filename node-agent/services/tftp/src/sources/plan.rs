@@ -7,7 +7,7 @@ use crate::state::ContentHash;
 
 /// What a look at a source found.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct SourceListing {
     /// Each file with its hash, or `None` while the hash is not known.
     pub files: BTreeMap<FilePath, Option<ContentHash>>,
     /// Names that could not be read: files, and directories with everything below them.
@@ -16,7 +16,7 @@ pub(super) struct Wanted {
     pub trouble: Option<String>,
     /// Why files may be missing from `files` although the source still has them, for example because its file
     /// system is not mounted. No file is removed then.
-    pub doubt: Option<String>,
+    pub uncertainty: Option<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -24,9 +24,9 @@ pub(super) struct Plan {
     pub put: Vec<(FilePath, ContentHash)>,
     pub remove: Vec<FilePath>,
     /// Files of the source that are left out, because somebody else put files of the same names.
-    pub kept: Vec<FilePath>,
+    pub conflicts: Vec<FilePath>,
     /// How many of the source's files stay because it is not known whether the source still has them.
-    pub missed: usize,
+    pub unverified: usize,
     /// Whether the hash of some file is not known yet.
     pub waits: bool,
 }
@@ -34,14 +34,14 @@ pub(super) struct Plan {
 /// Decides what to do. `own` has the group's files that came from the source; `is_of_another` tells which
 /// names are taken by files that did not.
 pub(super) fn plan(
-    wanted: &Wanted,
+    listing: &SourceListing,
     own: &BTreeMap<FilePath, ContentHash>,
-    is_of_another: impl Fn(&FilePath) -> bool,
+    has_other_owner: impl Fn(&FilePath) -> bool,
 ) -> Plan {
     let mut plan = Plan::default();
-    for (path, content) in &wanted.files {
-        if is_of_another(path) {
-            plan.kept.push(path.clone());
+    for (path, content) in &listing.files {
+        if has_other_owner(path) {
+            plan.conflicts.push(path.clone());
             continue;
         }
         match content {
@@ -50,9 +50,9 @@ pub(super) fn plan(
             None => plan.waits = true,
         }
     }
-    for path in own.keys().filter(|path| !wanted.files.contains_key(*path)) {
-        if wanted.doubt.is_some() || wanted.unread.iter().any(|unread| is_within(path, unread)) {
-            plan.missed += 1;
+    for path in own.keys().filter(|path| !listing.files.contains_key(*path)) {
+        if listing.uncertainty.is_some() || listing.unread.iter().any(|unread| is_within(path, unread)) {
+            plan.unverified += 1;
         } else {
             plan.remove.push(path.clone());
         }
@@ -61,8 +61,8 @@ pub(super) fn plan(
 }
 
 /// Whether a file is `place`, or below it.
-fn is_within(path: &FilePath, place: &FilePath) -> bool {
-    let rest = path.as_str().strip_prefix(place.as_str());
+fn is_within(path: &FilePath, parent: &FilePath) -> bool {
+    let rest = path.as_str().strip_prefix(parent.as_str());
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -78,19 +78,19 @@ mod tests {
         ContentHash([byte; 32])
     }
 
-    fn wanted(files: &[(&str, Option<ContentHash>)]) -> Wanted {
-        Wanted {
+    fn listing(files: &[(&str, Option<ContentHash>)]) -> SourceListing {
+        SourceListing {
             files: files
                 .iter()
                 .map(|(name, content)| (path(name), *content))
                 .collect(),
-            ..Wanted::default()
+            ..SourceListing::default()
         }
     }
 
     #[test]
     fn group_gets_what_the_source_has() {
-        let wanted = wanted(&[
+        let listing = listing(&[
             ("new", Some(hash(1))),
             ("changed", Some(hash(2))),
             ("same", Some(hash(3))),
@@ -104,14 +104,14 @@ mod tests {
             (path("changing"), hash(5)),
             (path("gone"), hash(6)),
         ]);
-        let found = plan(&wanted, &own, |other| *other == path("by hand"));
+        let found = plan(&listing, &own, |other| *other == path("by hand"));
         assert_eq!(
             found,
             Plan {
                 put: vec![(path("changed"), hash(2)), (path("new"), hash(1))],
                 remove: vec![path("gone")],
-                kept: vec![path("by hand")],
-                missed: 0,
+                conflicts: vec![path("by hand")],
+                unverified: 0,
                 waits: true,
             }
         );
@@ -121,7 +121,7 @@ mod tests {
     fn nothing_to_do_is_nothing_done() {
         let own = BTreeMap::from([(path("a"), hash(1))]);
         assert_eq!(
-            plan(&wanted(&[("a", Some(hash(1)))]), &own, |_| false),
+            plan(&listing(&[("a", Some(hash(1)))]), &own, |_| false),
             Plan::default()
         );
     }
@@ -131,20 +131,20 @@ mod tests {
         let own: BTreeMap<_, _> = ["boot/a", "boot/deep/b", "boots/c", "d"]
             .map(|name| (path(name), hash(1)))
             .into();
-        let unread = Wanted {
+        let unread = SourceListing {
             unread: vec![path("boot")],
-            ..Wanted::default()
+            ..SourceListing::default()
         };
         let found = plan(&unread, &own, |_| false);
         assert_eq!(
-            (found.missed, found.remove),
+            (found.unverified, found.remove),
             (2, vec![path("boots/c"), path("d")])
         );
-        let in_doubt = Wanted {
-            doubt: Some("it is empty".to_owned()),
-            ..Wanted::default()
+        let uncertain = SourceListing {
+            uncertainty: Some("it is empty".to_owned()),
+            ..SourceListing::default()
         };
-        let found = plan(&in_doubt, &own, |_| false);
-        assert_eq!((found.missed, found.remove), (4, Vec::new()));
+        let found = plan(&uncertain, &own, |_| false);
+        assert_eq!((found.unverified, found.remove), (4, Vec::new()));
     }
 }

@@ -236,7 +236,7 @@ fn session_keeps_its_content_when_the_file_goes() {
 }
 
 #[test]
-fn content_that_was_made_for_a_session_lives_as_long_as_it() {
+fn rendered_content_lives_as_long_as_its_session() {
     let mut state = check_outcomes(
         vec![open_made("10.0.0.1:1000", 1)],
         &[Outcome::Opened { id: SessionId(1) }],
@@ -551,7 +551,7 @@ fn source_changes_only_what_it_brought() {
 }
 
 #[test]
-fn who_puts_or_removes_by_hand_takes_a_file_from_its_source() {
+fn manual_put_or_remove_detaches_a_file_from_its_source() {
     let (state, outcomes) = apply_all(vec![
         put_from("boot", "a", 1, 10),
         put("a", 2, 10),

@@ -6,7 +6,7 @@
 use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
-use super::NotFilled;
+use super::TemplateError;
 
 /// Levels of a syntax tree: one `elif` for each of ten thousand machines.
 const DEPTH_MAX: usize = 10_000;
@@ -27,14 +27,14 @@ struct Depth {
 }
 
 /// Refuses a template that is deeper than [`DEPTH_MAX`]. Other mistakes are left to the parser.
-pub(super) fn check(template: &str, syntax: SyntaxConfig) -> Result<(), NotFilled> {
+pub(super) fn check(template: &str, syntax: SyntaxConfig) -> Result<(), TemplateError> {
     let mut depth = Depth::default();
     for (token, span) in tokenize(template, false, syntax).map_while(Result::ok) {
         depth.take(&token);
         if depth.total > DEPTH_MAX {
             let before = template.bytes().take(span.start_offset as usize);
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            return Err(NotFilled(format!(
+            return Err(TemplateError(format!(
                 "line {line}: more than {DEPTH_MAX} `elif`, operators or filters in a row: use a table"
             )));
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// What was agreed with the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Terms {
+pub struct DownloadParams {
     /// Bytes of the file as sent.
     pub length: u64,
     /// Bytes of each block but the last.
@@ -41,7 +41,7 @@ pub enum Position {
 
 /// What a new leader knows of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct ResumeState {
     /// The last position heard of; perhaps old.
     pub position: Position,
     /// The last checkpoint committed.

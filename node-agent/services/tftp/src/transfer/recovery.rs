@@ -9,10 +9,10 @@ use super::{AMBIGUITY_MAX, End, Position, Transfer};
 const FIRST_RETRANSMISSIONS_MAX: u32 = 3;
 /// How often all that a silent client can be waiting for is sent again. After that it
 /// gets the next block only.
-const FULL_REPEATS: u32 = 2;
+const FULL_RETRANSMISSIONS: u32 = 2;
 /// The shortest wait before an OACK is repeated unasked to a client that may not bear it: atftp repeats its
 /// own packet after 5 s, or after the time-out (RFC 2349) that it asked for.
-const ONE_OACK_PATIENCE: Duration = Duration::from_secs(5);
+const ONE_OACK_WAIT: Duration = Duration::from_secs(5);
 /// Added to [`ONE_OACK_PATIENCE`], since such a client's packet may be late.
 const ONE_OACK_MARGIN: Duration = Duration::from_secs(1);
 
@@ -33,12 +33,16 @@ impl Transfer {
     /// It counts once per window, and only when it can be an answer to the window: one that the link merely
     /// repeated follows its original sooner.
     pub(super) fn is_gap_at_window_start(&self, now: Duration) -> bool {
-        let answers = self
+        let is_response = self
             .timer
             .round_trip()
             .is_some_and(|trip| now.saturating_sub(self.window_at) >= trip / 2);
         let under_way = self.sent > self.acked() + 1;
-        self.terms.window_size > 1 && answers && under_way && !self.resent && self.gap != Some(self.acked())
+        self.terms.window_size > 1
+            && is_response
+            && under_way
+            && !self.resent
+            && self.gap != Some(self.acked())
     }
 
     /// The block after the last ACK was lost: the window starts there again, more slowly.
@@ -52,7 +56,7 @@ impl Transfer {
     /// How long to wait for an answer to the OACK.
     pub(super) fn first_timeout(&self) -> Duration {
         if self.terms.one_oack {
-            let patience = self.terms.timeout.unwrap_or_default().max(ONE_OACK_PATIENCE);
+            let patience = self.terms.timeout.unwrap_or_default().max(ONE_OACK_WAIT);
             return self.timer.timeout().max(patience + ONE_OACK_MARGIN);
         }
         self.timer.timeout()
@@ -107,8 +111,8 @@ impl Transfer {
         self.restart_at(self.acked());
         let next = self.acked() + 1;
         // What a new leader sends first counts as a repetition of what the old one has sent.
-        let repeats = self.retransmissions + u32::from(self.is_unheard);
-        if repeats > FULL_REPEATS && next <= self.window_end() {
+        let sent_again = self.retransmissions + u32::from(self.is_unheard);
+        if sent_again > FULL_RETRANSMISSIONS && next <= self.window_end() {
             self.push_data(next, 1, now);
             self.retransmit_at = now + self.timer.timeout();
             return;
@@ -117,7 +121,7 @@ impl Transfer {
         if plain_first || end <= self.window_end() {
             return self.fill(now);
         }
-        self.walk_round += 1;
+        self.walk_pass += 1;
         self.step(Walk { next, end }, now);
     }
 }

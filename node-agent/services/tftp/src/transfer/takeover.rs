@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{End, Known, Limits, Output, Position, Terms, Transfer};
+use super::{DownloadParams, End, Limits, Output, Position, ResumeState, Transfer};
 
 /// The first time-out of a resumed transfer: the client has waited long enough already.
 const RESUMED_TIMEOUT: Duration = Duration::from_millis(250);
@@ -11,7 +11,7 @@ const RESUMED_TIMEOUT: Duration = Duration::from_millis(250);
 const TAKEOVER_MAX: Duration = Duration::from_secs(2);
 /// An ACK that is repeated so long after the last block is a client's own repetition, and not its
 /// answer to an older block.
-const ANSWER_MAX: Duration = Duration::from_millis(200);
+const RESPONSE_TIME_MAX: Duration = Duration::from_millis(200);
 /// Between two steps of the walk: time enough for a lockstep client to read a block and empty its socket.
 pub(super) const WALK_GAP: Duration = Duration::from_millis(1);
 /// Blocks per [`WALK_GAP`] to a client with a window: it expects bursts, so only the rate is bounded.
@@ -32,10 +32,10 @@ fn is_data(output: &Output) -> bool {
 
 impl Transfer {
     /// A transfer that another leader began. Sends at once what the client may wait for.
-    pub fn resume(terms: Terms, limits: Limits, known: Known, now: Duration) -> Self {
+    pub fn resume(terms: DownloadParams, limits: Limits, known: ResumeState, now: Duration) -> Self {
         let mut transfer = Self::new(terms, limits, now);
         transfer.committed = known.checkpoint.max(transfer.start());
-        transfer.asked = transfer.committed;
+        transfer.proposed = transfer.committed;
         transfer.position = known
             .position
             .max(known.checkpoint)
@@ -45,7 +45,7 @@ impl Transfer {
         if known.exact {
             transfer.ceiling = transfer.window_end();
         } else {
-            transfer.doubtful_to = transfer.ceiling;
+            transfer.maybe_sent_to = transfer.ceiling;
         }
         transfer.resent = true;
         transfer.is_unheard = true;
@@ -54,7 +54,7 @@ impl Transfer {
         if transfer.position != Position::Unheard {
             transfer.timer.hurry(RESUMED_TIMEOUT);
         }
-        transfer.count_former_repeats(known.silent_for);
+        transfer.count_former_retransmissions(known.silent_for);
         match transfer.position {
             _ if now >= transfer.idle_at => transfer.close(End::Idle),
             Position::Unheard if terms.one_oack => transfer.retransmit_at = now + transfer.first_timeout(),
@@ -89,7 +89,7 @@ impl Transfer {
     /// taken over may be further, and answers old blocks all the same, until it has acknowledged all that a
     /// former leader can have sent.
     pub fn is_position_exact(&self) -> bool {
-        self.acked() >= self.doubtful_to
+        self.acked() >= self.maybe_sent_to
     }
 
     /// Whether an ACK with this number can be the client's.
@@ -110,15 +110,15 @@ impl Transfer {
     /// it yet, or the last blocks were sent so long ago that this is no answer to them. Else a repeated ACK
     /// sends nothing (RFC 1123 §4.2.3.1).
     pub(super) fn is_waiting_client(&self, now: Duration) -> bool {
-        let answers_take = self.timer.round_trip().unwrap_or_default() * 2;
-        let is_late = now >= self.sent_at + ANSWER_MAX.max(answers_take);
+        let response_time = self.timer.round_trip().unwrap_or_default() * 2;
+        let is_late = now >= self.sent_at + RESPONSE_TIME_MAX.max(response_time);
         self.walk.is_some() || (self.is_client_silent() && is_late)
     }
 
     /// Counts the retransmissions that former leaders will have made to a client that was silent for so long,
     /// and lengthens the time-out accordingly. So a silent client gets no more packets because leaders
     /// change. The next packet is sent in any case.
-    fn count_former_repeats(&mut self, silent_for: Duration) {
+    fn count_former_retransmissions(&mut self, silent_for: Duration) {
         let mut rest = silent_for.saturating_sub(TAKEOVER_MAX);
         while rest >= self.timer.timeout() && self.retransmissions + 1 < self.retransmissions_max() {
             rest -= self.timer.timeout();
@@ -151,7 +151,7 @@ impl Transfer {
         // lockstep client answers its last block again. A client with a window may ignore all blocks that it
         // has, and answer only the next one.
         let deaf = if window == 1 { 1 } else { 2 * window };
-        let growth = if window == 1 && self.walk_round > 0 {
+        let growth = if window == 1 && self.walk_pass > 0 {
             WALK_GROWTH
         } else {
             1

@@ -14,8 +14,8 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn plain(blocks: u64) -> Terms {
-    Terms {
+fn plain(blocks: u64) -> DownloadParams {
+    DownloadParams {
         length: (blocks - 1) * 512 + 5,
         block_size: 512,
         window_size: 1,
@@ -25,16 +25,16 @@ fn plain(blocks: u64) -> Terms {
     }
 }
 
-fn windowed(blocks: u64, window_size: u16) -> Terms {
-    Terms {
+fn windowed(blocks: u64, window_size: u16) -> DownloadParams {
+    DownloadParams {
         window_size,
         has_oack: true,
         ..plain(blocks)
     }
 }
 
-fn known(position: u64, checkpoint: u64) -> Known {
-    Known {
+fn known(position: u64, checkpoint: u64) -> ResumeState {
+    ResumeState {
         position: Position::Acked(position),
         checkpoint: Position::Acked(checkpoint),
         exact: false,
@@ -67,7 +67,7 @@ fn wait(transfer: &mut Transfer, millis: u64, expected: &[Output]) {
 }
 
 /// An open transfer with options, its handshake done and its first window sent at 10 ms.
-fn running(terms: Terms) -> Transfer {
+fn running(terms: DownloadParams) -> Transfer {
     let mut transfer = Transfer::open(terms, LIMITS, ms(0));
     at(&mut transfer, 0, Input::Deadline, &[Output::SendOack]);
     at(&mut transfer, 10, Input::Ack(0), &[Output::Checkpoint(0)]);
@@ -97,7 +97,7 @@ fn three_blocks_in_lockstep() {
 
 #[test]
 fn file_that_fills_its_blocks_ends_with_an_empty_one() {
-    let terms = Terms {
+    let terms = DownloadParams {
         length: 1024,
         ..plain(1)
     };
@@ -108,7 +108,7 @@ fn file_that_fills_its_blocks_ends_with_an_empty_one() {
     at(&mut transfer, 3, Input::Ack(3), &[Output::Closed(End::Complete)]);
 
     let mut transfer = Transfer::open(
-        Terms {
+        DownloadParams {
             length: 0,
             ..plain(1)
         },
@@ -121,7 +121,7 @@ fn file_that_fills_its_blocks_ends_with_an_empty_one() {
 
 // RFC 1123 §4.2.3.1
 #[test]
-fn repeated_ack_sends_nothing() {
+fn duplicate_ack_sends_nothing() {
     let mut transfer = Transfer::open(plain(9), LIMITS, ms(0));
     drain(&mut transfer);
     at(&mut transfer, 1, Input::Ack(1), &[data(2, 1)]);
@@ -201,7 +201,7 @@ fn repeated_request_repeats_the_first_packet_only_before_progress() {
 
 #[test]
 fn lost_block_is_sent_again_by_the_measured_time_with_back_off() {
-    let mut transfer = running(Terms {
+    let mut transfer = running(DownloadParams {
         window_size: 1,
         ..windowed(9, 1)
     });
@@ -216,7 +216,7 @@ fn lost_block_is_sent_again_by_the_measured_time_with_back_off() {
 }
 
 #[test]
-fn silent_client_is_given_up() {
+fn unresponsive_client_is_given_up() {
     let mut transfer = running(windowed(9, 1));
     let mut sent = 0;
     let end = loop {
@@ -331,7 +331,7 @@ fn block_numbers_roll_over_and_old_ones_stay_old() {
 #[test]
 fn files_beyond_32_bits_of_blocks_are_counted() {
     let far = 1 << 60;
-    let terms = Terms {
+    let terms = DownloadParams {
         length: u64::MAX,
         block_size: 8,
         ..plain(1)
@@ -392,8 +392,8 @@ fn transfer_stalls_without_a_checkpoint() {
 }
 
 /// The client may have got so many blocks since the position was told.
-fn behind(ahead: u64, known: Known) -> Known {
-    Known { ahead, ..known }
+fn behind(ahead: u64, known: ResumeState) -> ResumeState {
+    ResumeState { ahead, ..known }
 }
 
 #[test]
@@ -478,8 +478,8 @@ fn client_that_says_nothing_gets_a_handful_of_packets_and_then_none() {
 }
 
 #[test]
-fn silence_counts_whoever_leads() {
-    let silent_for = |seconds| Known {
+fn idle_time_counts_across_leaders() {
+    let silent_for = |seconds| ResumeState {
         silent_for: Duration::from_secs(seconds),
         ..behind(10, known(1000, 900))
     };
@@ -539,7 +539,7 @@ fn slow_transfer_has_a_checkpoint_now_and_then() {
 
 #[test]
 fn resumed_handshake_repeats_the_oack_and_never_sends_data_early() {
-    let unheard = Known {
+    let unheard = ResumeState {
         position: Position::Unheard,
         checkpoint: Position::Unheard,
         exact: false,
@@ -553,7 +553,7 @@ fn resumed_handshake_repeats_the_oack_and_never_sends_data_early() {
     at(&mut transfer, 3, Input::CheckpointCommitted(0), &[data(1, 4)]);
     // The new leader was told of the ACK, but no quorum has stored it: that comes first, and
     // the OACK is not repeated.
-    let heard = Known {
+    let heard = ResumeState {
         position: Position::Acked(0),
         ..unheard
     };
@@ -568,7 +568,7 @@ fn resumed_handshake_repeats_the_oack_and_never_sends_data_early() {
 
 #[test]
 fn planned_hand_over_resends_one_window() {
-    let exact = Known {
+    let exact = ResumeState {
         exact: true,
         ..known(1000, 0)
     };
@@ -584,7 +584,7 @@ fn planned_hand_over_resends_one_window() {
     wait(&mut transfer, 1, &[data(1005, 4)]);
     assert_eq!(transfer.deadline(), ms(1 + 250));
     at(&mut transfer, 2, Input::Ack(1008), &[data(1009, 4)]);
-    let exact = Known {
+    let exact = ResumeState {
         exact: true,
         ..known(1000, 0)
     };
@@ -595,7 +595,7 @@ fn planned_hand_over_resends_one_window() {
 
 #[test]
 fn position_is_exact_once_the_client_has_all_that_a_former_leader_can_have_sent() {
-    let exact = Known {
+    let exact = ResumeState {
         exact: true,
         ..known(1000, 0)
     };
@@ -625,7 +625,7 @@ fn resumed_transfer_that_was_complete_closes() {
 
 #[test]
 fn oack_that_was_acknowledged_meanwhile_is_not_sent_by_the_new_leader() {
-    let terms = Terms {
+    let terms = DownloadParams {
         length: 5_000,
         block_size: 512,
         window_size: 4,
@@ -637,7 +637,7 @@ fn oack_that_was_acknowledged_meanwhile_is_not_sent_by_the_new_leader() {
         retransmissions_max: 5,
         idle_max: Duration::from_secs(60),
     };
-    let known = Known {
+    let known = ResumeState {
         position: Position::Unheard,
         checkpoint: Position::Unheard,
         exact: false,
@@ -652,7 +652,7 @@ fn oack_that_was_acknowledged_meanwhile_is_not_sent_by_the_new_leader() {
 }
 
 /// A client like atftp, which gives up on a second OACK.
-const UNHEARD: Known = Known {
+const UNHEARD: ResumeState = ResumeState {
     position: Position::Unheard,
     checkpoint: Position::Unheard,
     exact: false,
@@ -660,8 +660,8 @@ const UNHEARD: Known = Known {
     silent_for: Duration::ZERO,
 };
 
-fn one_oack(timeout: Option<Duration>) -> Terms {
-    Terms {
+fn one_oack(timeout: Option<Duration>) -> DownloadParams {
+    DownloadParams {
         one_oack: true,
         timeout,
         ..windowed(9, 4)

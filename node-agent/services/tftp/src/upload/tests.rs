@@ -13,8 +13,8 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-const fn lockstep() -> Terms {
-    Terms {
+const fn lockstep() -> UploadParams {
+    UploadParams {
         block_size: 512,
         window_size: 1,
         timeout: None,
@@ -23,8 +23,8 @@ const fn lockstep() -> Terms {
     }
 }
 
-const fn windowed(window_size: u16) -> Terms {
-    Terms {
+const fn windowed(window_size: u16) -> UploadParams {
+    UploadParams {
         window_size,
         has_oack: true,
         ..lockstep()
@@ -98,7 +98,7 @@ fn old_block_is_acknowledged_again_and_not_taken() {
 }
 
 #[test]
-fn silent_client_hears_the_last_ack_again_and_is_given_up() {
+fn unresponsive_client_gets_the_last_ack_again_and_is_given_up() {
     let mut upload = Upload::open(lockstep(), LIMITS, ms(0));
     out(&mut upload, &[Output::SendAck(0)]);
     for at in [1000, 3000, 7000] {
@@ -114,7 +114,7 @@ fn silent_client_hears_the_last_ack_again_and_is_given_up() {
 
 #[test]
 fn agreed_interval_stays_the_same() {
-    let terms = Terms {
+    let terms = UploadParams {
         timeout: Some(ms(2000)),
         ..lockstep()
     };
@@ -207,7 +207,7 @@ fn bad_blocks_and_errors_end_it() {
     let mut long = Upload::open(lockstep(), LIMITS, ms(0));
     assert!(!long.data(1, 513, ms(1)));
     out(&mut long, &[Output::Closed(End::BlockTooLong)]);
-    let terms = Terms {
+    let terms = UploadParams {
         bytes_max: 600,
         ..lockstep()
     };

@@ -20,7 +20,7 @@ pub(super) struct Plan {
 }
 
 /// What decides, besides the files.
-pub(super) struct Terms<'a> {
+pub(super) struct CachePolicy<'a> {
     /// The files of the first prefixes have room first.
     pub(super) prefixes: &'a [String],
     pub(super) bytes_max: u64,
@@ -33,19 +33,19 @@ pub(super) struct Terms<'a> {
 pub(super) fn plan(
     list: &List,
     own: &BTreeMap<FilePath, ContentHash>,
-    terms: &Terms<'_>,
+    policy: &CachePolicy<'_>,
     is_here: impl Fn(&ContentHash, u64) -> bool,
 ) -> Plan {
     let mut plan = Plan::default();
     let mut held = BTreeSet::new();
     let mut bytes = 0_u64;
     let mut files: Vec<_> = list.iter().collect();
-    files.sort_by_key(|(path, _)| rank(path, terms.prefixes));
+    files.sort_by_key(|(path, _)| rank(path, policy.prefixes));
     let mut urgent = Vec::new();
     for (path, file) in files {
         if !held.contains(&file.content) {
             let with_it = bytes.saturating_add(file.size);
-            if with_it > terms.bytes_max {
+            if with_it > policy.bytes_max {
                 plan.left_out.insert(path.clone());
                 continue;
             }
@@ -55,7 +55,7 @@ pub(super) fn plan(
                 plan.fetch.push((file.content, file.size));
             }
         }
-        if terms.asked.contains(path) {
+        if policy.asked.contains(path) {
             urgent.push(file.content);
         }
         if own.get(path) != Some(&file.content) && is_here(&file.content, file.size) {
@@ -116,16 +116,16 @@ mod tests {
     #[test]
     fn old_file_stays_until_the_new_one_is_here() {
         let (list, own) = (list(&[("a", 2, 5), ("b", 3, 5)]), own(&[("a", 1), ("gone", 1)]));
-        let terms = Terms {
+        let policy = CachePolicy {
             prefixes: &[],
             bytes_max: 10,
             asked: &BTreeSet::from([path("b")]),
         };
-        let before = plan(&list, &own, &terms, |_, _| false);
+        let before = plan(&list, &own, &policy, |_, _| false);
         assert_eq!(entered(&before), "");
         assert_eq!(before.remove, [path("gone")]);
         assert_eq!(before.fetch, [(hash(3), 5), (hash(2), 5)], "clients wait for b");
-        let after = plan(&list, &own, &terms, |content, _| *content == hash(2));
+        let after = plan(&list, &own, &policy, |content, _| *content == hash(2));
         assert_eq!(entered(&after), "a");
         assert_eq!(after.fetch, [(hash(3), 5)]);
     }
@@ -133,12 +133,12 @@ mod tests {
     #[test]
     fn content_that_is_here_under_another_name_is_not_fetched() {
         let (list, own) = (list(&[("new name", 1, 5)]), own(&[("old name", 1)]));
-        let terms = Terms {
+        let policy = CachePolicy {
             prefixes: &[],
             bytes_max: 5,
             asked: &BTreeSet::new(),
         };
-        let plan = plan(&list, &own, &terms, |_, _| true);
+        let plan = plan(&list, &own, &policy, |_, _| true);
         assert_eq!(entered(&plan), "new name");
         assert_eq!(plan.fetch, []);
         assert_eq!(plan.remove, [path("old name")]);
@@ -154,12 +154,12 @@ mod tests {
             ("b/4", 4, 1),
         ];
         let prefixes = ["b/".to_owned(), "a/".to_owned()];
-        let terms = Terms {
+        let policy = CachePolicy {
             prefixes: &prefixes,
             bytes_max: 10,
             asked: &BTreeSet::new(),
         };
-        let plan = plan(&list(&files), &own(&[("a/1", 1)]), &terms, |_, _| false);
+        let plan = plan(&list(&files), &own(&[("a/1", 1)]), &policy, |_, _| false);
         assert_eq!(plan.fetch, [(hash(2), 5), (hash(4), 1)]);
         assert_eq!(plan.left_out, [path("a/1"), path("b/3")].into());
         assert_eq!(plan.remove, [path("a/1")]);

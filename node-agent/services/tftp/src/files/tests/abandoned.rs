@@ -58,7 +58,7 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
         }
         // A thread that was just writing ends by itself, and complete content that nothing refers to is
         // deleted after its grace.
-        let mut later = keeper::now();
+        let mut later = background::now();
         until_true(|| {
             later += pins::GRACE;
             fixture
@@ -78,7 +78,7 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn silent_senders_keep_nobody_waiting() {
+async fn stalled_senders_block_no_other_put() {
     let fixture = fixture(1).await;
     // As many as TFTP clients can be in the middle of an upload.
     let silent = (0..PUTS_MAX).map(|number| {

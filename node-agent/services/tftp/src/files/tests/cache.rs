@@ -8,7 +8,7 @@ use super::*;
 
 /// The line to the first member of a group.
 #[derive(Clone)]
-struct TestLine {
+struct TestLink {
     net: Arc<Net>,
     seen: Arc<Seen>,
 }
@@ -21,21 +21,21 @@ struct Seen {
     content_bytes: AtomicU64,
 }
 
-impl Line for TestLine {
-    async fn ask(&self, _: usize, question: Bytes, _: Option<u64>) -> Result<ReplyStream, AskError> {
+impl FileUpstream for TestLink {
+    async fn ask(&self, _: usize, request: Bytes, _: Option<u64>) -> Result<ReplyStream, AskError> {
         let seen = self.seen.clone();
         let mut is_down = seen.is_down.subscribe();
         if *is_down.borrow_and_update() {
             return Err(AskError("the line is down".to_owned()));
         }
         let answerer = lock(&self.net.members[&1].answerer).clone().unwrap();
-        let is_fetch = question[1] == 2;
+        let is_fetch = request[1] == 2;
         let breaks_after = match seen.breaks_after.load(Ordering::Relaxed) {
             0 => usize::MAX,
             messages => messages,
         };
         let cut = async move { is_down.wait_for(|is_down| *is_down).await.is_ok() };
-        let replies = answerer(question)
+        let replies = answerer(request)
             .take(breaks_after)
             .take_until(Box::pin(cut))
             .enumerate();
@@ -53,29 +53,29 @@ impl Line for TestLine {
 }
 
 /// The group, the line to it, and the cache's own small group.
-async fn connected() -> (Fixture, TestLine, Fixture) {
+async fn connected() -> (Fixture, TestLink, Fixture) {
     let (group, edge) = (fixture(1).await, fixture(1).await);
-    let line = TestLine {
+    let link = TestLink {
         net: group.net.clone(),
         seen: Arc::default(),
     };
-    (group, line, edge)
+    (group, link, edge)
 }
 
-fn all() -> CacheTerms {
-    CacheTerms {
+fn all() -> FileCacheOptions {
+    FileCacheOptions {
         bytes_max: u64::MAX,
-        ..CacheTerms::default()
+        ..FileCacheOptions::default()
     }
 }
 
 /// No other cache is near.
-fn alone() -> (String, Vec<(String, TestLine)>) {
+fn alone() -> (String, Vec<(String, TestLink)>) {
     (String::new(), Vec::new())
 }
 
 /// Runs a cache until something is true.
-async fn run_until(cache: &Cache<TestGroup, TestLine>, mut is_true: impl FnMut() -> bool) {
+async fn run_until(cache: &Cache<TestGroup, TestLink>, mut is_true: impl FnMut() -> bool) {
     let waited = async {
         while !is_true() {
             sleep(Duration::from_millis(10)).await;
@@ -88,13 +88,13 @@ async fn run_until(cache: &Cache<TestGroup, TestLine>, mut is_true: impl FnMut()
 }
 
 #[tokio::test]
-async fn each_byte_comes_once_however_often_the_line_breaks() {
-    let (group, line, edge) = connected().await;
-    let came = || line.seen.content_bytes.load(Ordering::Relaxed);
+async fn each_byte_is_fetched_once_however_often_the_link_fails() {
+    let (group, link, edge) = connected().await;
+    let came = || link.seen.content_bytes.load(Ordering::Relaxed);
     let bytes = pattern(600_000);
     let version = group.put("image", &bytes).await.unwrap();
-    line.seen.breaks_after.store(20, Ordering::Relaxed);
-    let cache = Cache::new(edge.files[&1].clone(), line.clone(), alone(), all());
+    link.seen.breaks_after.store(20, Ordering::Relaxed);
+    let cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), all());
     let has = |name: &str| edge.net.members[&1].has(name);
     run_until(&cache, || has("image") == Some(version.content)).await;
     assert!(edge.read(1, version.content).await == bytes);
@@ -110,7 +110,7 @@ async fn each_byte_comes_once_however_often_the_line_breaks() {
 #[tokio::test]
 async fn cache_gets_no_file_that_it_must_not_serve() {
     for (has_rules, expected) in [(true, &["open", "refused"][..]), (false, &["open"])] {
-        let (group, line, edge) = connected().await;
+        let (group, link, edge) = connected().await;
         group.files[&1].share(Sharing {
             has_rules: true,
             withholds: Box::new(|path, has_rules| match path.as_str() {
@@ -124,7 +124,7 @@ async fn cache_gets_no_file_that_it_must_not_serve() {
         for name in ["refused", "write-only", "open"] {
             group.put(name, b"same").await.unwrap();
         }
-        let cache = Cache::new(edge.files[&1].clone(), line, alone(), all());
+        let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
         run_until(&cache, || edge.net.members[&1].has("open").is_some()).await;
         let held = edge.files[&1].list();
         assert_eq!(
@@ -136,26 +136,26 @@ async fn cache_gets_no_file_that_it_must_not_serve() {
 
 #[tokio::test]
 async fn cache_of_a_group_without_files_is_ready() {
-    let (_group, line, edge) = connected().await;
-    let cache = Cache::new(edge.files[&1].clone(), line, alone(), all());
+    let (_group, link, edge) = connected().await;
+    let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
     assert!(cache.not_ready().unwrap().starts_with("no news of its group yet"));
     run_until(&cache, || cache.not_ready().is_none()).await;
 }
 
 #[tokio::test]
-async fn cache_that_is_restarted_goes_on_and_serves_the_old_file_meanwhile() {
-    let (group, line, edge) = connected().await;
-    let came = || line.seen.content_bytes.load(Ordering::Relaxed);
+async fn restarted_cache_resumes_and_serves_the_old_file_meanwhile() {
+    let (group, link, edge) = connected().await;
+    let came = || link.seen.content_bytes.load(Ordering::Relaxed);
     let old = group.put("image", b"old").await.unwrap();
     let has = |name: &str| edge.net.members[&1].has(name);
-    let cache = Cache::new(edge.files[&1].clone(), line.clone(), alone(), all());
+    let cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), all());
     run_until(&cache, || has("image") == Some(old.content)).await;
 
-    line.seen.breaks_after.store(20, Ordering::Relaxed);
+    link.seen.breaks_after.store(20, Ordering::Relaxed);
     let bytes = pattern(600_000);
     let new = group.put("image", &bytes).await.unwrap();
     run_until(&cache, || {
-        line.seen.is_down.send_if_modified(|is_down| {
+        link.seen.is_down.send_if_modified(|is_down| {
             let is_new = !*is_down && came() > 100_000;
             *is_down |= is_new;
             is_new
@@ -171,8 +171,8 @@ async fn cache_that_is_restarted_goes_on_and_serves_the_old_file_meanwhile() {
     assert_eq!(cache.absent(&path("other")), None);
     drop(cache);
 
-    line.seen.is_down.send_replace(false);
-    let cache = Cache::new(edge.files[&1].clone(), line.clone(), alone(), all());
+    link.seen.is_down.send_replace(false);
+    let cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), all());
     run_until(&cache, || has("image") == Some(new.content)).await;
     assert!(edge.read(1, new.content).await == bytes);
     assert_eq!(came(), 600_003);
@@ -180,16 +180,16 @@ async fn cache_that_is_restarted_goes_on_and_serves_the_old_file_meanwhile() {
 
 #[tokio::test]
 async fn cache_holds_what_it_is_asked_to() {
-    let (group, line, edge) = connected().await;
+    let (group, link, edge) = connected().await;
     for (name, bytes) in [("boot/a", "aaaa"), ("boot/b", "bb"), ("other", "c")] {
         group.put(name, bytes.as_bytes()).await.unwrap();
     }
-    let terms = CacheTerms {
+    let mode = FileCacheOptions {
         prefixes: vec!["boot/".to_owned()],
         bytes_max: 5,
         rate_max: Some(100),
     };
-    let cache = Cache::new(edge.files[&1].clone(), line.clone(), alone(), terms);
+    let cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), mode);
     assert!(cache.not_ready().unwrap().contains("no news"));
     run_until(&cache, || edge.net.members[&1].has("boot/a").is_some()).await;
     assert_eq!(edge.files[&1].list().len(), 1);
@@ -199,20 +199,20 @@ async fn cache_holds_what_it_is_asked_to() {
 }
 
 #[tokio::test]
-async fn each_content_comes_once_to_caches_at_one_place() {
-    let (group, line, edge) = connected().await;
+async fn caches_at_one_site_fetch_each_content_once() {
+    let (group, link, edge) = connected().await;
     let other = fixture(1).await;
     let names = ["one:1", "other:1"];
-    let near = [&edge, &other].map(|edge| TestLine {
+    let near = [&edge, &other].map(|edge| TestLink {
         net: edge.net.clone(),
         seen: Arc::default(),
     });
     let caches = [(&edge, names[0]), (&other, names[1])].map(|(edge, own)| {
         let near = names.into_iter().zip(near.clone());
-        let near = near.map(|(name, line)| (name.to_owned(), line)).collect();
+        let near = near.map(|(name, link)| (name.to_owned(), link)).collect();
         Cache::new(
             edge.files[&1].clone(),
-            line.clone(),
+            link.clone(),
             (own.to_owned(), near),
             all(),
         )
@@ -229,7 +229,7 @@ async fn each_content_comes_once_to_caches_at_one_place() {
         never = caches[0].run() => match never {},
         () = run_until(&caches[1], is_done) => {}
     }
-    assert_eq!(line.seen.content_bytes.load(Ordering::Relaxed), 900_003);
+    assert_eq!(link.seen.content_bytes.load(Ordering::Relaxed), 900_003);
 }
 
 #[tokio::test]
@@ -241,7 +241,7 @@ async fn nonsense_is_refused() {
             prefixes: Vec::new(),
             known,
         };
-        let answer = answerer(peer::encode_request(&request)).next().await.unwrap();
-        assert!(answer.unwrap_err().0.contains("1 to 256 parts"));
+        let response = answerer(peer::encode_request(&request)).next().await.unwrap();
+        assert!(response.unwrap_err().0.contains("1 to 256 parts"));
     }
 }

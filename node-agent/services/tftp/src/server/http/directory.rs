@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use super::{Source, Web};
-use crate::http::{Answer, Entry, Request, Status, listing};
-use crate::names::Named;
-use crate::names::map_file::Asked;
+use super::{BodySource, HttpServer};
+use crate::http::{Entry, HttpResponse, Request, Status, listing};
+use crate::names::Resolution;
+use crate::names::map_file::NameRequest;
 use crate::path::FilePath;
 
 /// Files and directories that a listing shows. It also ends after so many files that rules keep from its client.
@@ -13,14 +13,14 @@ const LISTED_MAX: usize = 10_000;
 /// Bytes of the names in a listing. Escaped, as link and as text, they take up to nine times as much.
 const NAME_BYTES_MAX: usize = 1 << 20;
 
-impl Web {
+impl HttpServer {
     /// The response if listings are on and the request is for a directory. `path` is where the rules led its name.
     pub(super) fn list(
         &self,
         request: &Request,
         client: IpAddr,
         path: Option<&FilePath>,
-    ) -> Option<(Answer, Option<Source>)> {
+    ) -> Option<(HttpResponse, Option<BodySource>)> {
         if !self.options.lists_directories {
             return None;
         }
@@ -31,7 +31,7 @@ impl Web {
             format!("{}/", path?)
         };
         let (entries, is_cut) = self.entries(&name, |path, rest| {
-            let asked = Asked {
+            let asked = NameRequest {
                 name: &format!("{}/{rest}", request.name.trim_end_matches('/')),
                 client,
                 writes: false,
@@ -39,19 +39,22 @@ impl Web {
             let named = self
                 .replica
                 .local(|state| self.naming.resolve(state, asked, &mut |_| {}));
-            matches!(named, Named::File(file, _) if file == *path)
+            matches!(named, Resolution::File(file, _) if file == *path)
         });
         if !is_root && entries.is_empty() {
             return None;
         }
         if !request.name.ends_with('/') {
-            return Some((Answer::moved(&request.target), None));
+            return Some((HttpResponse::moved(&request.target), None));
         }
         let page = listing(&name, entries, is_cut).into_bytes();
         let busy = "the server is busy with the listings of other clients: try again later";
         Some(match self.naming.memory.try_hold(page) {
-            Some(page) => (Answer::page(page.len() as u64), Some(Source::Made(page))),
-            None => (Answer::text(Status::Unavailable, busy), None),
+            Some(page) => (
+                HttpResponse::page(page.len() as u64),
+                Some(BodySource::Memory(page)),
+            ),
+            None => (HttpResponse::text(Status::Unavailable, busy), None),
         })
     }
 

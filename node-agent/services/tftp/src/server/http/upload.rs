@@ -12,31 +12,31 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::{Line, Metrics, Web};
-use crate::files::{Declined, Why};
-use crate::http::{Answer, Decoder, Framing, Request, Status};
+use super::{HttpServer, HttpStream, Metrics};
+use crate::files::{DeclineKind, Declined};
+use crate::http::{Decoder, Framing, HttpResponse, Request, Status};
 use crate::path::FilePath;
-use crate::server::pace::{Pace, TOO_SLOW};
+use crate::server::upload_rate::{TOO_SLOW, UploadRate};
 
 /// Uploads over HTTP that a member takes at the same time; further ones wait.
 const UPLOADS_MAX: usize = 16;
 /// How long an upload waits for a place before it gets 503: long enough for a trickling one to lose its place.
-const PLACE_WAIT_MAX: Duration = Duration::from_secs(15);
+const SLOT_WAIT_MAX: Duration = Duration::from_secs(15);
 /// How often an upload whose client sends nothing checks whether others wait.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A client that sends nothing for so long is gone.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes that are read at once.
 const READ_AT_ONCE: usize = 64 << 10;
 
 /// The places of running uploads.
-pub(super) struct Places {
+pub(super) struct UploadSlots {
     free: Semaphore,
     /// Uploads that wait for a place. Meanwhile, running ones that are too slow are ended.
     waiting: AtomicUsize,
 }
 
-impl Default for Places {
+impl Default for UploadSlots {
     fn default() -> Self {
         Self {
             free: Semaphore::new(UPLOADS_MAX),
@@ -45,35 +45,35 @@ impl Default for Places {
     }
 }
 
-impl Places {
+impl UploadSlots {
     /// Not cancel safe. Only the end of the server cancels a connection.
     async fn take(&self) -> Option<SemaphorePermit<'_>> {
-        if let Ok(place) = self.free.try_acquire() {
-            return Some(place);
+        if let Ok(slot) = self.free.try_acquire() {
+            return Some(slot);
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let place = timeout(PLACE_WAIT_MAX, self.free.acquire()).await;
+        let slot = timeout(SLOT_WAIT_MAX, self.free.acquire()).await;
         self.waiting.fetch_sub(1, Ordering::Relaxed);
-        place.ok()?.ok()
+        slot.ok()?.ok()
     }
 }
 
 /// The body of an upload, on its way in.
-struct Incoming<'a, L> {
-    line: &'a mut L,
+struct UploadBody<'a, L> {
+    connection: &'a mut L,
     /// What has come on the connection and was not taken yet.
     bytes: &'a mut BytesMut,
     decoder: Decoder,
     received: u64,
     bytes_max: u64,
     metrics: &'a Metrics,
-    places: &'a Places,
-    pace: Pace,
+    slots: &'a UploadSlots,
+    rate: UploadRate,
     /// Whether it was ended to make place for another upload.
     is_displaced: bool,
 }
 
-impl<L: Line> Incoming<'_, L> {
+impl<L: HttpStream> UploadBody<'_, L> {
     /// The next part of the body; none at its end.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
         loop {
@@ -100,14 +100,14 @@ impl<L: Line> Incoming<'_, L> {
         self.bytes.reserve(READ_AT_ONCE);
         let since = Instant::now();
         loop {
-            let is_wanted = self.places.waiting.load(Ordering::Relaxed) > 0;
-            self.is_displaced = is_wanted && self.pace.is_too_slow(since.elapsed());
-            if self.is_displaced || since.elapsed() > SILENCE_MAX {
+            let is_wanted = self.slots.waiting.load(Ordering::Relaxed) > 0;
+            self.is_displaced = is_wanted && self.rate.is_too_slow(since.elapsed());
+            if self.is_displaced || since.elapsed() > IDLE_TIMEOUT {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            match timeout(CHECK_EVERY, self.line.read_buf(self.bytes)).await {
+            match timeout(CHECK_EVERY, self.connection.read_buf(self.bytes)).await {
                 Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(read) => return read.map(|bytes| self.pace.record(since.elapsed(), bytes as u64)),
+                Ok(read) => return read.map(|bytes| self.rate.record(since.elapsed(), bytes as u64)),
                 Err(_) => {}
             }
         }
@@ -118,26 +118,26 @@ impl<L: Line> Incoming<'_, L> {
     }
 }
 
-impl Web {
+impl HttpServer {
     /// Stores the body of a request. Returns the answer, and whether all of the body was read.
     pub(super) async fn take(
         &self,
-        line: &mut impl Line,
+        connection: &mut impl HttpStream,
         bytes: &mut BytesMut,
         request: &Request,
         client: IpAddr,
-    ) -> io::Result<(Answer, bool)> {
+    ) -> io::Result<(HttpResponse, bool)> {
         let (path, framing, overwrite) = match self.permit(request, client) {
             Ok(permitted) => permitted,
             Err(refused) => return Ok((refused, !request.has_body())),
         };
-        let Some(_place) = self.uploading.take().await else {
+        let Some(_slot) = self.uploading.take().await else {
             let text = "too many uploads on this server: try again later";
-            return Ok((Answer::text(Status::Unavailable, text), false));
+            return Ok((HttpResponse::text(Status::Unavailable, text), false));
         };
         if request.expects_continue {
-            line.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
-            line.flush().await?;
+            connection.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
+            connection.flush().await?;
         }
         let declared = match framing {
             Framing::Sized(length) => Some(length),
@@ -149,52 +149,57 @@ impl Web {
         let is_new = found.as_ref() != Some(&path);
         if is_new && found.is_some() && !overwrite {
             let text = "there is a file of this name in another letter case";
-            return Ok((Answer::text(Status::Conflict, text), false));
+            return Ok((HttpResponse::text(Status::Conflict, text), false));
         }
-        let mut incoming = Incoming {
-            line,
+        let mut incoming = UploadBody {
+            connection,
             bytes,
             decoder: Decoder::new(framing),
             received: 0,
             bytes_max: self.uploads.bytes_max,
             metrics: &self.metrics,
-            places: &self.uploading,
-            pace: Pace::default(),
+            slots: &self.uploading,
+            rate: UploadRate::default(),
             is_displaced: false,
         };
         let parts = stream::unfold(&mut incoming, |incoming| async move {
             let part = incoming.next().await?;
             Some((part, incoming))
         });
-        let stored = self.files.hand_in(path.clone(), parts, declared, overwrite).await;
-        let (end, answer) = match stored {
+        let stored = self
+            .files
+            .put_via_leader(path.clone(), parts, declared, overwrite)
+            .await;
+        let (end, response) = match stored {
             Ok(version) => {
                 info!(%client, file = %path, bytes = version.size, "file uploaded over HTTP");
-                ("complete", Answer::stored(&version, is_new))
+                ("complete", HttpResponse::stored(&version, is_new))
             }
             Err(_) if incoming.is_too_large() => ("too_large", self.too_large()),
-            Err(_) if incoming.is_displaced => ("too_slow", Answer::text(Status::RequestTimeout, TOO_SLOW)),
+            Err(_) if incoming.is_displaced => {
+                ("too_slow", HttpResponse::text(Status::RequestTimeout, TOO_SLOW))
+            }
             Err(declined) => {
                 warn!(%client, file = %path, reason = declined.reason, "upload over HTTP not stored");
                 let end = match declined.why {
-                    Why::Broken => "client_error",
+                    DeclineKind::Broken => "client_error",
                     _ => "not_stored",
                 };
-                (end, declined_as(&declined, request))
+                (end, response_for(&declined, request))
             }
         };
         self.metrics.uploaded(end);
-        Ok((answer, incoming.decoder.is_over()))
+        Ok((response, incoming.decoder.is_over()))
     }
 
     /// Under which name the body of a request may be stored, how it ends, and whether it may replace a file.
-    fn permit(&self, request: &Request, client: IpAddr) -> Result<(FilePath, Framing, bool), Answer> {
-        let forbidden = |text: &str| Answer::text(Status::Forbidden, text);
+    fn permit(&self, request: &Request, client: IpAddr) -> Result<(FilePath, Framing, bool), HttpResponse> {
+        let forbidden = |text: &str| HttpResponse::text(Status::Forbidden, text);
         if self.absent.is_some() {
             return Err(forbidden("this server is a cache: upload the file to its group"));
         }
         if self.uploads.rules.is_empty() {
-            return Err(Answer::not_allowed(false));
+            return Err(HttpResponse::not_allowed(false));
         }
         let name = self.naming.of_upload(&self.uploads, &request.name, client);
         let permitted = name.map(|(name, _)| self.uploads.permit(&name, client));
@@ -210,22 +215,24 @@ impl Web {
         Ok((path, framing, overwrite && rule.overwrite))
     }
 
-    fn too_large(&self) -> Answer {
+    fn too_large(&self) -> HttpResponse {
         let bytes_max = self.uploads.bytes_max;
         let text = format!("the file is too large: at most {bytes_max} bytes are taken");
-        Answer::text(Status::ContentTooLarge, &text)
+        HttpResponse::text(Status::ContentTooLarge, &text)
     }
 }
 
 /// The answer to a client whose file was not stored.
-fn declined_as(declined: &Declined, request: &Request) -> Answer {
+fn response_for(declined: &Declined, request: &Request) -> HttpResponse {
     let status = match declined.why {
         // RFC 9110 §13.1.2: the condition was the client's own.
-        Why::Exists if request.upload().is_ok_and(|(_, overwrite)| !overwrite) => Status::PreconditionFailed,
-        Why::Exists => Status::Conflict,
-        Why::NoRoom => Status::InsufficientStorage,
-        Why::Broken => Status::BadRequest,
-        Why::NoLeader | Why::Failed => Status::Unavailable,
+        DeclineKind::Exists if request.upload().is_ok_and(|(_, overwrite)| !overwrite) => {
+            Status::PreconditionFailed
+        }
+        DeclineKind::Exists => Status::Conflict,
+        DeclineKind::NoRoom => Status::InsufficientStorage,
+        DeclineKind::Broken => Status::BadRequest,
+        DeclineKind::NoLeader | DeclineKind::Failed => Status::Unavailable,
     };
-    Answer::text(status, &declined.reason)
+    HttpResponse::text(status, &declined.reason)
 }

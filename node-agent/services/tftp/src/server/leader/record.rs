@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use tracing::info;
 
-use super::{Done, Leader, TELL_INTERVAL, TELL_INTERVAL_MAX, TELL_LESS_OFTEN};
+use super::{Done, Leader, PUBLISH_INTERVAL, PUBLISH_INTERVAL_MAX, PUBLISH_INTERVAL_PER_CLIENT};
 use crate::server::positions;
 use crate::server::session::Session;
 use crate::state::Command;
 
 /// Limit of positions in one message.
-const TOLD_MAX: usize = 8192;
+const POSITIONS_PER_MESSAGE_MAX: usize = 8192;
 
 impl Leader {
     /// Proposes what has gathered: one batch of checkpoints and one of closed sessions at a time.
@@ -50,22 +50,22 @@ impl Leader {
     /// Tells the other members how far the clients are, not more often than they can use it.
     pub(super) fn tell(&mut self) {
         let now = self.now();
-        if self.moved.is_empty() || now < self.tell_at() {
+        if self.unpublished.is_empty() || now < self.next_publish_at() {
             return;
         }
-        self.told_at = now;
-        let mut acked = Vec::with_capacity(self.moved.len());
-        for key in self.moved.drain(..) {
+        self.published_at = now;
+        let mut acked = Vec::with_capacity(self.unpublished.len());
+        for key in self.unpublished.drain(..) {
             if let Some(session) = self.sessions.get_mut(&key)
                 && let Some(block) = session.acked()
             {
-                session.moved = false;
-                session.told = Some(block);
-                self.context.board.note(session.id, block);
+                session.unpublished = false;
+                session.published = Some(block);
+                self.context.position_table.note(session.id, block);
                 acked.push((session.id, block));
             }
         }
-        for part in acked.chunks(TOLD_MAX) {
+        for part in acked.chunks(POSITIONS_PER_MESSAGE_MAX) {
             self.context
                 .replica
                 .tell(positions::message(part.to_vec(), false));
@@ -73,10 +73,10 @@ impl Leader {
     }
 
     /// When the other members are to be told how far the clients are.
-    pub(super) fn tell_at(&self) -> Duration {
-        let clients = u32::try_from(self.moved.len()).unwrap_or(u32::MAX);
-        let interval = TELL_INTERVAL.max(TELL_LESS_OFTEN.saturating_mul(clients));
-        self.told_at + interval.min(TELL_INTERVAL_MAX)
+    pub(super) fn next_publish_at(&self) -> Duration {
+        let clients = u32::try_from(self.unpublished.len()).unwrap_or(u32::MAX);
+        let interval = PUBLISH_INTERVAL.max(PUBLISH_INTERVAL_PER_CLIENT.saturating_mul(clients));
+        self.published_at + interval.min(PUBLISH_INTERVAL_MAX)
     }
 
     /// Tells the other members the last positions of the clients. They are marked as
@@ -85,12 +85,12 @@ impl Leader {
     /// - It knew itself where its clients are. One that led for a moment may not have heard them yet.
     ///
     /// A successor that took other positions for exact would never find clients that are further.
-    pub(super) fn say_last_words(&mut self, is_over: bool) {
+    pub(super) fn publish_final_positions(&mut self, is_over: bool) {
         self.context.options.metrics.sessions(0);
         let acked: Vec<_> = self
             .sessions
             .values()
-            .filter(|session| session.is_position_news())
+            .filter(|session| session.has_newer_position())
             .filter_map(|session| Some((session.id, session.acked()?)))
             .collect();
         info!(
@@ -100,7 +100,7 @@ impl Leader {
         );
         // Noted here too, since this member may lead on in the same term when only its lease had run out.
         for (id, block) in &acked {
-            self.context.board.note(*id, *block);
+            self.context.position_table.note(*id, *block);
         }
         // One message, since one of several might be dropped: the last words must not
         // come without the positions.

@@ -8,7 +8,7 @@ use tracing::info;
 
 use super::{Done, Leader};
 use crate::packet::{self, ErrorCode, Request, RequestKind};
-use crate::server::open::{self, Opened, Refusal, Wanted};
+use crate::server::open::{self, Opened, ReadRequest, Refusal};
 use crate::server::session::Session;
 use crate::state::{SessionId, SessionKey};
 use crate::transfer::{End, Input};
@@ -21,24 +21,24 @@ const NAME_SHOWN_MAX: usize = 200;
 
 /// When there is no place for another session, one can be ended whose client has been silent for longer than
 /// `idle_max` divided by this: 15 s by default. Nearly all clients repeat themselves after 5 s.
-const PATIENCE_WHEN_FULL: u32 = 8;
+const EVICTION_IDLE_DIVISOR: u32 = 8;
 /// Limit of sessions that are ended at once to make place. More than one, because many clients come at the
 /// same time, and each search looks at all sessions.
-const GIVE_WAY_MAX: usize = 64;
+const EVICTED_MAX: usize = 64;
 
 /// A request that is on its way to a session.
-pub(super) struct Opening {
+pub(super) struct PendingOpen {
     request: Request,
-    wanted: Wanted,
+    wanted: ReadRequest,
     /// Whether silent sessions were already ended to make place for it.
-    has_place: bool,
+    has_evicted: bool,
     /// A later request of the same client, if it asks for something else.
     then: Option<Request>,
 }
 
 impl Leader {
     pub(super) fn handle_request(&mut self, key: SessionKey, request: Request) {
-        if !open::is_answered(&key) {
+        if !open::may_respond(&key) {
             return self.context.options.metrics.request("ignored");
         }
         if request.kind == RequestKind::Write {
@@ -62,7 +62,7 @@ impl Leader {
             // The first answer was lost, or is slow.
             session.wake(now);
             session.transfer.handle(Input::RepeatedRequest, now);
-            return self.carry_out(key);
+            return self.drain_outputs(key);
         }
         if self.opening.len() >= OPENING_MAX {
             return;
@@ -71,11 +71,11 @@ impl Leader {
     }
 
     /// Begins to open a session. The sessions in `give_way` are closed in the log first, to make place.
-    fn open(&mut self, key: SessionKey, request: Request, wanted: Wanted, give_way: Vec<SessionId>) {
-        let opening = Opening {
+    fn open(&mut self, key: SessionKey, request: Request, wanted: ReadRequest, evicted: Vec<SessionId>) {
+        let opening = PendingOpen {
             request: request.clone(),
             wanted: wanted.clone(),
-            has_place: !give_way.is_empty(),
+            has_evicted: !evicted.is_empty(),
             then: None,
         };
         self.opening.insert(key, opening);
@@ -83,7 +83,7 @@ impl Leader {
         let job = async move {
             Done::Opened {
                 key,
-                opened: open::open(context, key, request, wanted, give_way).await,
+                opened: open::open(context, key, request, wanted, evicted).await,
                 since,
             }
         };
@@ -93,15 +93,15 @@ impl Leader {
     /// Ends the sessions whose clients have been silent for longest, so that others get their
     /// places: nearly all of these clients were switched off. Returns the sessions' ids, which are
     /// still to be closed in the log.
-    fn make_place(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
+    fn evict_idle(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
         let now = self.now();
-        let silent = self.sessions.iter().filter_map(|(other, session)| {
+        let idle = self.sessions.iter().filter_map(|(other, session)| {
             let counts = !of_client || other.client() == key.client();
             counts.then(|| (session.silent_for(now), *other))
         });
-        let patience = self.context.options.limits.idle_max / PATIENCE_WHEN_FULL;
-        let give_way = longest_silent(silent.collect(), patience);
-        give_way
+        let idle_min = self.context.options.limits.idle_max / EVICTION_IDLE_DIVISOR;
+        let evicted = longest_idle(idle.collect(), idle_min);
+        evicted
             .into_iter()
             .filter_map(|other| self.forget(other, End::Idle))
             .collect()
@@ -129,15 +129,15 @@ impl Leader {
                 self.admit(key, Session::open(id, fixed, self.context.options.limits, now));
             }
             Opened::Full { of_client, refusal } => {
-                let give_way = if opening.has_place {
+                let evicted = if opening.has_evicted {
                     Vec::new()
                 } else {
-                    self.make_place(key, of_client)
+                    self.evict_idle(key, of_client)
                 };
-                if give_way.is_empty() {
+                if evicted.is_empty() {
                     self.refuse(key, &request.path, &refusal);
                 } else {
-                    self.open(key, request, opening.wanted, give_way);
+                    self.open(key, request, opening.wanted, evicted);
                 }
             }
             Opened::Refused(refusal) => self.refuse(key, &request.path, &refusal),
@@ -162,11 +162,11 @@ impl Leader {
 }
 
 /// Those that have been silent for longer than `patience`, the longest first.
-fn longest_silent(mut silent: Vec<(Duration, SessionKey)>, patience: Duration) -> Vec<SessionKey> {
-    silent.retain(|(silent_for, _)| *silent_for > patience);
-    silent.sort_unstable_by_key(|(silent_for, _)| Reverse(*silent_for));
-    silent.truncate(GIVE_WAY_MAX);
-    silent.into_iter().map(|(_, key)| key).collect()
+fn longest_idle(mut idle: Vec<(Duration, SessionKey)>, idle_min: Duration) -> Vec<SessionKey> {
+    idle.retain(|(silent_for, _)| *silent_for > idle_min);
+    idle.sort_unstable_by_key(|(silent_for, _)| Reverse(*silent_for));
+    idle.truncate(EVICTED_MAX);
+    idle.into_iter().map(|(_, key)| key).collect()
 }
 
 #[cfg(test)]
@@ -174,17 +174,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_silent_clients_give_way_and_the_longest_silent_first() {
+    fn only_idle_clients_are_evicted_and_the_longest_idle_first() {
         let key = |port: u16| SessionKey::new(([192, 0, 2, 1], port).into(), ([192, 0, 2, 9], 69).into());
         let seconds = Duration::from_secs;
-        let silent = vec![
+        let idle = vec![
             (seconds(1), key(1)),
             (seconds(20), key(2)),
             (seconds(90), key(3)),
             (seconds(15), key(4)),
         ];
-        assert_eq!(longest_silent(silent, seconds(15)), [key(3), key(2)]);
+        assert_eq!(longest_idle(idle, seconds(15)), [key(3), key(2)]);
         let many = (0..999).map(|port| (seconds(99), key(port))).collect();
-        assert_eq!(longest_silent(many, seconds(15)).len(), GIVE_WAY_MAX);
+        assert_eq!(longest_idle(many, seconds(15)).len(), EVICTED_MAX);
     }
 }

@@ -14,14 +14,14 @@ use crate::server::positions::AHEAD_MIN;
 use crate::server::session::Session;
 use crate::server::socket::Batch;
 use crate::state::SessionRecord;
-use crate::transfer::{Known, Position};
+use crate::transfer::{Position, ResumeState};
 
 /// Pause between the first packets to two clients. The first packets of a full table of sessions would not
 /// fit into the send buffer at once.
 const CLIENT_GAP: Duration = Duration::from_micros(20);
 /// How long a client is kept at least whose silence is only guessed, from the last checkpoint in the log.
 /// Nearly all clients repeat themselves after 5 s.
-const REMEMBERED_MIN: Duration = Duration::from_secs(10);
+const RETAINED_MIN: Duration = Duration::from_secs(10);
 
 impl Leader {
     /// Takes over every live session. What clients sent since the old leader died is read first: an
@@ -32,7 +32,7 @@ impl Leader {
             .context
             .replica
             .local(|state| state.sessions().cloned().collect());
-        let exact = self.context.board.is_exact_for(self.term);
+        let exact = self.context.position_table.is_exact_for(self.term);
         if !records.is_empty() {
             info!(
                 term = self.term,
@@ -62,31 +62,31 @@ impl Leader {
         if self.egress.is_lease_valid() {
             self.receive(batch);
             for key in self.keys.values().copied().collect::<Vec<_>>() {
-                self.carry_out(key);
+                self.drain_outputs(key);
             }
             self.fire();
         }
     }
 
     /// What this member knows of a transfer, by the log and by what the old leader told.
-    fn known(&self, record: &SessionRecord, exact: bool) -> Known {
+    fn known(&self, record: &SessionRecord, exact: bool) -> ResumeState {
         let checkpoint = record.acked.map_or(Position::Unheard, Position::Acked);
-        let told = self.context.board.place(record.id);
-        let position = told.map_or(Position::Unheard, |place| Position::Acked(place.acked));
+        let told = self.context.position_table.get(record.id);
+        let position = told.map_or(Position::Unheard, |published| Position::Acked(published.acked));
         let silent_for = match told {
-            Some(place) => Instant::now().saturating_duration_since(place.since),
+            Some(published) => Instant::now().saturating_duration_since(published.since),
             None => {
                 let idle_max = self.context.options.limits.idle_max;
                 let now = self.context.replica.unix_ms();
                 let since = Duration::from_millis(now.saturating_sub(record.heard_unix_ms));
-                since.min(idle_max.saturating_sub(REMEMBERED_MIN))
+                since.min(idle_max.saturating_sub(RETAINED_MIN))
             }
         };
-        Known {
+        ResumeState {
             position: position.max(checkpoint),
             checkpoint,
             exact,
-            ahead: told.map_or(AHEAD_MIN, |place| place.ahead()),
+            ahead: told.map_or(AHEAD_MIN, |published| published.ahead()),
             silent_for,
         }
     }

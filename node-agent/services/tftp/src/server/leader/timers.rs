@@ -27,7 +27,7 @@ impl Leader {
             if session.fire(now) {
                 self.end(key, End::Idle);
             } else {
-                self.carry_out(key);
+                self.drain_outputs(key);
             }
         }
     }
@@ -38,10 +38,10 @@ impl Leader {
             .timers
             .peek()
             .map_or(Duration::from_secs(3600), |Reverse((at, _))| *at);
-        let tell = if self.moved.is_empty() {
+        let publish = if self.unpublished.is_empty() {
             Duration::MAX
         } else {
-            self.tell_at()
+            self.next_publish_at()
         };
         let close = if self.closing.is_empty() || self.close_runs {
             Duration::MAX
@@ -49,7 +49,7 @@ impl Leader {
             self.close_at
         };
         timer
-            .min(tell)
+            .min(publish)
             .min(close)
             .min(self.incoming.deadline.unwrap_or(Duration::MAX))
     }

@@ -10,13 +10,13 @@ use tracing::{info, warn};
 
 use super::{Done, Leader};
 use crate::content::ContentError;
-use crate::files::{Draft, DraftId, Opening, PutError};
+use crate::files::{PartialUpload, PutError, UploadId, UploadSpec};
 use crate::packet::{self, ErrorCode, Request};
 use crate::server::open::{self, Refusal};
-use crate::server::pace::{Pace, TOO_SLOW};
-use crate::server::uploads::Wanted;
+use crate::server::upload_rate::{TOO_SLOW, UploadRate};
+use crate::server::uploads::WriteRequest;
 use crate::state::{FileVersion, SessionKey};
-use crate::upload::{End, Output, Terms, Upload};
+use crate::upload::{End, Output, Upload, UploadParams};
 
 /// Uploads that receive or store at the same time; a request beyond it is answered with ERROR 0.
 const UPLOADS_MAX: usize = 16;
@@ -26,20 +26,20 @@ const LINGERING_MAX: usize = 256;
 const EARLY_MAX: usize = 64;
 
 /// A running upload.
-struct Running {
+struct RunningUpload {
     id: u64,
     upload: Upload,
-    draft: Arc<Draft>,
+    partial: Arc<PartialUpload>,
     since: Duration,
-    pace: Pace,
+    rate: UploadRate,
     /// When the last new block arrived.
     progressed: Duration,
 }
 
 /// The uploads of this leader.
 #[derive(Default)]
-pub(super) struct Incoming {
-    running: BTreeMap<SessionKey, Running>,
+pub(super) struct IncomingUploads {
+    running: BTreeMap<SessionKey, RunningUpload>,
     last_id: u64,
     /// The last block of each client that is unknown so far; none once the uploads of the leader before are known.
     early: Option<BTreeMap<SessionKey, (u16, Vec<u8>)>>,
@@ -48,7 +48,7 @@ pub(super) struct Incoming {
 }
 
 /// What a job reports about an upload.
-pub(super) enum Progress {
+pub(super) enum UploadEvent {
     /// There is room for another window.
     Room,
     /// The put ended.
@@ -72,21 +72,21 @@ impl Leader {
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         };
-        let (heard, limits) = (
-            open::heard(request, &terms),
+        let (filtered, limits) = (
+            open::without_ignored_options(request, &terms),
             open::sizes_max(options, key, &terms),
         );
-        let wanted = match options.uploads.check(&heard, &name, key.client(), limits) {
+        let wanted = match options.uploads.check(&filtered, &name, key.client(), limits) {
             Ok(wanted) => wanted,
             Err(refusal) => return self.refuse(key, &request.path, &refusal),
         };
         if let Some(running) = self.incoming.running.get_mut(&key)
-            && running.draft.opening.path == wanted.path
-            && running.draft.opening.oack == wanted.oack
+            && running.partial.spec.path == wanted.path
+            && running.partial.spec.oack == wanted.oack
             && running.upload.repeated_request(now)
         {
             // The first answer was lost.
-            return self.carry_out_upload(key);
+            return self.drain_upload_outputs(key);
         }
         // The client has started again; what it had begun is given up.
         self.give_up(key);
@@ -106,24 +106,24 @@ impl Leader {
         }
         let slow = active.find(|(_, running)| {
             running.upload.waits_for_client()
-                && running.pace.is_too_slow(now.saturating_sub(running.progressed))
+                && running.rate.is_too_slow(now.saturating_sub(running.progressed))
         });
         if let Some(key) = slow.map(|(key, _)| *key)
             && let Some(running) = self.give_up(key)
         {
-            info!(peer = %key.peer(), file = %running.draft.opening.path, end = "too_slow", "upload given up");
+            info!(peer = %key.peer(), file = %running.partial.spec.path, end = "too_slow", "upload given up");
             self.context.options.metrics.uploaded("too_slow");
             self.send_error(key, ErrorCode::NotDefined, TOO_SLOW);
         }
     }
 
-    fn refuses(&self, wanted: &Wanted) -> Option<Refusal> {
+    fn refuses(&self, wanted: &WriteRequest) -> Option<Refusal> {
         let busy = |message| Some(Refusal::new(ErrorCode::NotDefined, message, "busy"));
         let running = &self.incoming.running;
         let active = running.values().filter(|running| !running.upload.lingers());
         if active
             .clone()
-            .any(|running| running.upload.is_heard() && running.draft.opening.path == wanted.path)
+            .any(|running| running.upload.is_heard() && running.partial.spec.path == wanted.path)
         {
             return busy("another client is uploading this file: try again later");
         }
@@ -135,9 +135,9 @@ impl Leader {
         (!wanted.overwrite && exists()).then(exists_already)
     }
 
-    fn begin_upload(&mut self, key: SessionKey, wanted: Wanted, now: Duration) {
+    fn begin_upload(&mut self, key: SessionKey, wanted: WriteRequest, now: Duration) {
         let terms = wanted.terms;
-        let opening = Opening {
+        let spec = UploadSpec {
             key,
             path: wanted.path,
             overwrite: wanted.overwrite,
@@ -151,78 +151,78 @@ impl Leader {
             oack: wanted.oack,
             leader_only: wanted.leader_only,
         };
-        let id = DraftId {
+        let id = UploadId {
             term: self.term,
             number: self.incoming.last_id + 1,
         };
-        match self.context.options.files.draft(id, &opening) {
-            Ok(draft) => {
+        match self.context.options.files.partial_upload(id, &spec) {
+            Ok(partial) => {
                 self.context.options.metrics.request("upload_opened");
                 let upload = Upload::open(terms, self.context.options.limits, now);
-                self.enter_upload(draft, upload, false);
+                self.enter_upload(partial, upload, false);
             }
             Err(reason) => {
                 let refusal = Refusal::new(ErrorCode::NotDefined, reason, "busy");
-                self.refuse(key, opening.path.as_str(), &refusal);
+                self.refuse(key, spec.path.as_str(), &refusal);
             }
         }
     }
 
-    fn enter_upload(&mut self, draft: Arc<Draft>, upload: Upload, is_resumed: bool) {
+    fn enter_upload(&mut self, partial: Arc<PartialUpload>, upload: Upload, is_resumed: bool) {
         self.incoming.last_id += 1;
-        let (key, id) = (draft.opening.key, self.incoming.last_id);
-        let (files, stored) = (self.context.options.files.clone(), draft.clone());
+        let (key, id) = (partial.spec.key, self.incoming.last_id);
+        let (files, stored) = (self.context.options.files.clone(), partial.clone());
         let job = async move {
-            let put = files.put_draft(&stored, is_resumed).await;
-            Done::Uploading(key, id, Progress::Put(put))
+            let put = files.put_upload(&stored, is_resumed).await;
+            Done::Uploading(key, id, UploadEvent::Put(put))
         };
         self.jobs.push(job.boxed());
         let since = self.now();
-        let running = Running {
+        let running = RunningUpload {
             id,
             upload,
-            draft,
+            partial,
             since,
-            pace: Pace::default(),
+            rate: UploadRate::default(),
             progressed: since,
         };
         self.incoming.running.insert(key, running);
-        self.carry_out_upload(key);
+        self.drain_upload_outputs(key);
     }
 
     /// Looks for the uploads that the leader before had. Until they are known, blocks of unknown clients wait.
-    pub(super) fn look_for_uploads(&mut self) {
+    pub(super) fn start_upload_recovery(&mut self) {
         if self.context.options.uploads.rules.is_empty() {
             return;
         }
         self.incoming.early = Some(BTreeMap::new());
         let files = self.context.options.files.clone();
-        let job = async move { Done::FoundUploads(files.collect_drafts().await) };
+        let job = async move { Done::FoundUploads(files.recover_uploads().await) };
         self.jobs.push(job.boxed());
     }
 
     /// Goes on with the uploads of the leader before.
-    pub(super) fn resume_uploads(&mut self, drafts: Vec<Arc<Draft>>) {
+    pub(super) fn resume_uploads(&mut self, partials: Vec<Arc<PartialUpload>>) {
         // Behind a Service the client has to speak first, as in a download.
         let speaks = self.context.options.address_moves.is_none();
-        for draft in drafts {
-            let (opening, extent) = (&draft.opening, draft.extent());
+        for partial in partials {
+            let (spec, extent) = (&partial.spec, partial.extent());
             // This client has begun another one here.
-            if self.incoming.running.contains_key(&opening.key) {
+            if self.incoming.running.contains_key(&spec.key) {
                 continue;
             }
-            info!(peer = %opening.key.peer(), file = %opening.path, bytes = extent.bytes, "going on with an upload");
-            let terms = Terms {
-                block_size: opening.block_size,
-                window_size: opening.window_size,
-                timeout: (opening.timeout_ms > 0).then(|| Duration::from_millis(opening.timeout_ms.into())),
-                has_oack: !opening.oack.is_empty(),
+            info!(peer = %spec.key.peer(), file = %spec.path, bytes = extent.bytes, "going on with an upload");
+            let terms = UploadParams {
+                block_size: spec.block_size,
+                window_size: spec.window_size,
+                timeout: (spec.timeout_ms > 0).then(|| Duration::from_millis(spec.timeout_ms.into())),
+                has_oack: !spec.oack.is_empty(),
                 bytes_max: self.context.options.uploads.bytes_max,
             };
             let (limits, come) = (self.context.options.limits, (extent.bytes, extent.is_whole));
             let upload = Upload::resume(terms, limits, come, speaks, self.now());
             self.context.options.metrics.resumed();
-            self.enter_upload(draft, upload, true);
+            self.enter_upload(partial, upload, true);
         }
         for (key, (number, payload)) in self.incoming.early.take().into_iter().flatten() {
             self.handle_block(key, number, &payload);
@@ -231,7 +231,7 @@ impl Leader {
 
     /// Hands a DATA packet to its upload.
     pub(super) fn handle_block(&mut self, key: SessionKey, number: u16, payload: &[u8]) {
-        self.egress.routes.is_at_its_own(key);
+        self.egress.routes.note_own_port(key);
         if self.incoming.running.contains_key(&key) {
             return self.take_block(key, number, payload);
         }
@@ -249,7 +249,7 @@ impl Leader {
         if let Some(upload) = self
             .egress
             .routes
-            .behind(key, number, candidates, self.epoch.elapsed())
+            .find_remapped(key, number, candidates, self.epoch.elapsed())
         {
             return self.take_block(upload, number, payload);
         }
@@ -258,7 +258,7 @@ impl Leader {
             return;
         }
         // Only uploads send DATA to a server, so this is one that is lost or has ended.
-        if !self.context.options.uploads.rules.is_empty() && open::is_answered(&key) {
+        if !self.context.options.uploads.rules.is_empty() && open::may_respond(&key) {
             let message = "this upload is not known here (any more): send the file again";
             self.send_error(key, ErrorCode::UnknownTransferId, message);
         }
@@ -271,11 +271,11 @@ impl Leader {
         };
         if running.upload.data(number, payload.len(), now) {
             let waited = now.saturating_sub(std::mem::replace(&mut running.progressed, now));
-            running.pace.record(waited, payload.len() as u64);
-            running.draft.append(payload);
+            running.rate.record(waited, payload.len() as u64);
+            running.partial.append(payload);
             self.context.options.metrics.uploaded_bytes(payload.len() as u64);
         }
-        self.carry_out_upload(key);
+        self.drain_upload_outputs(key);
     }
 
     /// Hands an ERROR packet to its upload. Returns false when this client has no upload.
@@ -284,11 +284,11 @@ impl Leader {
             return false;
         };
         running.upload.peer_error(code);
-        self.carry_out_upload(key);
+        self.drain_upload_outputs(key);
         true
     }
 
-    pub(super) fn finish_upload_job(&mut self, key: SessionKey, id: u64, progress: Progress) {
+    pub(super) fn finish_upload_job(&mut self, key: SessionKey, id: u64, progress: UploadEvent) {
         let now = self.now();
         let Some(running) = self
             .incoming
@@ -299,25 +299,25 @@ impl Leader {
             return;
         };
         match progress {
-            Progress::Room => running.upload.room(now),
-            Progress::Put(Ok(version)) => {
+            UploadEvent::Room => running.upload.room(now),
+            UploadEvent::Put(Ok(version)) => {
                 info!(
                     peer = %key.peer(),
-                    file = %running.draft.opening.path,
+                    file = %running.partial.spec.path,
                     bytes = version.size,
                     seconds = (now - running.since).as_secs_f64(),
                     "file uploaded"
                 );
                 self.context.options.metrics.uploaded("complete");
                 running.upload.stored(now);
-                if running.draft.opening.netascii {
+                if running.partial.spec.netascii {
                     // Members know other drafts again as files of the log.
-                    let draft = running.draft.clone();
-                    self.forget_draft(draft);
+                    let partial = running.partial.clone();
+                    self.discard_upload(partial);
                 }
             }
-            Progress::Put(Err(error)) => {
-                let path = running.draft.opening.path.clone();
+            UploadEvent::Put(Err(error)) => {
+                let path = running.partial.spec.path.clone();
                 self.give_up(key);
                 warn!(peer = %key.peer(), file = %path, error = %error_chain(&error), "upload not stored");
                 self.context.options.metrics.uploaded("not_stored");
@@ -325,7 +325,7 @@ impl Leader {
                 return self.send_error(key, refusal.code, &refusal.message);
             }
         }
-        self.carry_out_upload(key);
+        self.drain_upload_outputs(key);
     }
 
     /// Fires the timers of the uploads that are due.
@@ -334,7 +334,7 @@ impl Leader {
         if self.incoming.deadline.is_none_or(|deadline| deadline > now) {
             return;
         }
-        let is_due = |running: &Running| running.upload.deadline() <= now;
+        let is_due = |running: &RunningUpload| running.upload.deadline() <= now;
         let due: Vec<_> = self
             .incoming
             .running
@@ -345,7 +345,7 @@ impl Leader {
         for key in due {
             if let Some(running) = self.incoming.running.get_mut(&key) {
                 running.upload.fire(now);
-                self.carry_out_upload(key);
+                self.drain_upload_outputs(key);
             }
         }
         self.incoming.deadline = self
@@ -356,19 +356,19 @@ impl Leader {
             .min();
     }
 
-    fn carry_out_upload(&mut self, key: SessionKey) {
+    fn drain_upload_outputs(&mut self, key: SessionKey) {
         while let Some(running) = self.incoming.running.get_mut(&key)
             && let Some(output) = running.upload.poll_output()
         {
             match output {
                 Output::SendOack => {
-                    let draft = running.draft.clone();
-                    let oack = &draft.opening.oack;
+                    let partial = running.partial.clone();
+                    let oack = &partial.spec.oack;
                     self.egress.send(key, oack, oack.len());
                 }
                 Output::SendAck(number) => self.egress.send(key, &packet::encode_ack(number), 4),
                 Output::MakeRoom => self.make_room(key),
-                Output::Store => running.draft.end(),
+                Output::Store => running.partial.end(),
                 Output::Closed(end) => self.end_upload(key, end),
             }
         }
@@ -386,31 +386,31 @@ impl Leader {
         let Some(running) = self.incoming.running.get_mut(&key) else {
             return;
         };
-        let (files, draft, id) = (
+        let (files, partial, id) = (
             self.context.options.files.clone(),
-            running.draft.clone(),
+            running.partial.clone(),
             running.id,
         );
-        let mut safe = async move { files.is_safe(&draft).await }.boxed();
+        let mut safe = async move { files.wait_until_ackable(&partial).await }.boxed();
         if (&mut safe).now_or_never().is_some() {
             return running.upload.room(now);
         }
-        let job = safe.map(move |()| Done::Uploading(key, id, Progress::Room));
+        let job = safe.map(move |()| Done::Uploading(key, id, UploadEvent::Room));
         self.jobs.push(job.boxed());
     }
 
     /// Forgets an upload, here and at the other members.
-    fn give_up(&mut self, key: SessionKey) -> Option<Running> {
+    fn give_up(&mut self, key: SessionKey) -> Option<RunningUpload> {
         let running = self.incoming.running.remove(&key)?;
         self.egress.routes.forget(key);
-        self.forget_draft(running.draft.clone());
+        self.discard_upload(running.partial.clone());
         Some(running)
     }
 
-    fn forget_draft(&mut self, draft: Arc<Draft>) {
+    fn discard_upload(&mut self, partial: Arc<PartialUpload>) {
         let files = self.context.options.files.clone();
         let job = async move {
-            files.forget_draft(&draft).await;
+            files.discard_upload(&partial).await;
             Done::Forgotten
         };
         self.jobs.push(job.boxed());
@@ -420,7 +420,7 @@ impl Leader {
         let Some(running) = self.give_up(key) else {
             return;
         };
-        let (name, answer) = match end {
+        let (name, error) = match end {
             // Counted when it was stored.
             End::Complete => return,
             End::ClientError { .. } => ("client_error", None),
@@ -434,9 +434,9 @@ impl Leader {
                 Some((ErrorCode::IllegalOperation, "the block is longer than agreed")),
             ),
         };
-        info!(peer = %key.peer(), file = %running.draft.opening.path, bytes = running.upload.bytes(), end = name, "upload given up");
+        info!(peer = %key.peer(), file = %running.partial.spec.path, bytes = running.upload.bytes(), end = name, "upload given up");
         self.context.options.metrics.uploaded(name);
-        if let Some((code, message)) = answer {
+        if let Some((code, message)) = error {
             self.send_error(key, code, message);
         }
     }

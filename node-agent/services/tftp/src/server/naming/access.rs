@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::Naming;
 use crate::files::{Files, Sharing};
-use crate::names::Named;
-use crate::names::map_file::Asked;
+use crate::names::Resolution;
+use crate::names::map_file::NameRequest;
 use crate::path::FilePath;
 use crate::state::TftpState;
 
@@ -41,15 +41,15 @@ impl Naming {
     #[must_use]
     pub fn is_public(&self, state: &TftpState, path: &FilePath, client: IpAddr) -> bool {
         let leads_to_itself = |name: &str| {
-            let asked = Asked {
+            let asked = NameRequest {
                 name,
                 client,
                 writes: false,
             };
             match self.resolve(state, asked, &mut |_| {}) {
-                Named::File(file, terms) => file == *path && terms.tables.is_none(),
-                Named::Missing(first) => first.as_ref() == Some(path),
-                Named::Refused => false,
+                Resolution::File(file, terms) => file == *path && terms.tables.is_none(),
+                Resolution::Missing(first) => first.as_ref() == Some(path),
+                Resolution::Refused => false,
             }
         };
         // A map file sees names as they are sent: over HTTP with a slash, over TFTP mostly without.
@@ -107,14 +107,14 @@ mod tests {
             "mine",
             "backup/absent",
         ] {
-            let asked = Asked {
+            let asked = NameRequest {
                 name,
                 client: CLIENT,
                 writes: false,
             };
             assert_eq!(
                 naming.resolve(&state, asked, &mut |_| {}),
-                Named::Refused,
+                Resolution::Refused,
                 "{name}"
             );
         }

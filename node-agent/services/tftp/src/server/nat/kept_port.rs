@@ -9,8 +9,8 @@ use replication::{NodeId, Replica};
 use tracing::{debug, warn};
 
 use super::MovingAddress;
-use super::pulse::Pulse;
-use super::relay::{self, Broken};
+use super::pause::PauseDetector;
+use super::relay::{self, RelayError};
 use crate::server::Options;
 use crate::server::socket::{ServerSocket, bind};
 use crate::state::TftpState;
@@ -27,7 +27,7 @@ pub(in crate::server) struct KeptPort<'a> {
     moving: &'a MovingAddress,
     port: Port,
     socket: Option<UdpSocket>,
-    pulse: Pulse,
+    pauses: PauseDetector,
 }
 
 impl<'a> KeptPort<'a> {
@@ -38,13 +38,13 @@ impl<'a> KeptPort<'a> {
             moving: options.address_moves.as_ref()?,
             port: port.clone(),
             socket: None,
-            pulse: Pulse::new(),
+            pauses: PauseDetector::new(),
         })
     }
 
     /// Notices pauses of this process. Has to run all the time; never returns.
     pub(in crate::server) fn notice_pauses(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.pulse.clone().keep()
+        self.pauses.clone().run()
     }
 
     /// Returns a handle on the port, which is bound first if it is not open.
@@ -62,9 +62,11 @@ impl<'a> KeptPort<'a> {
         let (port, sources) = (self.port.clone(), self.options.sources());
         let open = || ServerSocket::new(self.socket()?, sources.clone());
         let mut socket = port.open(open).await;
-        match self.pass_on(replica, leader, &mut socket).await {
-            Broken::Leader(reason) => debug!(reason, "what comes to this member does not reach the leader"),
-            Broken::Port(error) => {
+        match self.relay_to(replica, leader, &mut socket).await {
+            RelayError::Leader(reason) => {
+                debug!(reason, "what comes to this member does not reach the leader")
+            }
+            RelayError::Port(error) => {
                 warn!(%error, "the client port failed, and is opened again");
                 self.socket = None;
             }
@@ -73,17 +75,17 @@ impl<'a> KeptPort<'a> {
     }
 
     /// Returns why it cannot go on.
-    async fn pass_on(
+    async fn relay_to(
         &self,
         replica: &Replica<TftpState>,
         leader: Option<NodeId>,
         socket: &mut ServerSocket,
-    ) -> Broken {
+    ) -> RelayError {
         let mut batch = self.options.batch();
         let passing = async {
             if let Some(leader) = leader {
                 let conditions = relay::Conditions {
-                    pulse: &self.pulse,
+                    pauses: &self.pauses,
                     gets_back: &*self.moving.gets_back,
                 };
                 let port = (socket, &mut batch);

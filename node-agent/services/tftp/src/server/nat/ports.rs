@@ -12,23 +12,23 @@ use crate::state::SessionKey;
 
 /// Limit of unknown ports whose last ACK is kept. When it is reached, all are forgotten:
 /// clients repeat themselves.
-const STRANGERS_MAX: usize = 256;
+const UNKNOWN_PORTS_MAX: usize = 256;
 /// A repeated ACK counts only after this time. One that comes sooner was duplicated by the network, and not
 /// repeated by the client.
-const REPETITION_MIN: Duration = Duration::from_millis(100);
+const RETRANSMISSION_GAP_MIN: Duration = Duration::from_millis(100);
 
 /// Which clients are heard from another port than their session's.
 #[derive(Debug, Default)]
-pub(super) struct Ports {
+pub(super) struct RemappedPorts {
     /// The last ACK from each port that belongs to no session, and when it came first.
-    strangers: BTreeMap<SessionKey, (u16, Duration)>,
+    unknown: BTreeMap<SessionKey, (u16, Duration)>,
     /// The session that each other port belongs to.
     sessions: BTreeMap<SessionKey, SessionKey>,
     /// The other port of each session's client, and whether the client was heard there last.
     others: BTreeMap<SessionKey, (SessionKey, bool)>,
 }
 
-impl Ports {
+impl RemappedPorts {
     /// Where the session's client was heard last.
     pub(super) fn of(&self, session: SessionKey) -> SessionKey {
         match self.others.get(&session) {
@@ -38,7 +38,7 @@ impl Ports {
     }
 
     /// Notes that the client was heard from its session's port.
-    pub(super) fn is_at_its_own(&mut self, session: SessionKey) {
+    pub(super) fn note_own_port(&mut self, session: SessionKey) {
         if let Some((_, is_there)) = self.others.get_mut(&session) {
             *is_there = false;
         }
@@ -65,19 +65,19 @@ impl Ports {
     }
 
     /// Whether the same ACK came from this port before, at least [`REPETITION_MIN`] ago.
-    pub(super) fn is_repeated(&mut self, from: SessionKey, number: u16, now: Duration) -> bool {
-        if self.strangers.len() >= STRANGERS_MAX && !self.strangers.contains_key(&from) {
-            self.strangers.clear();
+    pub(super) fn is_retransmitted(&mut self, from: SessionKey, number: u16, now: Duration) -> bool {
+        if self.unknown.len() >= UNKNOWN_PORTS_MAX && !self.unknown.contains_key(&from) {
+            self.unknown.clear();
         }
-        let first = self.strangers.entry(from).or_insert((number, now));
+        let first = self.unknown.entry(from).or_insert((number, now));
         if first.0 != number {
             *first = (number, now);
         }
-        let is_repeated = first.1 + REPETITION_MIN <= now;
-        if is_repeated {
-            self.strangers.remove(&from);
+        let is_retransmitted = first.1 + RETRANSMISSION_GAP_MIN <= now;
+        if is_retransmitted {
+            self.unknown.remove(&from);
         }
-        is_repeated
+        is_retransmitted
     }
 }
 
@@ -91,29 +91,29 @@ mod tests {
 
     #[test]
     fn acks_count_when_a_client_repeats_them() {
-        let mut ports = Ports::default();
+        let mut ports = RemappedPorts::default();
         let (now, ms) = (Duration::from_secs(7), Duration::from_millis);
-        assert!(!ports.is_repeated(at(1), 5, now));
-        assert!(!ports.is_repeated(at(1), 5, now + ms(99)), "by the link");
-        assert!(!ports.is_repeated(at(1), 6, now + ms(200)), "another one");
-        assert!(!ports.is_repeated(at(2), 6, now + ms(400)), "somebody else");
-        assert!(ports.is_repeated(at(1), 6, now + ms(300)));
-        for port in 0..u16::try_from(3 * STRANGERS_MAX).unwrap() {
-            ports.is_repeated(at(port), 1, now);
+        assert!(!ports.is_retransmitted(at(1), 5, now));
+        assert!(!ports.is_retransmitted(at(1), 5, now + ms(99)), "by the link");
+        assert!(!ports.is_retransmitted(at(1), 6, now + ms(200)), "another one");
+        assert!(!ports.is_retransmitted(at(2), 6, now + ms(400)), "somebody else");
+        assert!(ports.is_retransmitted(at(1), 6, now + ms(300)));
+        for port in 0..u16::try_from(3 * UNKNOWN_PORTS_MAX).unwrap() {
+            ports.is_retransmitted(at(port), 1, now);
         }
-        assert!(ports.strangers.len() <= STRANGERS_MAX);
+        assert!(ports.unknown.len() <= UNKNOWN_PORTS_MAX);
     }
 
     #[test]
     fn a_session_is_heard_at_one_port_at_a_time() {
-        let mut ports = Ports::default();
+        let mut ports = RemappedPorts::default();
         assert_eq!(ports.of(at(1)), at(1));
         ports.assign(at(7), at(1));
         ports.assign(at(8), at(1));
         assert_eq!(ports.of(at(1)), at(8));
         assert_eq!(ports.session(at(7)), None);
         // Where it was heard last counts.
-        ports.is_at_its_own(at(1));
+        ports.note_own_port(at(1));
         assert_eq!(ports.of(at(1)), at(1));
         assert_eq!(ports.session(at(8)), Some(at(1)));
         assert_eq!(ports.of(at(1)), at(8));

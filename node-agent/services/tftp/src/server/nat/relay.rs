@@ -29,8 +29,8 @@ use tracing::debug;
 use crate::files::Files;
 use crate::packet::{ErrorCode, Packet};
 use crate::server::metrics::Metrics;
-use crate::server::nat::pulse::Pulse;
-use crate::server::socket::{Batch, Datagram, ServerSocket, is_to_many, unspecified};
+use crate::server::nat::pause::PauseDetector;
+use crate::server::socket::{Batch, Datagram, ServerSocket, is_broadcast_or_multicast, unspecified};
 use crate::state::TftpState;
 
 /// The first byte of a request.
@@ -38,14 +38,14 @@ const REQUEST_VERSION: u8 = 2;
 /// Batches of datagrams that wait for the leader's loop; what comes beyond is lost, as on any network.
 const WAITING_MAX: usize = 256;
 /// Answers that wait to go back to one member: some full windows. What comes beyond is lost, too.
-const ANSWERS_MAX: usize = 256;
+const RESPONSES_MAX: usize = 256;
 /// Members whose datagrams one leader takes at a time.
 const OPEN_MAX: usize = 16;
 /// How long the leader may take to accept a request.
-const ACCEPTED_WITHIN: Duration = Duration::from_secs(1);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// An answer that comes this long after the last datagram is not sent: this process was paused, or the client
 /// is routed to the leader by now.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A wire format between members of different versions: variants are only appended.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,17 +62,17 @@ enum Request<'a> {
 
 /// A packet on its way back: the client's address and the payload.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Answer<'a>(SocketAddr, &'a [u8]);
+struct RelayedPacket<'a>(SocketAddr, &'a [u8]);
 
 /// The channel for answers that go back to one member.
-pub(in crate::server) type WayBack = mpsc::Sender<Bytes>;
+pub(in crate::server) type ReturnChannel = mpsc::Sender<Bytes>;
 
 /// Datagrams that another member received.
 #[derive(Debug)]
 pub(in crate::server) struct Relayed {
     pub(in crate::server) datagrams: Vec<(SocketAddr, Vec<u8>)>,
     /// The channel for the answers.
-    pub(in crate::server) back: WayBack,
+    pub(in crate::server) back: ReturnChannel,
 }
 
 fn encode(request: &Request<'_>) -> Bytes {
@@ -82,8 +82,8 @@ fn encode(request: &Request<'_>) -> Bytes {
 }
 
 /// Encodes a packet for the member that will send it to the client.
-pub(super) fn encode_answer(client: SocketAddr, packet: &[u8]) -> Bytes {
-    postcard::to_stdvec(&Answer(client, packet))
+pub(super) fn encode_response(client: SocketAddr, packet: &[u8]) -> Bytes {
+    postcard::to_stdvec(&RelayedPacket(client, packet))
         .expect("a vector takes any bytes")
         .into()
 }
@@ -92,13 +92,13 @@ pub(super) fn encode_answer(client: SocketAddr, packet: &[u8]) -> Bytes {
 pub(in crate::server) fn answerer(files: &Files) -> (Answerer, mpsc::Receiver<Relayed>) {
     let of_files = files.answerer();
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    let desk = Desk {
+    let endpoint = RelayEndpoint {
         open: Mutex::default(),
         relayed: sender,
     };
     let answerer: Answerer = Arc::new(move |request: Bytes| match request.split_first() {
-        Some((&REQUEST_VERSION, body)) => match desk.answer(body) {
-            Ok(answers) => answers,
+        Some((&REQUEST_VERSION, body)) => match endpoint.handle(body) {
+            Ok(responses) => responses,
             Err(reason) => stream::iter([Err(AskError(reason))]).boxed(),
         },
         _ => of_files(request),
@@ -107,13 +107,13 @@ pub(in crate::server) fn answerer(files: &Files) -> (Answerer, mpsc::Receiver<Re
 }
 
 /// Takes the datagrams that other members pass on.
-struct Desk {
-    open: Mutex<BTreeMap<NodeId, WayBack>>,
+struct RelayEndpoint {
+    open: Mutex<BTreeMap<NodeId, ReturnChannel>>,
     relayed: mpsc::Sender<Relayed>,
 }
 
-impl Desk {
-    fn answer(&self, request: &[u8]) -> Result<ReplyStream, String> {
+impl RelayEndpoint {
+    fn handle(&self, request: &[u8]) -> Result<ReplyStream, String> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         match postcard::from_bytes(request).map_err(|error| format!("request does not decode: {error}"))? {
             Request::Open { from } => {
@@ -121,9 +121,9 @@ impl Desk {
                 if open.len() >= OPEN_MAX {
                     return Err(format!("{OPEN_MAX} members pass datagrams on already"));
                 }
-                let (back, answers) = mpsc::channel(ANSWERS_MAX);
+                let (back, responses) = mpsc::channel(RESPONSES_MAX);
                 open.insert(from, back);
-                Ok(tokio_stream::wrappers::ReceiverStream::new(answers)
+                Ok(tokio_stream::wrappers::ReceiverStream::new(responses)
                     .map(Ok)
                     .boxed())
             }
@@ -147,14 +147,14 @@ impl Desk {
 
 /// Why datagrams cannot be passed on to the leader.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum RelayError {
     #[error("the client port failed")]
     Port(#[from] io::Error),
     #[error("the leader does not take it: {0}")]
     Leader(String),
 }
 
-impl From<AskError> for Broken {
+impl From<AskError> for RelayError {
     fn from(error: AskError) -> Self {
         Self::Leader(error.to_string())
     }
@@ -164,7 +164,7 @@ impl From<AskError> for Broken {
 pub(super) struct Conditions<'a> {
     /// Detects pauses of this process. Datagrams that waited through one are dropped: their clients have
     /// asked again, or are gone.
-    pub(super) pulse: &'a Pulse,
+    pub(super) pauses: &'a PauseDetector,
     /// Whether answers still get back to the clients. Once the nodes have forgotten the flows to this member,
     /// an answer would reach its client from an address and a port that it does not know. Some clients end
     /// the transfer then, and some (tftp-hpa) send all further packets there.
@@ -177,28 +177,28 @@ pub(super) async fn run(
     replica: &Replica<TftpState>,
     leader: NodeId,
     (socket, batch): (&mut ServerSocket, &mut Batch),
-    Conditions { pulse, gets_back }: &Conditions<'_>,
+    Conditions { pauses, gets_back }: &Conditions<'_>,
     metrics: &Metrics,
-) -> Result<Infallible, Broken> {
+) -> Result<Infallible, RelayError> {
     let from = replica.id();
     let open = encode(&Request::Open { from });
-    let mut answers = within_time(replica.ask(leader, open)).await?;
+    let mut responses = with_timeout(replica.ask(leader, open)).await?;
     let mut passed_at = Instant::now();
     loop {
         tokio::select! {
             readable = socket.readable() => {
                 readable?;
                 socket.try_receive(batch)?;
-                if pulse.is_doubtful() {
+                if pauses.was_just_paused() {
                     continue;
                 }
-                let datagrams = batch.datagrams(socket.bound()).filter(is_passed_on);
+                let datagrams = batch.datagrams(socket.bound()).filter(should_relay);
                 let datagrams: Vec<_> = datagrams.map(|datagram| (datagram.peer, datagram.bytes)).collect();
                 if !datagrams.is_empty() && gets_back() {
                     metrics.relayed(datagrams.len() as u64);
                     passed_at = Instant::now();
                     let pass = Request::Pass { from, datagrams };
-                    within_time(async {
+                    with_timeout(async {
                         // The end of the answer says that the leader has the datagrams.
                         let mut taken = replica.ask(leader, encode(&pass)).await?;
                         taken.next().await.transpose()
@@ -206,11 +206,11 @@ pub(super) async fn run(
                     .await?;
                 }
             }
-            answer = answers.next() => {
-                let answer = answer.ok_or_else(|| Broken::Leader("its answers ended".to_owned()))??;
-                let Answer(client, packet) = postcard::from_bytes(&answer)
-                    .map_err(|error| Broken::Leader(format!("an answer does not decode: {error}")))?;
-                if passed_at.elapsed() < ANSWERED_WITHIN && gets_back() {
+            response = responses.next() => {
+                let response = response.ok_or_else(|| RelayError::Leader("its answers ended".to_owned()))??;
+                let RelayedPacket(client, packet) = postcard::from_bytes(&response)
+                    .map_err(|error| RelayError::Leader(format!("an answer does not decode: {error}")))?;
+                if passed_at.elapsed() < RESPONSE_AGE_MAX && gets_back() {
                     socket.send(client, unspecified(socket.bound()), packet, packet.len());
                 }
             }
@@ -219,20 +219,20 @@ pub(super) async fn run(
 }
 
 /// Waits for the leader's answer, at most [`ACCEPTED_WITHIN`].
-async fn within_time<T>(asked: impl Future<Output = Result<T, AskError>>) -> Result<T, Broken> {
-    match timeout(ACCEPTED_WITHIN, asked).await {
-        Ok(answered) => Ok(answered?),
-        Err(_) => Err(Broken::Leader("it is silent".to_owned())),
+async fn with_timeout<T>(asked: impl Future<Output = Result<T, AskError>>) -> Result<T, RelayError> {
+    match timeout(ACCEPT_TIMEOUT, asked).await {
+        Ok(result) => Ok(result?),
+        Err(_) => Err(RelayError::Leader("it is silent".to_owned())),
     }
 }
 
 /// Whether a datagram is passed on to the leader. Broadcasts and multicasts are not. ERROR 5 is not either: a
 /// client sends it when a packet came from an address that it does not expect. That is about this member's
 /// way to the client, and no reason to end the transfer.
-fn is_passed_on(datagram: &Datagram<'_>) -> bool {
+fn should_relay(datagram: &Datagram<'_>) -> bool {
     let unknown_transfer = matches!(
         Packet::decode(datagram.bytes),
         Ok(Packet::Error { code, .. }) if code == ErrorCode::UnknownTransferId as u16
     );
-    !is_to_many(datagram.local.ip()) && !unknown_transfer
+    !is_broadcast_or_multicast(datagram.local.ip()) && !unknown_transfer
 }

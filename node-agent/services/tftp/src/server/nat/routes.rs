@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tracing::info;
 
-use super::ports::Ports;
-use super::relay::{WayBack, encode_answer};
+use super::ports::RemappedPorts;
+use super::relay::{ReturnChannel, encode_response};
 use crate::server::session::Session;
 use crate::state::SessionKey;
 use crate::transfer::Input;
@@ -19,26 +19,26 @@ const RELAYED_MAX: usize = 4096;
 #[derive(Default)]
 pub(in crate::server) struct Routes {
     /// Clients that are answered through another member.
-    relayed: BTreeMap<SessionKey, WayBack>,
-    ports: Ports,
+    relayed: BTreeMap<SessionKey, ReturnChannel>,
+    ports: RemappedPorts,
     /// Whether packets are sent now without being an answer to one that just came. Then none goes through
     /// another member: the nodes may route the client elsewhere by now, and it would get the packet from an
     /// address that it does not know. Such a client has to speak first.
-    pub(in crate::server) is_unasked: bool,
+    pub(in crate::server) is_unsolicited: bool,
 }
 
 impl Routes {
     /// Notes that another member passed on a packet of this client, and is to send the answers. Returns false
     /// if the packet must be ignored.
-    pub(in crate::server) fn heard_through(
+    pub(in crate::server) fn note_relayed(
         &mut self,
         key: SessionKey,
-        back: &WayBack,
+        back: &ReturnChannel,
         session: Option<&Session>,
     ) -> bool {
         // A client that was heard at this member's own port is routed here. So this is an old datagram that
         // was under way for long.
-        if session.is_some_and(|session| session.is_led_here) {
+        if session.is_some_and(|session| session.is_routed_here) {
             return false;
         }
         if self.relayed.len() >= RELAYED_MAX && !self.relayed.contains_key(&key) {
@@ -52,7 +52,7 @@ impl Routes {
     }
 
     /// Notes that the client was heard at this member's own port.
-    pub(in crate::server) fn heard_here(&mut self, key: SessionKey) {
+    pub(in crate::server) fn note_direct(&mut self, key: SessionKey) {
         self.relayed.remove(&key);
     }
 
@@ -62,8 +62,8 @@ impl Routes {
     }
 
     /// Notes that the client was heard from its session's port.
-    pub(in crate::server) fn is_at_its_own(&mut self, session: SessionKey) {
-        self.ports.is_at_its_own(session);
+    pub(in crate::server) fn note_own_port(&mut self, session: SessionKey) {
+        self.ports.note_own_port(session);
     }
 
     /// Forgets the client of a session that has ended.
@@ -77,7 +77,7 @@ impl Routes {
     /// An ACK that came twice is assigned to a session of the same client address, if exactly one
     /// fits. It must have been taken over, its client must not have been heard since, and the ACK
     /// must be possible for it.
-    pub(in crate::server) fn session_behind(
+    pub(in crate::server) fn find_remapped_session(
         &mut self,
         heard: SessionKey,
         input: Input,
@@ -91,12 +91,12 @@ impl Routes {
         let candidates = sessions
             .filter(|(_, session)| session.awaits_client() && session.transfer.can_be_at(number))
             .map(|(key, _)| *key);
-        self.behind(heard, number, candidates, now)
+        self.find_remapped(heard, number, candidates, now)
     }
 
     /// As [`Routes::session_behind`], for a packet with this block number. `candidates` are the sessions that it is possible
     /// for, in order, from the client's first one on.
-    pub(in crate::server) fn behind(
+    pub(in crate::server) fn find_remapped(
         &mut self,
         heard: SessionKey,
         number: u16,
@@ -113,11 +113,11 @@ impl Routes {
             .take_while(|key| key.client() == heard.client())
             .filter(|key| key.local() == heard.local());
         let session = candidates.next()?;
-        if candidates.next().is_some() || !self.ports.is_repeated(heard, number, now) {
+        if candidates.next().is_some() || !self.ports.is_retransmitted(heard, number, now) {
             return None;
         }
         info!(peer = %session.peer(), from = %heard.peer(), "a client is heard from another port than its own");
-        self.heard_here(session);
+        self.note_direct(session);
         self.ports.assign(heard, session);
         Some(session)
     }
@@ -133,10 +133,10 @@ impl Routes {
         let Some(back) = self.relayed.get(&key) else {
             return Some(self.ports.of(key));
         };
-        if !self.is_unasked {
+        if !self.is_unsolicited {
             for packet in contents.chunks(segment.max(1)) {
                 // Without room in the channel the packet is lost, as on any network.
-                back.try_send(encode_answer(key.peer(), packet)).ok();
+                back.try_send(encode_response(key.peer(), packet)).ok();
             }
         }
         None

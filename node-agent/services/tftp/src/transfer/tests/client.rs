@@ -35,7 +35,7 @@ pub(super) enum Packet {
 
 /// What the client sends to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum ClientPacket {
     Request,
     Ack(u16),
 }
@@ -98,17 +98,17 @@ impl Client {
         }
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Duration) -> Answer {
+    pub(super) fn handle_timeout(&mut self, now: Duration) -> ClientPacket {
         self.timeouts += 1;
         self.rearm(now);
         if self.answered {
             self.ack(self.block)
         } else {
-            Answer::Request
+            ClientPacket::Request
         }
     }
 
-    pub(super) fn receive(&mut self, packet: &Packet, now: Duration) -> Option<Answer> {
+    pub(super) fn receive(&mut self, packet: &Packet, now: Duration) -> Option<ClientPacket> {
         if self.finished || now < self.deaf_until {
             return None;
         }
@@ -137,7 +137,7 @@ impl Client {
         }
     }
 
-    fn receive_data(&mut self, number: u16, payload: &[u8], now: Duration) -> Option<Answer> {
+    fn receive_data(&mut self, number: u16, payload: &[u8], now: Duration) -> Option<ClientPacket> {
         if number == wire_number(self.block + 1) {
             return self.accept(payload, now);
         }
@@ -150,7 +150,7 @@ impl Client {
                 }
                 (ahead == 0 && self.answered).then(|| self.ack(self.block))
             }
-            Kind::Grub => (is_old && self.answered).then_some(Answer::Ack(number)),
+            Kind::Grub => (is_old && self.answered).then_some(ClientPacket::Ack(number)),
             Kind::Uefi => self.answered.then(|| self.ack(self.block)),
             Kind::Windowed | Kind::Hasty => {
                 let is_due = !is_old || self.kind == Kind::Hasty;
@@ -163,7 +163,7 @@ impl Client {
         }
     }
 
-    fn accept(&mut self, payload: &[u8], now: Duration) -> Option<Answer> {
+    fn accept(&mut self, payload: &[u8], now: Duration) -> Option<ClientPacket> {
         let length = self.block_size.min(self.length - self.written.min(self.length));
         assert_eq!(payload.len() as u64, length, "length of block {}", self.block + 1);
         for &byte in payload {
@@ -181,9 +181,9 @@ impl Client {
         (self.finished || self.block - self.last_acked >= self.window).then(|| self.ack(self.block))
     }
 
-    fn ack(&mut self, block: u64) -> Answer {
+    fn ack(&mut self, block: u64) -> ClientPacket {
         self.last_acked = block;
-        Answer::Ack(wire_number(block))
+        ClientPacket::Ack(wire_number(block))
     }
 
     fn rearm(&mut self, now: Duration) {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::client::{Answer, Client, Kind, Packet, content};
+use super::client::{Client, ClientPacket, Kind, Packet, content};
 use super::*;
 
 /// SplitMix64: small, seeded, the same on every machine.
@@ -36,7 +36,7 @@ impl Random {
 struct Case {
     seed: u64,
     kind: Kind,
-    terms: Terms,
+    terms: DownloadParams,
     loss_percent: u64,
     repeat_percent: u64,
     /// How much later than others a packet may come.
@@ -54,7 +54,7 @@ struct Case {
 #[derive(Debug)]
 enum Event {
     ToClient(Packet),
-    ToServer(Answer),
+    ToServer(ClientPacket),
     Committed { checkpoint: u64, leader: u32 },
     LeaderIsBack,
 }
@@ -80,7 +80,7 @@ struct Simulation {
     server: Option<Transfer>,
     leader: u32,
     committed: Position,
-    known: Known,
+    known: ResumeState,
     last_progress: (u64, Duration),
     cost: Cost,
 }
@@ -118,7 +118,7 @@ impl Simulation {
             server: Some(Transfer::open(terms, PATIENT, Duration::ZERO)),
             leader: 0,
             committed: start,
-            known: Known {
+            known: ResumeState {
                 position: Position::Unheard,
                 checkpoint: start,
                 exact: false,
@@ -185,8 +185,8 @@ impl Simulation {
                     self.send(|| Event::ToServer(answer));
                 }
             }
-            Event::ToServer(Answer::Request) => self.tell_server(Input::RepeatedRequest),
-            Event::ToServer(Answer::Ack(number)) => self.tell_server(Input::Ack(number)),
+            Event::ToServer(ClientPacket::Request) => self.tell_server(Input::RepeatedRequest),
+            Event::ToServer(ClientPacket::Ack(number)) => self.tell_server(Input::Ack(number)),
             Event::Committed { checkpoint, leader } => {
                 if leader == self.leader && self.server.is_some() {
                     self.committed = self.committed.max(Position::Acked(checkpoint));
@@ -247,7 +247,7 @@ impl Simulation {
     }
 
     fn block(&self, block: u64) -> Packet {
-        let Terms {
+        let DownloadParams {
             length, block_size, ..
         } = self.case.terms;
         let start = (block - 1) * u64::from(block_size);
@@ -274,7 +274,7 @@ impl Simulation {
         } else {
             Position::Acked(block)
         };
-        self.known = Known {
+        self.known = ResumeState {
             position,
             checkpoint: self.committed,
             exact: self.case.planned,
@@ -330,7 +330,7 @@ fn perfect(seed: u64, kind: Kind, length: u64, block_size: u16, window_size: u16
     Case {
         seed,
         kind,
-        terms: Terms {
+        terms: DownloadParams {
             length,
             block_size,
             window_size,

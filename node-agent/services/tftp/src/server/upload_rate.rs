@@ -12,11 +12,11 @@ pub(super) const TOO_SLOW: &str = "the upload is too slow, and other clients wai
 
 /// How far an upload is behind [`RATE_MIN`]. Speed earns no credit for later.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct UploadRate {
     lag: Duration,
 }
 
-impl Pace {
+impl UploadRate {
     /// Notes that `bytes` have arrived after the server has waited so long for them.
     pub(super) fn record(&mut self, waited: Duration, bytes: u64) {
         let earned = Duration::from_micros(bytes.saturating_mul(1_000_000) / RATE_MIN);
@@ -24,8 +24,8 @@ impl Pace {
     }
 
     /// Whether the upload is too slow, if nothing more has arrived for `silence`.
-    pub(super) fn is_too_slow(&self, silence: Duration) -> bool {
-        self.lag + silence > LAG_MAX
+    pub(super) fn is_too_slow(&self, idle: Duration) -> bool {
+        self.lag + idle > LAG_MAX
     }
 }
 
@@ -35,11 +35,11 @@ mod tests {
 
     #[test]
     fn trickle_is_too_slow_however_fast_it_began() {
-        let (mut pace, second) = (Pace::default(), Duration::from_secs(1));
-        pace.record(second, 1 << 30);
-        (0..100).for_each(|_| pace.record(second, RATE_MIN));
-        assert!(!pace.is_too_slow(LAG_MAX) && pace.is_too_slow(LAG_MAX + second));
-        (0..9).for_each(|_| pace.record(second, 1));
-        assert!(pace.is_too_slow(Duration::ZERO));
+        let (mut rate, second) = (UploadRate::default(), Duration::from_secs(1));
+        rate.record(second, 1 << 30);
+        (0..100).for_each(|_| rate.record(second, RATE_MIN));
+        assert!(!rate.is_too_slow(LAG_MAX) && rate.is_too_slow(LAG_MAX + second));
+        (0..9).for_each(|_| rate.record(second, 1));
+        assert!(rate.is_too_slow(Duration::ZERO));
     }
 }

@@ -21,13 +21,13 @@ const LOCAL: [i64; 7] = [
 ];
 
 /// Watches a directory and everything below it.
-pub(super) struct Watch {
+pub(super) struct DirectoryWatch {
     changed: Arc<Notify>,
     is_over: Arc<AtomicBool>,
     _watcher: RecommendedWatcher,
 }
 
-impl Watch {
+impl DirectoryWatch {
     /// Begins to watch. Blocks while the directories below are listed.
     ///
     /// # Errors
@@ -38,13 +38,13 @@ impl Watch {
             .f_type;
         ensure!(LOCAL.contains(&kind), "other machines may change files there");
         let (changed, is_over) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
-        let (tell, end, root) = (changed.clone(), is_over.clone(), directory.to_owned());
+        let (wake, end, root) = (changed.clone(), is_over.clone(), directory.to_owned());
         let handler = move |event: notify::Result<notify::Event>| {
             if ends_watch(&event, &root) {
                 end.store(true, Ordering::Release);
             }
             // Whatever it was, an error included: a look finds out.
-            tell.notify_one();
+            wake.notify_one();
         };
         // Without events for reading, which the looks themselves would cause.
         let kinds = EventKindMask::CORE | EventKindMask::ACCESS_CLOSE;
@@ -85,11 +85,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn changes_are_told_and_looks_are_none() {
+    async fn writes_are_reported_and_scans_are_not() {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("below")).unwrap();
         std::fs::write(root.path().join("below/a"), "a").unwrap();
-        let watch = Watch::start(root.path()).unwrap();
+        let watch = DirectoryWatch::start(root.path()).unwrap();
         crate::files::import(root.path()).unwrap();
         std::fs::read(root.path().join("below/a")).unwrap();
         assert!(watch.changed().now_or_never().is_none());
@@ -102,7 +102,7 @@ mod tests {
     #[tokio::test]
     async fn watch_ends_with_its_directory() {
         let root = tempfile::tempdir().unwrap();
-        let watch = Watch::start(root.path()).unwrap();
+        let watch = DirectoryWatch::start(root.path()).unwrap();
         std::fs::remove_dir(root.path()).unwrap();
         watch.changed().await;
         assert!(watch.is_over());
@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn file_systems_without_news_are_named() {
-        let error = Watch::start(Path::new("/proc")).err().unwrap();
+    fn file_system_without_reliable_events_is_refused() {
+        let error = DirectoryWatch::start(Path::new("/proc")).err().unwrap();
         assert!(error.to_string().contains("other machines"), "{error}");
     }
 }

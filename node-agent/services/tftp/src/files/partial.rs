@@ -5,7 +5,7 @@
 //! once a majority has it, so a new leader finds all of it at one member at least, and goes on with the upload. The bytes
 //! are kept as they were sent: their number says which block comes next.
 
-mod copies;
+mod replicate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -20,20 +20,20 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::{FilesOf, Group, Pin, Promised, PutError, PutTerms, lock, peer};
-use crate::content::{ContentError, Written};
+use super::{ExpectedContent, FilesOf, Group, Pin, PutError, PutMode, lock, peer};
+use crate::content::{ContentError, WrittenReader};
 use crate::netascii::Decoder;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, SessionKey};
 
-pub(super) use copies::REQUEST_VERSION;
+pub(super) use replicate::REQUEST_VERSION;
 
 /// Limit of the drafts that a member has: those of all uploads of a leader, and those of one before it.
-const DRAFTS_MAX: usize = 512;
+const PARTIAL_UPLOADS_MAX: usize = 512;
 /// Bytes that are written to the disk at once, unless the file ends before.
-const WRITTEN_AT_ONCE: usize = 256 << 10;
+const FLUSH_BYTES: usize = 256 << 10;
 /// With more bytes than this waiting for the disk, a client is not asked for more.
-const WAITING_MAX: u64 = 2 << 20;
+const UNFLUSHED_BYTES_MAX: u64 = 2 << 20;
 /// The largest part of a draft that is sent to another member at once.
 const PART_BYTES_MAX: usize = 1 << 20;
 /// A draft that no leader has asked for this long is deleted. A client waits for 25 s at most for an answer.
@@ -41,14 +41,14 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 /// Names an upload in its group: the term of the leader that began it, and that leader's count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct DraftId {
+pub(crate) struct UploadId {
     pub(crate) term: u64,
     pub(crate) number: u64,
 }
 
 /// What was agreed with the client when its upload began.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Opening {
+pub(crate) struct UploadSpec {
     pub(crate) key: SessionKey,
     pub(crate) path: FilePath,
     /// Whether the file may replace one of the same name.
@@ -80,9 +80,9 @@ pub(crate) struct Extent {
 
 /// An upload as far as this member has it.
 #[derive(Debug)]
-pub(crate) struct Draft {
-    pub(crate) id: DraftId,
-    pub(crate) opening: Opening,
+pub(crate) struct PartialUpload {
+    pub(crate) id: UploadId,
+    pub(crate) spec: UploadSpec,
     tail: Mutex<Tail>,
     extent: watch::Sender<Extent>,
     /// Bytes that are on disk.
@@ -92,17 +92,17 @@ pub(crate) struct Draft {
     /// The content's hash and size once all of it is on disk, or why it is not.
     stored: watch::Sender<Option<Result<(ContentHash, u64), ContentError>>>,
     /// The file, once the log has it. Whoever changes or removes it afterwards must not lose that to this draft.
-    entered: OnceLock<FileVersion>,
+    committed: OnceLock<FileVersion>,
     /// On the leader: how much each other voter has.
-    copies: watch::Sender<BTreeMap<NodeId, Copied>>,
+    copies: watch::Sender<BTreeMap<NodeId, PeerCopy>>,
     /// Notified when a leader asks for it.
-    asked_for: Notify,
+    refreshed: Notify,
     over: Shutdown,
 }
 
 /// How much of a draft another voter has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Copied {
+enum PeerCopy {
     Has(Extent),
     /// It takes no copies: its disk is full, or its version does not know them. Uploads go on without it.
     Refuses,
@@ -116,7 +116,7 @@ struct Tail {
     bytes: BytesMut,
     is_whole: bool,
     /// Reads the bytes that come before it.
-    before: Option<Written>,
+    before: Option<WrittenReader>,
 }
 
 impl Tail {
@@ -128,19 +128,19 @@ impl Tail {
     }
 }
 
-impl Draft {
-    fn new(id: DraftId, opening: Opening) -> Self {
+impl PartialUpload {
+    fn new(id: UploadId, spec: UploadSpec) -> Self {
         Self {
             id,
-            opening,
+            spec,
             tail: Mutex::default(),
             extent: watch::Sender::default(),
             written: watch::Sender::default(),
             to_write: Notify::new(),
             stored: watch::Sender::default(),
-            entered: OnceLock::new(),
+            committed: OnceLock::new(),
             copies: watch::Sender::default(),
-            asked_for: Notify::new(),
+            refreshed: Notify::new(),
             over: Shutdown::new(),
         }
     }
@@ -151,8 +151,8 @@ impl Draft {
     }
 
     /// Whether the log has the file, or had it.
-    pub(super) fn is_entered(&self) -> bool {
-        self.entered.get().is_some()
+    pub(super) fn is_committed(&self) -> bool {
+        self.committed.get().is_some()
     }
 
     /// Adds the next block.
@@ -175,7 +175,7 @@ impl Draft {
         {
             tail.bytes.extend_from_slice(new);
             tail.is_whole = is_whole;
-            if is_whole || tail.bytes.len() >= WRITTEN_AT_ONCE {
+            if is_whole || tail.bytes.len() >= FLUSH_BYTES {
                 self.to_write.notify_one();
             }
             self.extent.send_replace(tail.extent());
@@ -187,7 +187,7 @@ impl Draft {
         loop {
             {
                 let tail = lock(&self.tail);
-                if tail.is_whole || tail.bytes.len() >= WRITTEN_AT_ONCE {
+                if tail.is_whole || tail.bytes.len() >= FLUSH_BYTES {
                     return (Bytes::copy_from_slice(&tail.bytes), tail.is_whole);
                 }
             }
@@ -209,14 +209,14 @@ impl Draft {
         // A draft whose disk has failed writes nothing any more.
         tokio::select! {
             biased;
-            _ = written.wait_for(|written| bytes - written <= WAITING_MAX) => {}
+            _ = written.wait_for(|written| bytes - written <= UNFLUSHED_BYTES_MAX) => {}
             _ = self.stored() => {}
         }
     }
 
     /// The bytes from `offset` on, whole blocks, and whether they are the end.
     async fn part(&self, offset: u64) -> Result<(Bytes, bool), ContentError> {
-        let block = usize::from(self.opening.block_size);
+        let block = usize::from(self.spec.block_size);
         let most = PART_BYTES_MAX / block * block;
         let (before, length) = {
             let tail = lock(&self.tail);
@@ -254,10 +254,10 @@ impl Draft {
 
     /// Waits until the draft is given up, or no leader asks for it any more.
     async fn abandoned(&self) {
-        let silent = async { while timeout(ABANDONED_AFTER, self.asked_for.notified()).await.is_ok() {} };
+        let timed_out = async { while timeout(ABANDONED_AFTER, self.refreshed.notified()).await.is_ok() {} };
         tokio::select! {
             () = self.over.requested() => {}
-            () = silent => {}
+            () = timed_out => {}
         }
     }
 }
@@ -267,49 +267,55 @@ impl<G: Group> FilesOf<G> {
     ///
     /// # Errors
     /// When there are too many, in words for the log.
-    pub(crate) fn draft(&self, id: DraftId, opening: &Opening) -> Result<Arc<Draft>, String> {
-        let mut drafts = lock(&self.inner.drafts);
-        if let Some(draft) = drafts.get(&id) {
-            draft.asked_for.notify_one();
-            return Ok(Arc::clone(draft));
+    pub(crate) fn partial_upload(
+        &self,
+        id: UploadId,
+        spec: &UploadSpec,
+    ) -> Result<Arc<PartialUpload>, String> {
+        let mut partials = lock(&self.inner.partials);
+        if let Some(partial) = partials.get(&id) {
+            partial.refreshed.notify_one();
+            return Ok(Arc::clone(partial));
         }
-        if drafts.len() >= DRAFTS_MAX {
-            return Err(format!("this member has {DRAFTS_MAX} unfinished uploads"));
+        if partials.len() >= PARTIAL_UPLOADS_MAX {
+            return Err(format!(
+                "this member has {PARTIAL_UPLOADS_MAX} unfinished uploads"
+            ));
         }
-        let draft = Arc::new(Draft::new(id, opening.clone()));
-        drafts.insert(id, Arc::clone(&draft));
-        self.inner.begun.notify_one();
-        Ok(draft)
+        let partial = Arc::new(PartialUpload::new(id, spec.clone()));
+        partials.insert(id, Arc::clone(&partial));
+        self.inner.upload_started.notify_one();
+        Ok(partial)
     }
 
     /// Gives an upload up, here and at the other members.
-    pub(crate) async fn forget_draft(&self, draft: &Draft) {
-        draft.over.request();
-        if !draft.opening.leader_only {
-            self.forget_copies(draft.id).await;
+    pub(crate) async fn discard_upload(&self, partial: &PartialUpload) {
+        partial.over.request();
+        if !partial.spec.leader_only {
+            self.forget_copies(partial.id).await;
         }
     }
 
     /// Keeps the drafts that there are.
-    pub(super) async fn keep_drafts(&self) -> Infallible {
+    pub(super) async fn persist_uploads(&self) -> Infallible {
         let mut kept = BTreeSet::new();
         let mut keeping = FuturesUnordered::new();
         loop {
-            let drafts: Vec<_> = lock(&self.inner.drafts).values().cloned().collect();
-            for draft in drafts.into_iter().filter(|draft| kept.insert(draft.id)) {
-                keeping.push(self.keep_draft(draft));
+            let partials: Vec<_> = lock(&self.inner.partials).values().cloned().collect();
+            for partial in partials.into_iter().filter(|partial| kept.insert(partial.id)) {
+                keeping.push(self.persist_upload(partial));
             }
             tokio::select! {
                 Some(ended) = keeping.next() => drop(kept.remove(&ended)),
-                () = self.inner.begun.notified() => {}
+                () = self.inner.upload_started.notified() => {}
             }
         }
     }
 
     /// Writes a draft to the disk, and keeps the content as long as a leader may ask for it.
-    async fn keep_draft(&self, draft: Arc<Draft>) -> DraftId {
+    async fn persist_upload(&self, partial: Arc<PartialUpload>) -> UploadId {
         let kept = async {
-            let written = self.write_draft(&draft).await;
+            let written = self.write_upload(&partial).await;
             let (_pin, stored) = match written {
                 Ok((pin, size)) => {
                     let content = pin.hash;
@@ -317,29 +323,29 @@ impl<G: Group> FilesOf<G> {
                 }
                 Err(error) => (None, Err(error)),
             };
-            draft.stored.send_replace(Some(stored.clone()));
+            partial.stored.send_replace(Some(stored.clone()));
             if let Ok((content, _)) = stored {
-                self.notice_entry(&draft, content).await;
+                self.wait_for_commit(&partial, content).await;
             }
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            () = draft.abandoned() => {}
+            () = partial.abandoned() => {}
             () = kept => {}
         }
-        draft.over.request();
-        lock(&self.inner.drafts).remove(&draft.id);
-        draft.id
+        partial.over.request();
+        lock(&self.inner.partials).remove(&partial.id);
+        partial.id
     }
 
     /// Waits until the log has the file.
-    async fn notice_entry(&self, draft: &Draft, content: ContentHash) {
+    async fn wait_for_commit(&self, partial: &PartialUpload, content: ContentHash) {
         let mut applied = self.inner.group.applied();
         loop {
             applied.borrow_and_update();
-            let present = self.inner.group.local(|state| state.lookup(&draft.opening.path));
+            let present = self.inner.group.local(|state| state.lookup(&partial.spec.path));
             if let Some(present) = present.filter(|present| present.content == content) {
-                draft.entered.get_or_init(|| present);
+                partial.committed.get_or_init(|| present);
                 return;
             }
             if applied.changed().await.is_err() {
@@ -348,19 +354,15 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    async fn write_draft(&self, draft: &Draft) -> Result<(Pin<G>, u64), ContentError> {
-        let mut writer = self
-            .inner
-            .store
-            .writer(self.room_for(&draft.opening.path))
-            .await?;
-        lock(&draft.tail).before = Some(writer.written()?);
+    async fn write_upload(&self, partial: &PartialUpload) -> Result<(Pin<G>, u64), ContentError> {
+        let mut writer = self.inner.store.writer(self.room_for(&partial.spec.path)).await?;
+        lock(&partial.tail).before = Some(writer.written()?);
         loop {
-            let (bytes, is_whole) = draft.unwritten().await;
+            let (bytes, is_whole) = partial.unwritten().await;
             let length = bytes.len();
             writer.write(bytes).await?;
             writer.flush().await?;
-            draft.wrote(length);
+            partial.wrote(length);
             if is_whole {
                 break;
             }
@@ -377,55 +379,62 @@ impl<G: Group> FilesOf<G> {
     ///
     /// # Errors
     /// See [`PutError`].
-    pub(crate) async fn put_draft(&self, draft: &Draft, is_resumed: bool) -> Result<FileVersion, PutError> {
+    pub(crate) async fn put_upload(
+        &self,
+        partial: &PartialUpload,
+        is_resumed: bool,
+    ) -> Result<FileVersion, PutError> {
         tokio::select! {
-            put = self.finish_draft(draft, is_resumed) => put,
-            never = self.copy_draft(draft) => match never {},
+            put = self.commit_upload(partial, is_resumed) => put,
+            never = self.replicate_upload(partial) => match never {},
         }
     }
 
-    async fn finish_draft(&self, draft: &Draft, is_resumed: bool) -> Result<FileVersion, PutError> {
-        let opening = &draft.opening;
-        let terms = PutTerms::unless_exists(opening.overwrite);
+    async fn commit_upload(
+        &self,
+        partial: &PartialUpload,
+        is_resumed: bool,
+    ) -> Result<FileVersion, PutError> {
+        let spec = &partial.spec;
+        let mode = PutMode::unless_exists(spec.overwrite);
         let (content, size) = {
-            let _place = self.turn(&self.inner.received).await?;
+            let _permit = self.acquire(&self.inner.received).await?;
             self.check_leads()?;
             if !is_resumed {
-                self.check_name(&opening.path, terms)?;
+                self.check_name(&spec.path, mode)?;
             }
-            if opening.declared > Some(self.room_for(&opening.path)) {
+            if spec.declared > Some(self.room_for(&spec.path)) {
                 return Err(self.too_large());
             }
-            draft.stored().await.map_err(|error| self.not_stored(error))?
+            partial.stored().await.map_err(|error| self.not_stored(error))?
         };
-        if let Some(declared) = opening.declared
+        if let Some(declared) = spec.declared
             && declared != size
         {
             let received = size;
             return Err(PutError::SizeDiffers { declared, received });
         }
-        if opening.netascii {
+        if spec.netascii {
             let bytes = decoded(peer::read_from(self.pin(content), size, 0));
             return self
-                .put_on(opening.path.clone(), bytes, Promised::default(), terms)
+                .put_with_mode(spec.path.clone(), bytes, ExpectedContent::default(), mode)
                 .await;
         }
-        let present = self.inner.group.local(|state| state.lookup(&opening.path));
+        let present = self.inner.group.local(|state| state.lookup(&spec.path));
         let present = present.filter(|present| present.content == content);
-        if is_resumed && let Some(entered) = draft.entered.get().copied().or(present) {
-            return Ok(entered);
+        if is_resumed && let Some(committed) = partial.committed.get().copied().or(present) {
+            return Ok(committed);
         }
         // The others have the bytes, and need not fetch them again.
-        self.is_copied(draft).await;
-        let _turn = self.turn(&self.inner.puts).await?;
-        self.enter_file(opening.path.clone(), (content, size), terms)
-            .await
+        self.wait_for_quorum(partial).await;
+        let _permit = self.acquire(&self.inner.puts).await?;
+        self.commit_file(spec.path.clone(), (content, size), mode).await
     }
 
     /// Returns once the bytes that are here now may be acknowledged.
-    pub(crate) async fn is_safe(&self, draft: &Draft) {
-        draft.has_room().await;
-        self.is_copied(draft).await;
+    pub(crate) async fn wait_until_ackable(&self, partial: &PartialUpload) {
+        partial.has_room().await;
+        self.wait_for_quorum(partial).await;
     }
 }
 
@@ -434,12 +443,12 @@ fn decoded(
     bytes: impl stream::Stream<Item = Result<Bytes, ContentError>> + Send,
 ) -> impl stream::Stream<Item = Result<Bytes, ContentError>> + Send {
     let ends = bytes.map(Some).chain(stream::iter([None]));
-    ends.scan(Some(Decoder::default()), |decoder, piece| {
+    ends.scan(Some(Decoder::default()), |decoder, chunk| {
         let mut text = Vec::new();
-        let decoded = match piece {
-            Some(Ok(piece)) => {
+        let decoded = match chunk {
+            Some(Ok(chunk)) => {
                 if let Some(decoder) = decoder {
-                    decoder.decode(&piece, &mut text);
+                    decoder.decode(&chunk, &mut text);
                 }
                 Ok(text.into())
             }

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::path::FilePath;
 use crate::state::ContentHash;
-use crate::template::{Variables, fill_in, table};
+use crate::template::{Variables, render_template, table};
 
 /// The heap of a worker process, in bytes. A parsed table of 4 MiB takes about 25 MiB.
 pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
@@ -123,7 +123,7 @@ impl Renderer {
             groups: &job.groups,
             tables,
         };
-        match fill_in(template, &variables) {
+        match render_template(template, &variables) {
             Ok(file) => self.reply(&Reply::Rendered).and_then(|()| self.send(&file)),
             Err(error) => self.reply(&Reply::Failed(format!("the template {path}: {error}"))),
         }
@@ -136,8 +136,8 @@ impl Renderer {
         path: &FilePath,
         content: ContentHash,
     ) -> io::Result<Result<Value, String>> {
-        let place = self.tables.iter().position(|(known, ..)| known == path);
-        let cached = place.and_then(|place| self.tables.remove(place));
+        let position = self.tables.iter().position(|(known, ..)| known == path);
+        let cached = position.and_then(|position| self.tables.remove(position));
         if self.tables.len() == TABLES_MAX {
             self.tables.pop_front();
         }

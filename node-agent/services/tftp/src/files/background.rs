@@ -17,7 +17,7 @@ use crate::state::{ContentHash, TftpState};
 const FETCHES_MAX: usize = 2;
 
 /// Entries come in bursts; what they changed is looked at this often at most.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// How often missing content is looked for even when nothing changed: a file may have vanished from the disk.
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ impl<G: Group> FilesOf<G> {
             () = self.keep_converting() => {}
             () = self.keep_collecting() => {}
             () = self.keep_scrubbing() => {}
-            never = self.keep_drafts() => match never {},
+            never = self.persist_uploads() => match never {},
         }
     }
 
@@ -99,7 +99,7 @@ impl<G: Group> FilesOf<G> {
                     if applied.changed().await.is_err() {
                         return std::future::pending().await;
                     }
-                    sleep(LOOK_EVERY).await;
+                    sleep(DEBOUNCE).await;
                 }
             };
             tokio::select! {
@@ -163,7 +163,7 @@ impl<G: Group> FilesOf<G> {
                 changed = applied.changed() => if changed.is_err() { return std::future::pending().await },
                 () = sleep(RECHECK_EVERY) => {}
             }
-            sleep(LOOK_EVERY).await;
+            sleep(DEBOUNCE).await;
         }
     }
 
@@ -248,7 +248,7 @@ impl<G: Group> FilesOf<G> {
             }
             match self.inner.store.verify(content).await {
                 Ok(true) => {}
-                Ok(false) => self.discard_rotten(content),
+                Ok(false) => self.discard_corrupt(content),
                 Err(error) => {
                     tracing::error!(%content, error = error_chain(&error), "content cannot be read")
                 }
@@ -260,7 +260,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    fn discard_rotten(&self, content: ContentHash) {
+    fn discard_corrupt(&self, content: ContentHash) {
         tracing::error!(%content, "content on disk is not what was stored: deleted here, to be fetched from a peer");
         if let Err(error) = self.inner.store.remove(&BlobKey::Raw(content)) {
             tracing::error!(%content, error = error_chain(&error), "damaged content could not be deleted");

@@ -6,54 +6,54 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the clock is looked at.
-const BEAT: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(250);
 /// More time than this between two looks at the clock means that the process stood still: even a busy machine
 /// lets less time pass.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Detects pauses of this process. Clones share the state.
 #[derive(Clone)]
-pub(super) struct Pulse(Arc<Mutex<Beat>>);
+pub(super) struct PauseDetector(Arc<Mutex<Ticks>>);
 
-struct Beat {
+struct Ticks {
     last: Instant,
-    doubtful_until: Instant,
+    stale_until: Instant,
 }
 
-impl Beat {
+impl Ticks {
     /// Looks at the clock. Returns whether the process stood still a moment ago.
-    fn look(&mut self, now: Instant) -> bool {
+    fn observe(&mut self, now: Instant) -> bool {
         if now.saturating_duration_since(self.last) > PAUSE_MIN {
-            self.doubtful_until = now + BEAT;
+            self.stale_until = now + TICK;
         }
         self.last = now;
-        now < self.doubtful_until
+        now < self.stale_until
     }
 }
 
-impl Pulse {
+impl PauseDetector {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self(Arc::new(Mutex::new(Beat {
+        Self(Arc::new(Mutex::new(Ticks {
             last: now,
-            doubtful_until: now,
+            stale_until: now,
         })))
     }
 
     /// Whether what is received now may have waited through a pause.
-    pub(super) fn is_doubtful(&self) -> bool {
+    pub(super) fn was_just_paused(&self) -> bool {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .look(Instant::now())
+            .observe(Instant::now())
     }
 
     /// Looks at the clock regularly, so that only a real pause is noticed as one. Never returns.
-    pub(super) async fn keep(self) {
-        let mut beats = tokio::time::interval(BEAT);
+    pub(super) async fn run(self) {
+        let mut interval = tokio::time::interval(TICK);
         loop {
-            beats.tick().await;
-            self.is_doubtful();
+            interval.tick().await;
+            self.was_just_paused();
         }
     }
 }
@@ -63,17 +63,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_a_pause_what_waited_is_doubtful_for_a_moment() {
+    fn queued_datagrams_are_stale_just_after_a_pause() {
         let begin = Instant::now();
-        let mut beat = Beat {
+        let mut ticks = Ticks {
             last: begin,
-            doubtful_until: begin,
+            stale_until: begin,
         };
         let after = |ms| begin + Duration::from_millis(ms);
-        assert!(!beat.look(after(250)));
-        assert!(!beat.look(after(1250)), "late, but no pause");
-        assert!(beat.look(after(3000)));
-        assert!(beat.look(after(3200)), "the queue is read in more than one go");
-        assert!(!beat.look(after(3250)));
+        assert!(!ticks.observe(after(250)));
+        assert!(!ticks.observe(after(1250)), "late, but no pause");
+        assert!(ticks.observe(after(3000)));
+        assert!(
+            ticks.observe(after(3200)),
+            "the queue is read in more than one go"
+        );
+        assert!(!ticks.observe(after(3250)));
     }
 }

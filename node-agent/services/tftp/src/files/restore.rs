@@ -15,12 +15,12 @@ use crate::state::{ContentHash, TftpState};
 
 /// Brings the content of a backup's files onto this member's disk, before a group begins with them.
 #[derive(Debug)]
-pub struct Restored {
+pub struct ContentRestorer {
     store: ContentStore,
     dir: PathBuf,
 }
 
-impl Restored {
+impl ContentRestorer {
     /// `dir` has the content, each in a file that its SHA-256 names (64 lowercase hexadecimal digits).
     #[must_use]
     pub const fn new(store: ContentStore, dir: PathBuf) -> Self {
@@ -28,7 +28,7 @@ impl Restored {
     }
 
     /// Copies content that is not here yet. Other bytes than those of the hash are refused.
-    async fn bring(&self, hash: ContentHash, size: u64) -> Result<(), String> {
+    async fn copy_in(&self, hash: ContentHash, size: u64) -> Result<(), String> {
         if self.store.size(&hash) == Some(size) {
             return Ok(());
         }
@@ -40,22 +40,22 @@ impl Restored {
                 failed(&error)
             )
         })?;
-        let mut pieces = ReaderStream::with_capacity(file, READ_BYTES);
+        let mut chunks = ReaderStream::with_capacity(file, READ_BYTES);
         let mut writer = self
             .store
             .writer_of(hash, size)
             .await
             .map_err(|error| failed(&error))?;
-        while let Some(piece) = pieces.next().await {
-            let piece = piece.map_err(|error| failed(&error))?;
-            writer.write(piece).await.map_err(|error| failed(&error))?;
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| failed(&error))?;
+            writer.write(chunk).await.map_err(|error| failed(&error))?;
         }
         writer.commit().await.map_err(|error| failed(&error))?;
         Ok(())
     }
 }
 
-impl Keeper for Restored {
+impl Keeper for ContentRestorer {
     fn secret(&self) -> Option<String> {
         None
     }
@@ -66,7 +66,7 @@ impl Keeper for Restored {
         let state = state.without_sessions();
         Handle::current().block_on(async {
             for (hash, size) in state.referenced() {
-                self.bring(hash, size).await?;
+                self.copy_in(hash, size).await?;
             }
             Ok::<_, String>(())
         })?;
@@ -103,14 +103,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn content_is_brought_or_named() {
+    async fn content_is_copied_or_reported_missing() {
         let dir = tempfile::tempdir().unwrap();
         let store = ContentStore::open(dir.path().join("store"), 1 << 20)
             .await
             .unwrap();
         let abc = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         let hash: ContentHash = abc.parse().unwrap();
-        let restored = std::sync::Arc::new(Restored::new(store.clone(), dir.path().to_owned()));
+        let restored = std::sync::Arc::new(ContentRestorer::new(store.clone(), dir.path().to_owned()));
         let adopt = || {
             let restored = std::sync::Arc::clone(&restored);
             tokio::task::spawn_blocking(move || restored.adopt(state(hash), None))

@@ -31,7 +31,7 @@ pub(super) struct Worker {
 
 /// Why a worker did not finish its job.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Death {
+pub(super) enum WorkerFailure {
     #[error("it takes more than {CPU_SECONDS_MAX} s of CPU time")]
     Cpu,
     #[error("its worker did not finish within {} s", JOB_WAIT_MAX.as_secs())]
@@ -48,7 +48,7 @@ pub(super) enum Death {
     Io(io::Error),
 }
 
-impl Death {
+impl WorkerFailure {
     pub(super) const fn is_timeout(&self) -> bool {
         matches!(self, Self::Cpu | Self::Stalled)
     }
@@ -99,21 +99,21 @@ impl Worker {
     }
 
     /// Ends the worker, and explains the error of its job.
-    pub(super) async fn death(self, error: io::Error) -> Death {
+    pub(super) async fn failure(self, error: io::Error) -> WorkerFailure {
         if error.kind() == io::ErrorKind::TimedOut {
-            return Death::Stalled;
+            return WorkerFailure::Stalled;
         }
         drop(self.socket);
         let Some(mut process) = self.process else {
-            return Death::Io(error);
+            return WorkerFailure::Io(error);
         };
         match timeout(EXIT_WAIT_MAX, process.wait()).await {
             Ok(Ok(status)) if !status.success() => match status.signal().and_then(Signal::from_named_raw) {
-                Some(Signal::XCPU) => Death::Cpu,
-                Some(Signal::ABORT | Signal::SEGV) => Death::Memory,
-                _ => Death::Exit(status),
+                Some(Signal::XCPU) => WorkerFailure::Cpu,
+                Some(Signal::ABORT | Signal::SEGV) => WorkerFailure::Memory,
+                _ => WorkerFailure::Exit(status),
             },
-            _ => Death::Io(error),
+            _ => WorkerFailure::Io(error),
         }
     }
 
@@ -121,9 +121,9 @@ impl Worker {
         let (mut offset, size) = (0, file.version.size);
         self.socket.write_u64(size).await?;
         while offset < size {
-            let piece = file.piece(offset..size).await.map_err(io::Error::other)?;
-            self.socket.write_all(&piece).await?;
-            offset += piece.len() as u64;
+            let chunk = file.piece(offset..size).await.map_err(io::Error::other)?;
+            self.socket.write_all(&chunk).await?;
+            offset += chunk.len() as u64;
         }
         self.socket.flush().await
     }

@@ -1,16 +1,16 @@
 use super::*;
 
 impl Fixture {
-    async fn hand_in(
+    async fn put_via_leader(
         &self,
         id: NodeId,
         name: &str,
         bytes: &[u8],
         overwrite: bool,
-    ) -> Result<FileVersion, Why> {
+    ) -> Result<FileVersion, DeclineKind> {
         let size = Some(bytes.len() as u64);
-        let handed = self.files[&id].hand_in(path(name), pieces(bytes), size, overwrite);
-        handed.await.map_err(|declined| declined.why)
+        let handed = self.files[&id].put_via_leader(path(name), chunks(bytes), size, overwrite);
+        handed.await.map_err(|declined| declined.kind)
     }
 }
 
@@ -21,7 +21,7 @@ async fn any_member_takes_a_file() {
     let bytes = pattern(600_000);
     for id in [1, 2] {
         let name = format!("from-{id}");
-        let version = fixture.hand_in(id, &name, &bytes, true).await.unwrap();
+        let version = fixture.put_via_leader(id, &name, &bytes, true).await.unwrap();
         assert_eq!(fixture.net.members[&id].has(&name), Some(version.content));
         assert_eq!(fixture.holders(&version.content), [1, 2]);
     }
@@ -32,12 +32,18 @@ async fn leader_says_why_it_declines() {
     let fixture = fixture(3).await;
     for id in [1, 2] {
         let name = format!("from-{id}");
-        fixture.hand_in(id, &name, b"old", false).await.unwrap();
-        assert_eq!(fixture.hand_in(id, &name, b"new", false).await, Err(Why::Exists));
-        fixture.hand_in(id, &name, b"new", true).await.unwrap();
+        fixture.put_via_leader(id, &name, b"old", false).await.unwrap();
+        assert_eq!(
+            fixture.put_via_leader(id, &name, b"new", false).await,
+            Err(DeclineKind::Exists)
+        );
+        fixture.put_via_leader(id, &name, b"new", true).await.unwrap();
     }
     let large = pattern(usize::try_from(LIMITS.content_bytes_max).unwrap());
-    assert_eq!(fixture.hand_in(2, "large", &large, true).await, Err(Why::NoRoom));
+    assert_eq!(
+        fixture.put_via_leader(2, "large", &large, true).await,
+        Err(DeclineKind::NoRoom)
+    );
 }
 
 #[tokio::test]
@@ -50,7 +56,7 @@ async fn file_waits_for_the_next_leader() {
     // The leader that this member knows is dead.
     lead(Some(3));
     fixture.net.fail(3, Fault::Down);
-    let mut handed = Box::pin(fixture.hand_in(2, "a", b"bytes", true));
+    let mut handed = Box::pin(fixture.put_via_leader(2, "a", b"bytes", true));
     let asked = until_true(|| lock(&fixture.net.asked).contains(&3));
     tokio::select! {
         done = &mut handed => panic!("entered without a leader: {done:?}"),

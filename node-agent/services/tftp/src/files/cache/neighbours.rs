@@ -12,14 +12,14 @@ use crate::files::list::{START, hash};
 use crate::state::ContentHash;
 
 /// How long a cache may take to begin with content that is its turn.
-const BEGIN_MAX: Duration = Duration::from_secs(3);
+const START_MAX: Duration = Duration::from_secs(3);
 /// How long it may make no progress before another one fetches the content, too.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// How long a cache is not asked again that did not answer.
-const SILENT_FOR: Duration = Duration::from_secs(30);
+const UNREACHABLE_FOR: Duration = Duration::from_secs(30);
 
 /// The caches at one place.
-pub(super) struct Near<L> {
+pub(super) struct Neighbours<L> {
     /// What the others call this cache.
     own: String,
     others: Vec<Neighbour<L>>,
@@ -28,25 +28,25 @@ pub(super) struct Near<L> {
 /// Another cache at the same place.
 pub(super) struct Neighbour<L> {
     address: String,
-    pub(super) line: L,
-    silent_until: Mutex<Option<Instant>>,
+    pub(super) link: L,
+    unreachable_until: Mutex<Option<Instant>>,
 }
 
 /// What a fetch has seen of the caches whose turn it is.
-pub(super) struct Wait {
+pub(super) struct NeighbourWait {
     bytes: u64,
     since: Instant,
 }
 
-impl<L> Near<L> {
+impl<L> Neighbours<L> {
     pub(super) fn new(own: String, others: Vec<(String, L)>) -> Self {
         let others = others.into_iter().filter(|(address, _)| *address != own);
         Self {
             others: others
-                .map(|(address, line)| Neighbour {
+                .map(|(address, link)| Neighbour {
                     address,
-                    line,
-                    silent_until: Mutex::default(),
+                    link,
+                    unreachable_until: Mutex::default(),
                 })
                 .collect(),
             own,
@@ -55,47 +55,53 @@ impl<L> Near<L> {
 
     /// The other caches that answer, in the order for this content, each with whether it comes before this one.
     pub(super) fn in_order(&self, content: &ContentHash) -> Vec<(&Neighbour<L>, bool)> {
-        let place = |address: &str| hash(hash(START, address.as_bytes()), &content.0);
+        let rank = |address: &str| hash(hash(START, address.as_bytes()), &content.0);
         let now = Instant::now();
-        let own = place(&self.own);
+        let own = rank(&self.own);
         let mut others: Vec<_> = self
             .others
             .iter()
-            .filter(|other| !other.is_silent(now))
-            .map(|other| (place(&other.address), other))
+            .filter(|other| !other.is_unreachable(now))
+            .map(|other| (rank(&other.address), other))
             .collect();
-        others.sort_by_key(|(place, _)| *place);
+        others.sort_by_key(|(rank, _)| *rank);
         others
             .into_iter()
-            .map(|(place, other)| (other, place < own))
+            .map(|(rank, other)| (other, rank < own))
             .collect()
     }
 }
 
 impl<L> Neighbour<L> {
-    fn is_silent(&self, now: Instant) -> bool {
-        let silent_until = self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
-        silent_until.is_some_and(|until| now < until)
+    fn is_unreachable(&self, now: Instant) -> bool {
+        let unreachable_until = self
+            .unreachable_until
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        unreachable_until.is_some_and(|until| now < until)
     }
 
     /// Notes that this cache did not answer.
-    pub(super) fn note_silence(&self) {
-        let mut silent_until = self.silent_until.lock().unwrap_or_else(PoisonError::into_inner);
-        *silent_until = Some(Instant::now() + SILENT_FOR);
+    pub(super) fn mark_unreachable(&self) {
+        let mut unreachable_until = self
+            .unreachable_until
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *unreachable_until = Some(Instant::now() + UNREACHABLE_FOR);
     }
 }
 
-impl Wait {
+impl NeighbourWait {
     pub(super) fn new(now: Instant) -> Self {
         Self { bytes: 0, since: now }
     }
 
     /// Whether to wait on for a cache that has so many bytes of the content now.
-    pub(super) fn goes_on(&mut self, bytes: u64, now: Instant) -> bool {
+    pub(super) fn should_wait(&mut self, bytes: u64, now: Instant) -> bool {
         if bytes > self.bytes {
             *self = Self { bytes, since: now };
         }
-        let most = if self.bytes == 0 { BEGIN_MAX } else { STALL_MAX };
+        let most = if self.bytes == 0 { START_MAX } else { STALL_MAX };
         now - self.since < most
     }
 }
@@ -107,7 +113,8 @@ mod tests {
     #[test]
     fn one_cache_has_the_first_turn_and_all_agree_on_it() {
         let names = ["a:1", "b:1", "c:1"];
-        let near = |own: &str| Near::new(own.to_owned(), names.map(|name| (name.to_owned(), ())).into());
+        let near =
+            |own: &str| Neighbours::new(own.to_owned(), names.map(|name| (name.to_owned(), ())).into());
         let mut turns = [0; 3];
         for byte in 0..=255 {
             let is_first = |own: &&str| {
@@ -122,18 +129,18 @@ mod tests {
         }
         assert!(turns.iter().all(|turns| *turns > 50), "{turns:?}");
         let near = near("a:1");
-        near.others[0].note_silence();
+        near.others[0].mark_unreachable();
         assert_eq!(near.in_order(&ContentHash([0; 32])).len(), 1);
     }
 
     #[test]
-    fn nobody_waits_for_a_cache_that_makes_no_progress() {
+    fn wait_ends_when_a_neighbour_makes_no_progress() {
         let (now, seconds) = (Instant::now(), Duration::from_secs);
-        let mut wait = Wait::new(now);
-        assert!(wait.goes_on(0, now + seconds(2)));
-        assert!(!wait.goes_on(0, now + seconds(3)));
-        assert!(wait.goes_on(5, now + seconds(3)));
-        assert!(wait.goes_on(5, now + seconds(62)));
-        assert!(!wait.goes_on(5, now + seconds(63)));
+        let mut wait = NeighbourWait::new(now);
+        assert!(wait.should_wait(0, now + seconds(2)));
+        assert!(!wait.should_wait(0, now + seconds(3)));
+        assert!(wait.should_wait(5, now + seconds(3)));
+        assert!(wait.should_wait(5, now + seconds(62)));
+        assert!(!wait.should_wait(5, now + seconds(63)));
     }
 }

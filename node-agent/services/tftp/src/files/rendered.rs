@@ -6,7 +6,7 @@ use super::{FilesOf, Group, Pin, PutError};
 use crate::state::ContentHash;
 
 /// Content that a majority has on disk. It stays there while this exists, and as long as a session has it.
-pub(crate) struct MadeOf<G: Group> {
+pub(crate) struct RenderedContentOf<G: Group> {
     pub(crate) content: ContentHash,
     pub(crate) size: u64,
     _pin: Pin<G>,
@@ -17,8 +17,8 @@ impl<G: Group> FilesOf<G> {
     ///
     /// # Errors
     /// When a disk refuses, or there is no majority.
-    pub(crate) async fn keep(&self, bytes: Bytes) -> Result<MadeOf<G>, PutError> {
-        let _turn = self.turn(&self.inner.puts).await?;
+    pub(crate) async fn store_rendered(&self, bytes: Bytes) -> Result<RenderedContentOf<G>, PutError> {
+        let _permit = self.acquire(&self.inner.puts).await?;
         let mut writer = self
             .inner
             .store
@@ -30,8 +30,8 @@ impl<G: Group> FilesOf<G> {
         // Pinned before it gets its final name: from then on it could be found and deleted as idle content.
         let pin = self.pin(sealed.hash());
         let (content, size) = sealed.commit().await.map_err(PutError::Store)?;
-        self.spread(content, size).await?;
-        Ok(MadeOf {
+        self.replicate(content, size).await?;
+        Ok(RenderedContentOf {
             content,
             size,
             _pin: pin,

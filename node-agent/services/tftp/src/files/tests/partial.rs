@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::files::{Draft, DraftId, Opening};
+use crate::files::{PartialUpload, UploadId, UploadSpec};
 
-const ID: DraftId = DraftId { term: 1, number: 1 };
+const ID: UploadId = UploadId { term: 1, number: 1 };
 
-fn opening(netascii: bool) -> Opening {
+fn spec(netascii: bool) -> UploadSpec {
     let (client, server): (SocketAddr, SocketAddr) =
         (([192, 0, 2, 1], 7).into(), ([192, 0, 2, 9], 69).into());
-    Opening {
+    UploadSpec {
         key: SessionKey::new(client, server),
         path: path("backup/a"),
         overwrite: false,
@@ -35,52 +35,52 @@ async fn keeping<T>(fixture: &Fixture, test: impl Future<Output = T>) -> T {
 }
 
 /// A leader that gets these bytes, and dies once they are safe.
-async fn receive(files: &FilesOf<TestGroup>, draft: &Draft, blocks: &[u8]) {
+async fn receive(files: &FilesOf<TestGroup>, partial: &PartialUpload, blocks: &[u8]) {
     let safe = async {
         for block in blocks.chunks(1000) {
-            draft.append(block);
+            partial.append(block);
         }
-        files.is_safe(draft).await;
+        files.wait_until_ackable(partial).await;
     };
     tokio::select! {
-        put = files.put_draft(draft, false) => panic!("there is more to come: {put:?}"),
+        put = files.put_upload(partial, false) => panic!("there is more to come: {put:?}"),
         () = safe => {}
     }
 }
 
 #[tokio::test]
-async fn next_leader_goes_on_where_the_last_one_was() {
+async fn next_leader_resumes_an_upload() {
     let fixture = fixture(3).await;
     let bytes = pattern(1_700_500);
     let (first, rest) = bytes.split_at(1_600_000);
     let version = keeping(&fixture, async {
         // The next leader is away while the upload begins, so that it has to ask the third member.
         fixture.net.fail(1, Fault::Down);
-        let old = fixture.files[&2].draft(ID, &opening(false)).unwrap();
+        let old = fixture.files[&2].partial_upload(ID, &spec(false)).unwrap();
         fixture.net.members[&2]
             .leadership
             .send_replace(Leadership::Leader { term: 1 });
         receive(&fixture.files[&2], &old, first).await;
         fixture.net.fail(1, Fault::None);
         fixture.net.fail(2, Fault::Down);
-        let drafts = fixture.files[&1].collect_drafts().await;
-        let [draft] = &drafts[..] else {
-            panic!("{drafts:?}");
+        let partials = fixture.files[&1].recover_uploads().await;
+        let [partial] = &partials[..] else {
+            panic!("{partials:?}");
         };
-        assert_eq!((draft.id, draft.extent().bytes), (ID, 1_600_000));
-        draft.append(rest);
-        draft.end();
-        let put = fixture.files[&1].put_draft(draft, true);
+        assert_eq!((partial.id, partial.extent().bytes), (ID, 1_600_000));
+        partial.append(rest);
+        partial.end();
+        let put = fixture.files[&1].put_upload(partial, true);
         let version = put.await.unwrap();
         // The leader after that cannot know whether the client has heard of it.
-        let again = fixture.files[&1].put_draft(draft, true).await.unwrap();
+        let again = fixture.files[&1].put_upload(partial, true).await.unwrap();
         assert_eq!(again, version);
         // It does not bring a file back that somebody has removed since.
-        until_true(|| draft.is_entered()).await;
+        until_true(|| partial.is_committed()).await;
         fixture.net.apply(&Command::Remove {
             path: path("backup/a"),
         });
-        let again = fixture.files[&1].put_draft(draft, true).await.unwrap();
+        let again = fixture.files[&1].put_upload(partial, true).await.unwrap();
         assert_eq!(again, version);
         assert!(fixture.files[&1].list().is_empty());
         version
@@ -93,11 +93,11 @@ async fn next_leader_goes_on_where_the_last_one_was() {
 async fn text_is_converted_once_it_is_whole() {
     let fixture = fixture(3).await;
     let version = keeping(&fixture, async {
-        let draft = fixture.files[&1].draft(ID, &opening(true)).unwrap();
-        draft.append(b"one\r");
-        draft.append(b"\ntwo\r\0");
-        draft.end();
-        fixture.files[&1].put_draft(&draft, false).await.unwrap()
+        let partial = fixture.files[&1].partial_upload(ID, &spec(true)).unwrap();
+        partial.append(b"one\r");
+        partial.append(b"\ntwo\r\0");
+        partial.end();
+        fixture.files[&1].put_upload(&partial, false).await.unwrap()
     })
     .await;
     assert_eq!(fixture.read(1, version.content).await, b"one\ntwo\r");
@@ -111,8 +111,8 @@ async fn members_that_know_no_copies_hold_up_no_upload() {
         *lock(&fixture.net.members[&id].answerer) = Some(refuses());
     }
     keeping(&fixture, async {
-        let draft = fixture.files[&1].draft(ID, &opening(false)).unwrap();
-        receive(&fixture.files[&1], &draft, &pattern(3000)).await;
+        let partial = fixture.files[&1].partial_upload(ID, &spec(false)).unwrap();
+        receive(&fixture.files[&1], &partial, &pattern(3000)).await;
     })
     .await;
 }
@@ -125,16 +125,16 @@ async fn member_that_refuses_is_no_copy_while_another_could_be_one() {
     fixture.net.fail(3, Fault::Down);
     keeping(&fixture, async {
         let files = &fixture.files[&1];
-        let draft = files.draft(ID, &opening(false)).unwrap();
+        let partial = files.partial_upload(ID, &spec(false)).unwrap();
         let bytes = pattern(3000);
         tokio::select! {
             biased;
-            () = receive(files, &draft, &bytes) => panic!("no other member has the bytes"),
-            () = until_true(|| draft.is_refused_by(2)) => {}
+            () = receive(files, &partial, &bytes) => panic!("no other member has the bytes"),
+            () = until_true(|| partial.is_refused_by(2)) => {}
         }
-        assert!(futures::poll!(std::pin::pin!(files.is_copied(&draft))).is_pending());
+        assert!(futures::poll!(std::pin::pin!(files.wait_for_quorum(&partial))).is_pending());
         fixture.net.fail(3, Fault::None);
-        receive(files, &draft, &[]).await;
+        receive(files, &partial, &[]).await;
     })
     .await;
 }
@@ -143,15 +143,15 @@ async fn member_that_refuses_is_no_copy_while_another_could_be_one() {
 async fn upload_that_is_given_up_leaves_nothing() {
     let fixture = fixture(3).await;
     keeping(&fixture, async {
-        let draft = fixture.files[&1].draft(ID, &opening(false)).unwrap();
-        receive(&fixture.files[&1], &draft, &pattern(400_000)).await;
-        fixture.files[&1].forget_draft(&draft).await;
-        drop(draft);
+        let partial = fixture.files[&1].partial_upload(ID, &spec(false)).unwrap();
+        receive(&fixture.files[&1], &partial, &pattern(400_000)).await;
+        fixture.files[&1].discard_upload(&partial).await;
+        drop(partial);
         until_true(|| {
             fixture
                 .files
                 .values()
-                .all(|files| lock(&files.inner.drafts).is_empty())
+                .all(|files| lock(&files.inner.partials).is_empty())
         })
         .await;
         until_true(|| {

@@ -7,14 +7,14 @@ use tokio::time::{Instant, sleep_until};
 
 /// Spreads bytes over time.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     /// Bytes a second; none: as many as come.
     rate_max: Option<u64>,
     /// When all that was taken so far has had its time.
     free_at: Mutex<Instant>,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn new(rate_max: Option<u64>) -> Self {
         Self {
             rate_max,
@@ -46,12 +46,12 @@ mod tests {
 
     #[test]
     fn all_fetches_together_keep_the_rate() {
-        let (pace, seconds) = (Pace::new(Some(1000)), Duration::from_secs);
+        let (rate_limiter, seconds) = (RateLimiter::new(Some(1000)), Duration::from_secs);
         let now = Instant::now() + seconds(60);
-        assert_eq!(pace.plan(1500, now), Some(now + seconds(3) / 2));
-        assert_eq!(pace.plan(500, now), Some(now + seconds(2)));
+        assert_eq!(rate_limiter.plan(1500, now), Some(now + seconds(3) / 2));
+        assert_eq!(rate_limiter.plan(500, now), Some(now + seconds(2)));
         let later = now + seconds(60);
-        assert_eq!(pace.plan(1000, later), Some(later + seconds(1)));
-        assert_eq!(Pace::new(None).plan(usize::MAX, now), None);
+        assert_eq!(rate_limiter.plan(1000, later), Some(later + seconds(1)));
+        assert_eq!(RateLimiter::new(None).plan(usize::MAX, now), None);
     }
 }

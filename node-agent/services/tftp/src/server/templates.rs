@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::memory::ResponseMemory;
 use crate::files::{Files, GetError, OpenFile};
-use crate::names::Terms;
+use crate::names::RuleSettings;
 use crate::path::FilePath;
 use render::Job;
 pub use render::render_templates;
@@ -29,13 +29,13 @@ const SOURCE_BYTES_MAX: u64 = 4 << 20;
 /// Templates that are rendered at the same time; further ones wait. Each worker has its own copy of the parsed tables.
 const WORKERS_MAX: usize = 2;
 /// How long a request waits for a worker. Clients have given up by then.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
+const WORKER_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A worker without a job for so long is stopped, which frees its memory.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Why a client gets no file from a template.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotMade {
+pub(crate) enum RenderError {
     /// All workers, or the memory for responses, are taken.
     #[error("the server is busy with the templates of other clients: try again later")]
     Busy,
@@ -46,34 +46,34 @@ pub(crate) enum NotMade {
 
 /// Renders the templates. After a power failure all phones ask at once, so they share the parsed tables and take turns.
 #[derive(Debug)]
-pub(crate) struct Maker {
+pub(crate) struct TemplatePool {
     /// Returns the command of a worker process. Without it, workers are threads.
     pub(super) command: Option<fn() -> Command>,
     /// The one that was used last is at the back.
     idle: Mutex<Vec<(Worker, Instant)>>,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
-impl Default for Maker {
+impl Default for TemplatePool {
     fn default() -> Self {
         Self {
             command: None,
             idle: Mutex::default(),
-            turns: Semaphore::new(WORKERS_MAX),
+            permits: Semaphore::new(WORKERS_MAX),
         }
     }
 }
 
-impl Maker {
+impl TemplatePool {
     /// The file for a client whose name led to the template `path` on these terms. It counts against `memory` until it is
     /// dropped.
-    pub(super) async fn make(
+    pub(super) async fn render_for_client(
         &self,
         (files, memory): (&Files, &ResponseMemory),
         path: &FilePath,
-        terms: &Terms,
+        terms: &RuleSettings,
         client: IpAddr,
-    ) -> Result<Bytes, NotMade> {
+    ) -> Result<Bytes, RenderError> {
         // Before the turn, because opening may wait for another member.
         let template = open(files, path).await?;
         let (mut tables, mut named) = (Vec::new(), Vec::new());
@@ -88,13 +88,13 @@ impl Maker {
             client,
             groups: terms.groups.clone(),
         };
-        let Ok(Ok(_turn)) = timeout(TURN_WAIT_MAX, self.turns.acquire()).await else {
-            return Err(NotMade::Busy);
+        let Ok(Ok(_permit)) = timeout(WORKER_WAIT_MAX, self.permits.acquire()).await else {
+            return Err(RenderError::Busy);
         };
         let bytes = self.render(&job, &template, &tables).await;
         // Still within the turn, so that few files are in memory without being counted.
-        let held = memory.hold(bytes.map_err(NotMade::Failed)?).await;
-        held.ok_or(NotMade::Busy)
+        let held = memory.hold(bytes.map_err(RenderError::Failed)?).await;
+        held.ok_or(RenderError::Busy)
     }
 
     async fn render(&self, job: &Job, template: &OpenFile, tables: &[OpenFile]) -> Result<Vec<u8>, String> {
@@ -114,10 +114,10 @@ impl Maker {
                     return rendered;
                 }
                 Err(error) => {
-                    let death = worker.death(error).await;
+                    let failure = worker.failure(error).await;
                     // A used worker may have been killed while idle, or be full of what earlier templates leaked.
-                    if is_new || death.is_timeout() {
-                        return Err(failed(death.to_string()));
+                    if is_new || failure.is_timeout() {
+                        return Err(failed(failure.to_string()));
                     }
                 }
             }
@@ -148,15 +148,15 @@ impl Maker {
     }
 }
 
-async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, NotMade> {
+async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, RenderError> {
     let file = files.open(path).await.map_err(|error| match error {
-        GetError::NotFound(path) => NotMade::Failed(format!("there is no file {path}")),
-        error @ GetError::Fetch(_) => NotMade::Failed(error_chain(&error)),
+        GetError::NotFound(path) => RenderError::Failed(format!("there is no file {path}")),
+        error @ GetError::Fetch(_) => RenderError::Failed(error_chain(&error)),
     })?;
     let size = file.version.size;
     if size > SOURCE_BYTES_MAX {
         let reason = format!("{path} has {size} bytes: it may have {SOURCE_BYTES_MAX}");
-        return Err(NotMade::Failed(reason));
+        return Err(RenderError::Failed(reason));
     }
     Ok(file)
 }

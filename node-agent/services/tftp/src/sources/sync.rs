@@ -10,20 +10,20 @@ use prometheus::IntGaugeVec;
 use replication::{ProposeError, Replica};
 use tokio::time::Instant;
 
-use super::plan::{Plan, Wanted, plan};
-use super::{LOOK_EVERY, Source};
-use crate::files::{Files, Promised, PutError, RemoveError};
+use super::plan::{Plan, SourceListing, plan};
+use super::{POLL_INTERVAL, Source};
+use crate::files::{ExpectedContent, Files, PutError, RemoveError};
 use crate::path::FilePath;
 use crate::state::{ContentHash, TftpState};
 
 /// The bytes of a file of a source, and the file's size where it is known.
-pub(super) struct Opened {
+pub(super) struct SourceFile {
     pub(super) bytes: BoxStream<'static, anyhow::Result<Bytes>>,
     pub(super) size: Option<u64>,
 }
 
 /// Follows one source: puts its files into the group, and removes files that it has no more.
-pub(super) struct Keeper {
+pub(super) struct SourceSync {
     pub(super) name: String,
     pub(super) files: Files,
     pub(super) replica: Replica<TftpState>,
@@ -31,7 +31,7 @@ pub(super) struct Keeper {
     /// Files that could not be taken, and are tried again.
     failures: BTreeMap<FilePath, Failure>,
     /// The last warning about files that somebody else put. The log has it again only when it changes.
-    complaint: String,
+    conflict_warning: String,
     /// [`TftpState::files_changed`] at the last look.
     seen: u64,
 }
@@ -45,16 +45,16 @@ struct Failure {
 }
 
 /// The result of one look at a source.
-pub(super) enum Looked {
+pub(super) enum SyncOutcome {
     /// All that can be taken is taken.
     Done,
     /// Some files still change.
-    Waits,
+    Unsettled,
     /// The group takes no files at the moment, for example while its first members join.
-    Refused,
+    Unavailable,
 }
 
-impl Keeper {
+impl SourceSync {
     pub(super) fn new(name: &str, files: &Files, replica: &Replica<TftpState>, same: &IntGaugeVec) -> Self {
         Self {
             name: name.to_owned(),
@@ -62,37 +62,37 @@ impl Keeper {
             replica: replica.clone(),
             same: same.clone(),
             failures: BTreeMap::new(),
-            complaint: String::new(),
+            conflict_warning: String::new(),
             seen: 0,
         }
     }
 
     /// Brings the group's files closer to the source's. A file that cannot be taken does not hold up the
     /// others.
-    pub(super) async fn look(&mut self, source: &mut Source) -> Looked {
-        let wanted = source.look().await;
+    pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
+        let listing = source.scan().await;
         self.seen = self.replica.local(TftpState::files_changed);
         let Plan {
             put,
             remove,
-            kept,
-            missed,
+            conflicts,
+            unverified,
             waits,
-        } = self.plan(&wanted);
+        } = self.plan(&listing);
         self.failures
-            .retain(|path, _| put.binary_search_by(|(wanted, _)| wanted.cmp(path)).is_ok());
+            .retain(|path, _| put.binary_search_by(|(listing, _)| listing.cmp(path)).is_ok());
         for (path, content) in put {
-            if self.is_to_wait(&path, content) {
+            if self.is_backing_off(&path, content) {
                 continue;
             }
             match self.put(source, &path, content).await {
                 Ok(()) => {
                     self.failures.remove(&path);
                 }
-                Err(error) if is_passing(&error) => {
+                Err(error) if is_group_unavailable(&error) => {
                     tracing::info!(source = self.name, %path, error = format!("{error:#}"), "the group takes no file now");
                     self.report(false);
-                    return Looked::Refused;
+                    return SyncOutcome::Unavailable;
                 }
                 Err(error) => self.fail(path, content, &format!("{error:#}")),
             }
@@ -101,25 +101,29 @@ impl Keeper {
             match self.files.remove_from(&self.name, path.clone()).await {
                 Ok(()) => tracing::info!(source = self.name, %path, "file removed with its source"),
                 Err(RemoveError::NotFound(_)) => {}
-                Err(RemoveError::Propose(_)) => return Looked::Refused,
+                Err(RemoveError::Propose(_)) => return SyncOutcome::Unavailable,
             }
         }
-        self.complain(&kept);
-        let trouble = self.trouble(&wanted, missed);
+        self.log_conflicts(&conflicts);
+        let trouble = self.trouble(&listing, unverified);
         self.report(!waits && trouble.is_none() && self.failures.is_empty());
-        let part = self.part();
+        let part = self.health_key();
         match trouble {
             Some(trouble) => self.replica.health().trouble(part, trouble),
             None => self.replica.health().well(part),
         }
-        if waits { Looked::Waits } else { Looked::Done }
+        if waits {
+            SyncOutcome::Unsettled
+        } else {
+            SyncOutcome::Done
+        }
     }
 
     /// Resolves when there may be something to do although the source is the same: the group's files have changed since the
     /// last look, or a file that could not be taken is to be tried again.
-    pub(super) async fn has_news(&self) {
+    pub(super) async fn wait_for_work(&self) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let is_due = |failure: &Failure| failure.again_at <= Instant::now();
             if self.replica.local(TftpState::files_changed) != self.seen || self.failures.values().any(is_due)
             {
@@ -129,36 +133,36 @@ impl Keeper {
     }
 
     /// Removes the source from this member's metrics and health: another member leads, and follows it.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.failures.clear();
         self.same.remove_label_values(&[&self.name]).ok();
-        self.replica.health().well(self.part());
+        self.replica.health().well(self.health_key());
     }
 
     /// Names the source in the member's health.
-    fn part(&self) -> String {
+    fn health_key(&self) -> String {
         format!("source {}", self.name)
     }
 
-    fn plan(&self, wanted: &Wanted) -> Plan {
+    fn plan(&self, listing: &SourceListing) -> Plan {
         self.replica.local(|state| {
             let own = state.sourced().filter(|(_, _, source)| *source == self.name);
             let own = own
                 .map(|(path, version, _)| (path.clone(), version.content))
                 .collect();
-            plan(wanted, &own, |path| {
+            plan(listing, &own, |path| {
                 state.lookup(path).is_some() && state.origin(path) != Some(&self.name)
             })
         })
     }
 
     async fn put(&self, source: &Source, path: &FilePath, content: ContentHash) -> anyhow::Result<()> {
-        let Opened { bytes, size } = source.open(path).await?;
-        let promised = Promised {
+        let SourceFile { bytes, size } = source.open(path).await?;
+        let expected = ExpectedContent {
             size,
             content: Some(content),
         };
-        match self.files.put_of(&self.name, path.clone(), bytes, promised).await {
+        match self.files.put_of(&self.name, path.clone(), bytes, expected).await {
             Ok(version) => {
                 tracing::info!(source = self.name, %path, size = version.size, "file taken from its source");
                 Ok(())
@@ -169,7 +173,7 @@ impl Keeper {
         }
     }
 
-    fn is_to_wait(&self, path: &FilePath, content: ContentHash) -> bool {
+    fn is_backing_off(&self, path: &FilePath, content: ContentHash) -> bool {
         let failure = self.failures.get(path);
         failure.is_some_and(|failure| failure.content == content && Instant::now() < failure.again_at)
     }
@@ -188,13 +192,13 @@ impl Keeper {
     }
 
     /// What a person should know about the source, as one sentence; `None` when there is nothing to tell.
-    fn trouble(&self, wanted: &Wanted, missed: usize) -> Option<String> {
+    fn trouble(&self, listing: &SourceListing, unverified: usize) -> Option<String> {
         let lasting = self
             .failures
             .iter()
-            .find(|(_, failure)| failure.count >= TROUBLE_AFTER);
-        let in_doubt = wanted.doubt.as_ref().filter(|_| missed > 0);
-        let reason = match (wanted.trouble.as_ref().or(in_doubt), lasting) {
+            .find(|(_, failure)| failure.count >= UNHEALTHY_AFTER);
+        let uncertain = listing.uncertainty.as_ref().filter(|_| unverified > 0);
+        let reason = match (listing.trouble.as_ref().or(uncertain), lasting) {
             (Some(reason), _) => reason.clone(),
             (None, Some((path, failure))) => format!(
                 "{} of its files cannot be taken, one is {path}: {}",
@@ -203,9 +207,9 @@ impl Keeper {
             ),
             (None, None) => return None,
         };
-        let stays = match missed {
+        let stays = match unverified {
             0 => String::new(),
-            missed => format!("; what came from it stays ({missed} in all)"),
+            unverified => format!("; what came from it stays ({unverified} in all)"),
         };
         Some(format!("the source of files `{}`: {reason}{stays}", self.name))
     }
@@ -214,28 +218,28 @@ impl Keeper {
         self.same.with_label_values(&[&self.name]).set(is_same.into());
     }
 
-    fn complain(&mut self, kept: &[FilePath]) {
-        let complaint = kept.first().map_or_else(String::new, |first| {
+    fn log_conflicts(&mut self, conflicts: &[FilePath]) {
+        let conflict_warning = conflicts.first().map_or_else(String::new, |first| {
             format!(
                 "{} of its files are left out, the first is `{first}`: somebody else put a file of that name; remove it",
-                kept.len()
+                conflicts.len()
             )
         });
-        if self.complaint != complaint {
-            if !complaint.is_empty() {
+        if self.conflict_warning != conflict_warning {
+            if !conflict_warning.is_empty() {
                 tracing::warn!(
                     source = self.name,
-                    reason = complaint,
+                    reason = conflict_warning,
                     "a source of files is not followed entirely"
                 );
             }
-            self.complaint = complaint;
+            self.conflict_warning = conflict_warning;
         }
     }
 }
 
 /// Whether the group could take no file at all at the moment, so that the error says nothing about this one.
-fn is_passing(error: &anyhow::Error) -> bool {
+fn is_group_unavailable(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<PutError>() {
         Some(PutError::NoQuorum { .. }) => true,
         Some(PutError::Propose(error)) => !matches!(error, ProposeError::StorageFull),
@@ -245,7 +249,7 @@ fn is_passing(error: &anyhow::Error) -> bool {
 
 /// Failures of one file in a row before the member's health reports them. A single one is normal: a file
 /// changes while it is read, or a server restarts.
-const TROUBLE_AFTER: u32 = 2;
+const UNHEALTHY_AFTER: u32 = 2;
 
 /// The pause after a file could not be taken, which doubles with each further time, and its bound.
 const RETRY_MIN: Duration = Duration::from_millis(500);
