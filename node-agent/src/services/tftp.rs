@@ -34,10 +34,10 @@ use super::{Member, Started, serve, start_node};
 use crate::admin::files::{ByteStream, FileError, FileStore};
 use crate::kubernetes::Route;
 
-/// Rows of the status page's table of running transfers.
+/// Maximum number of rows in the status page's table of running transfers.
 const TRANSFERS_SHOWN_MAX: usize = 200;
 
-/// Files in one page of a list. A slow client of the admin port holds one page in memory.
+/// Maximum number of files in one page of a listing. A slow client of the admin port holds one page in memory.
 const PAGE_FILES_MAX: usize = 256;
 
 /// Starts the node and prepares the service.
@@ -113,12 +113,12 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     })
 }
 
-/// The client port, which stays open where clients use an address that follows the leader. That address leaves this
-/// machine a moment after leadership does. Were the port closed by then, Linux would tell clients so, and UEFI's client
-/// ends its download at that.
+/// Binds the client port for the life of the process if clients use a virtual IP. The virtual IP leaves this machine
+/// shortly after leadership does. If the port were closed by then, Linux would send ICMP "port unreachable", and UEFI
+/// clients would abort their downloads.
 fn kept_port(config: &AgentConfig, tftp: &TftpConfig) -> Option<UdpSocket> {
     let is_kept = !config.addresses.is_empty();
-    // A port that cannot be opened is told by the member that leads.
+    // Ignore a bind error here: the member binds again, and reports the error, when it becomes the leader.
     is_kept.then(|| tftp::server::bind(tftp.listen).ok()).flatten()
 }
 
@@ -139,7 +139,7 @@ async fn open_files(
     Ok((store, files))
 }
 
-/// The HTTP port, if there is one, for the same files by the same rules.
+/// Creates the HTTP server, if one is configured. It serves the same files under the same rules.
 fn web(
     tftp: &TftpConfig,
     mut sockets: ListenFd,
@@ -170,7 +170,7 @@ async fn serve_web(web: Option<HttpServer>, until: Shutdown) -> Result<(), Serve
     }
 }
 
-/// The options that every member has.
+/// Builds the service options that do not depend on Kubernetes or on the edge cache role.
 fn options(
     tftp: &TftpConfig,
     socket: Option<UdpSocket>,
@@ -200,7 +200,7 @@ fn options(
     })
 }
 
-/// How clients reach this member through the address of a Service; `None` outside a pod.
+/// The NAT settings for clients that reach this member through a Kubernetes Service; `None` outside a pod.
 fn moving_address(config: &AgentConfig, route: Option<Route>) -> anyhow::Result<Option<MovingAddress>> {
     let Some((kubernetes, route)) = config.kubernetes.as_ref().zip(route) else {
         return Ok(None);
@@ -258,9 +258,8 @@ fn uploads(tftp: &TftpConfig) -> anyhow::Result<Uploads> {
     })
 }
 
-/// Why this member is not ready; `None` when it is. A member that lacks content must not count as a copy of
-/// it. A leader that has not looked at a new group's sources yet has none of the files that the group is
-/// there for.
+/// Why this member is not ready; `None` when it is. A member that lacks content must not count as a replica of it. A
+/// leader that has not imported a new group's sources yet has nothing to serve.
 fn lacks(files: &Files, pending: &PendingSources) -> Option<String> {
     let missing = files.lacking();
     if missing > 0 {
@@ -274,12 +273,12 @@ fn lacks(files: &Files, pending: &PendingSources) -> Option<String> {
     ))
 }
 
-/// The group's files as the admin port sees them.
+/// Exposes the group's files to the admin API.
 struct Adapter {
     files: Files,
     replica: Replica<TftpState>,
     naming: Arc<Naming>,
-    /// Whether the files are those of another group, so that they cannot be changed here.
+    /// Whether this process is an edge cache, whose files are read-only.
     is_cache: bool,
 }
 
@@ -317,7 +316,7 @@ fn propose_error(error: ProposeError) -> FileError {
     }
 }
 
-/// An error and its causes as one line of text.
+/// Formats an error and its source chain on one line.
 fn error_chain(error: impl std::error::Error + Send + Sync + 'static) -> String {
     format!("{:#}", anyhow::Error::new(error))
 }
@@ -369,7 +368,7 @@ impl FileStore for Adapter {
 
     fn is_public(&self, path: &str, client: IpAddr) -> bool {
         let Ok(path) = FilePath::try_new(path) else {
-            // No file has such a name.
+            // No file can have an invalid name, so there is nothing to hide.
             return true;
         };
         self.replica
@@ -427,7 +426,8 @@ impl FileStore for Adapter {
     fn get(&self, path: String) -> BoxFuture<'_, Result<(FileInfo, ByteStream), FileError>> {
         Box::pin(async move {
             let path = checked(&path)?;
-            // The client takes this member for the leader if it was that a moment ago.
+            // The client may have picked this member because it was the leader a moment ago, so catch up before
+            // reading.
             self.replica.caught_up().await;
             let (version, bytes) = self.files.get(&path).await.map_err(|error| match error {
                 GetError::NotFound(path) => FileError::NotFound(path.as_str().to_owned()),

@@ -1,17 +1,16 @@
-//! The bytes of files on this member's disk, addressed by their SHA-256. I/O, but no network.
+//! The content store: file data on this member's disk, addressed by SHA-256. Disk I/O only, no network.
 //!
 //! ```text
-//! <dir>/ab/<64 hex digits>        content whose hash begins with ab, complete and synced
-//! <dir>/netascii/<64 hex digits>  its netascii conversion, made when first needed, emptied at every start
-//! <dir>/tmp/<number>              what is being written, emptied at every start
-//! <dir>/unfinished/<64 hex digits>  the first bytes of content that a cache fetches over a slow line
+//! <dir>/ab/<64 hex digits>          content whose hash starts with "ab"; complete and fsynced
+//! <dir>/netascii/<64 hex digits>    netascii conversion, created on first use; cleared at startup
+//! <dir>/tmp/<number>                writes in progress; cleared at startup
+//! <dir>/unfinished/<64 hex digits>  partial downloads of an edge cache; kept across restarts
 //! ```
 //!
-//! Names on disk are made from hashes only: nothing a client sends ever becomes part of a path. A file gets
-//! its name after its bytes were hashed and synced, so a file in `ab/` is always complete. Bytes that rot
-//! later are found by [`ContentStore::verify`], which whoever owns the store runs over all content in the
-//! background: to hash hundreds of megabytes before the first DATA would keep clients waiting. A wrong
-//! length is found at once.
+//! Paths on disk are built from hashes only, never from client input. A file is renamed into place after it has been
+//! hashed and fsynced, so every file in `ab/` is complete. A wrong length is detected on read. Other corruption is
+//! detected by [`ContentStore::verify`], which the store's owner runs in the background: hashing hundreds of megabytes
+//! before the first DATA packet would keep clients waiting.
 
 mod cache;
 mod derive;
@@ -37,22 +36,22 @@ use cache::{ChunkCache, ChunkKey};
 pub(crate) use writer::WrittenReader;
 pub use writer::{BlobWriter, Sealed};
 
-/// Content is cached and exchanged between members in pieces of this size: a read of the disk that is worth
-/// its trip to another thread, and a quarter of what a peer's message may hold.
+/// Size of the chunks in which content is cached and sent between members. Large enough to amortize a read on a
+/// blocking thread, and a quarter of the limit of a peer message.
 pub const CHUNK_BYTES: u64 = 256 << 10;
 
-/// Files kept open between reads. More sessions than this on different files only open files again.
+/// Maximum number of file handles kept open between reads. Beyond it, files are reopened on demand.
 const OPEN_FILES_MAX: usize = 64;
 
-/// The directory of content that is written with interruptions.
+/// Subdirectory for partial downloads that can be resumed.
 const UNFINISHED: &str = "unfinished";
 
-/// What can be read: content, or its netascii conversion.
+/// Identifies a blob in the store: content, or its netascii conversion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BlobKey {
-    /// The bytes that were put.
+    /// The content as it was stored.
     Raw(ContentHash),
-    /// Their netascii conversion.
+    /// The netascii conversion of the content with this hash.
     Netascii(ContentHash),
 }
 
@@ -62,49 +61,49 @@ pub enum ContentError {
     /// The content is not on this member's disk.
     #[error("content {0} is not on this member's disk")]
     Missing(ContentHash),
-    /// The bytes are not those that were asked for.
+    /// The data does not match the expected hash.
     #[error("content has the SHA-256 {found}, expected {expected}")]
     Mismatch {
-        /// SHA-256 that was asked for.
+        /// The expected SHA-256.
         expected: ContentHash,
-        /// SHA-256 of the bytes that came.
+        /// The SHA-256 of the data that was written.
         found: ContentHash,
     },
-    /// More bytes than the writer was allowed.
+    /// The data exceeds the writer's size limit.
     #[error("content is larger than the {bytes_max} bytes that are allowed")]
     TooLarge {
         /// The limit in bytes.
         bytes_max: u64,
     },
-    /// The disk, or its owner's quota, is full.
+    /// The disk is full, or the user's disk quota is exhausted.
     #[error("disk is full, could not {action} {path}: free space on this member")]
     DiskFull {
         /// The operation that failed: a verb such as "write".
         action: &'static str,
-        /// The file or directory that it was about.
+        /// The file or directory that the operation was applied to.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
-    /// Another error of the operating system.
+    /// Any other I/O error.
     #[error("could not {action} {path}")]
     Io {
         /// The operation that failed: a verb such as "write".
         action: &'static str,
-        /// The file or directory that it was about.
+        /// The file or directory that the operation was applied to.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: Arc<io::Error>,
     },
-    /// The writer failed before, or one of its calls was cancelled.
+    /// An earlier call on this writer failed or was cancelled.
     #[error("content was abandoned half way")]
     Abandoned,
-    /// The program is stopping.
+    /// The process is shutting down.
     #[error("the program is stopping")]
     Stopping,
 }
 
-/// The content of one member. Clones share it.
+/// A member's content store. Clones share the same store.
 #[derive(Debug, Clone)]
 pub struct ContentStore {
     inner: Arc<Inner>,
@@ -117,17 +116,16 @@ struct Inner {
     blobs: Mutex<BTreeMap<BlobKey, u64>>,
     cache: Mutex<ChunkCache>,
     loading: Mutex<BTreeMap<ChunkKey, Loading>>,
-    /// Most recently used last.
+    /// LRU list of open files; the most recently used is last.
     open_files: Mutex<Vec<(BlobKey, Arc<File>)>>,
-    /// One conversion at a time: a thousand phones that ask for one file must not
-    /// convert it a thousand times.
+    /// Serializes netascii conversions, so that a thousand clients that request one file cause a single conversion.
     deriving: Arc<tokio::sync::Mutex<()>>,
 }
 
 type Loading = Shared<BoxFuture<'static, Result<Bytes, ContentError>>>;
 
 impl BlobKey {
-    /// The content that it is made of.
+    /// The hash of the underlying content.
     #[must_use]
     pub fn content(&self) -> ContentHash {
         match self {
@@ -137,8 +135,8 @@ impl BlobKey {
 }
 
 impl ContentStore {
-    /// Opens the store in a directory, which is created when missing, throws away what an earlier process
-    /// left unfinished and lists what is there. Only one process may have it open.
+    /// Opens the store in `dir`, creating the directory if needed. Deletes the temporary files of earlier runs and
+    /// indexes the existing content. Only one process may have a store open.
     ///
     /// # Errors
     /// When the directory cannot be read or written.
@@ -166,19 +164,19 @@ impl ContentStore {
         .await
     }
 
-    /// A writer for content whose hash is not known yet.
+    /// Creates a writer for content whose hash is not known yet.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the temporary file cannot be created.
     pub async fn writer(&self, bytes_max: u64) -> Result<BlobWriter, ContentError> {
         BlobWriter::create(self.clone(), None, bytes_max, None).await
     }
 
-    /// A writer for bytes that may be here already, as this content or as another one of this size: whoever repeats a put
-    /// needs no room for it a second time.
+    /// Creates a writer that deduplicates against stored content: `likely` if it has this `size`, otherwise any content
+    /// of this size. A client that retries a put then needs no disk space for a second copy.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the temporary file cannot be created.
     pub async fn writer_again(
         &self,
         bytes_max: u64,
@@ -199,24 +197,25 @@ impl ContentStore {
         })
     }
 
-    /// A writer that accepts one content only.
+    /// Creates a writer that accepts only content with the `expected` hash.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the temporary file cannot be created.
     pub async fn writer_of(&self, expected: ContentHash, size: u64) -> Result<BlobWriter, ContentError> {
         BlobWriter::create(self.clone(), Some(expected), size, None).await
     }
 
-    /// A writer for one content that goes on where an earlier one stopped, also one of an earlier process. What it has
-    /// written stays when it is dropped.
+    /// Creates a resumable writer for the `expected` content. It continues where an earlier writer stopped, even across
+    /// a restart, and dropping it keeps what it has written.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the partial file cannot be opened or read.
     pub async fn writer_on(&self, expected: ContentHash, size: u64) -> Result<BlobWriter, ContentError> {
         BlobWriter::resume(self.clone(), expected, size).await
     }
 
-    /// How much of content that is not here yet [`ContentStore::writer_on`] has written.
+    /// Bytes that [`ContentStore::writer_on`] has written so far. `None` if the content is complete or was never
+    /// started.
     #[must_use]
     pub fn unfinished_bytes(&self, hash: &ContentHash) -> Option<u64> {
         let metadata = fs::metadata(self.unfinished_path(hash)).ok();
@@ -225,11 +224,11 @@ impl ContentStore {
             .map(|metadata| metadata.len())
     }
 
-    /// Deletes what [`ContentStore::writer_on`] has left unfinished, but for what is wanted. Blocks while the file system
-    /// removes the names.
+    /// Deletes the partial downloads of [`ContentStore::writer_on`], except those for which `is_wanted` is true. Blocks
+    /// on the file system.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the directory cannot be listed or a file cannot be deleted.
     pub fn forget_unfinished(&self, is_wanted: impl Fn(&ContentHash) -> bool) -> Result<(), ContentError> {
         let dir = self.inner.dir.join(UNFINISHED);
         if !dir.exists() {
@@ -245,25 +244,25 @@ impl ContentStore {
         Ok(())
     }
 
-    /// Is the content here?
+    /// Whether the store has this content.
     #[must_use]
     pub fn contains(&self, hash: &ContentHash) -> bool {
         self.length(&BlobKey::Raw(*hash)).is_some()
     }
 
-    /// The content's size, if it is here.
+    /// The size of the content, if the store has it.
     #[must_use]
     pub fn size(&self, hash: &ContentHash) -> Option<u64> {
         self.length(&BlobKey::Raw(*hash))
     }
 
-    /// The length of content or of a conversion, if it is here.
+    /// The length of the blob, if the store has it.
     #[must_use]
     pub fn length(&self, key: &BlobKey) -> Option<u64> {
         lock(&self.inner.blobs).get(key).copied()
     }
 
-    /// All content and conversions that are here, with their lengths.
+    /// Lists all stored blobs with their lengths.
     #[must_use]
     pub fn list(&self) -> Vec<(BlobKey, u64)> {
         lock(&self.inner.blobs)
@@ -272,11 +271,11 @@ impl ContentStore {
             .collect()
     }
 
-    /// Removes content together with its conversion, or a conversion alone. It is no error if they are not
-    /// here. Blocks while the file system removes the names.
+    /// Removes a blob; removing content also removes its netascii conversion. A missing blob is not an error. Blocks on
+    /// the file system.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the file cannot be deleted.
     pub fn remove(&self, key: &BlobKey) -> Result<(), ContentError> {
         if let BlobKey::Raw(hash) = key {
             self.remove(&BlobKey::Netascii(*hash))?;
@@ -291,19 +290,18 @@ impl ContentStore {
         }
     }
 
-    /// A chunk of content, if it is in memory: the bytes from `index * CHUNK_BYTES`, fewer at
-    /// the end. Allocates nothing.
+    /// Returns chunk `index` if it is cached in memory. It starts at `index * CHUNK_BYTES`; the last chunk may be
+    /// short. Does not allocate.
     #[must_use]
     pub fn chunk(&self, key: &BlobKey, index: u64) -> Option<Bytes> {
         lock(&self.inner.cache).get(&(*key, index)).cloned()
     }
 
-    /// Appends bytes from `offset` on to `out`, fewer than `length` only where the content ends. Allocates
-    /// nothing but the room in `out`.
+    /// Appends `length` bytes from `offset` to `out`, or fewer at the end of the blob. Reads only from the memory
+    /// cache, and allocates only to grow `out`.
     ///
     /// # Errors
-    /// The index of the first chunk that is not in memory, to be given to [`ContentStore::load`].
-    /// `out` is unchanged then.
+    /// The index of the first chunk that is not cached; pass it to [`ContentStore::load`]. `out` is then unchanged.
     pub fn append_to(&self, key: &BlobKey, offset: u64, length: usize, out: &mut Vec<u8>) -> Result<(), u64> {
         let start = out.len();
         let mut offset = offset;
@@ -326,11 +324,11 @@ impl ContentStore {
         Ok(())
     }
 
-    /// A chunk of content from memory or disk; it is in memory afterwards. Callers who want the same chunk at
-    /// the same time share one read. A conversion that is not there is made.
+    /// Returns a chunk, reading it from disk into the cache if needed. Concurrent callers share one read. A missing
+    /// netascii conversion is created first.
     ///
     /// # Errors
-    /// When the content is not here, or the disk refuses.
+    /// When the content is missing, or on an I/O error.
     pub async fn load(&self, key: &BlobKey, index: u64) -> Result<Bytes, ContentError> {
         if let Some(chunk) = self.chunk(key, index) {
             return Ok(chunk);
@@ -341,10 +339,10 @@ impl ContentStore {
         self.loading((*key, index)).await
     }
 
-    /// Makes sure that the netascii conversion of content is here, and says its length.
+    /// Creates the netascii conversion of the content unless it exists, and returns its length.
     ///
     /// # Errors
-    /// When the content is not here, or the disk refuses.
+    /// When the content is missing, or on an I/O error.
     pub async fn netascii(&self, hash: ContentHash) -> Result<u64, ContentError> {
         let key = BlobKey::Netascii(hash);
         if let Some(length) = self.length(&key) {
@@ -356,7 +354,7 @@ impl ContentStore {
         }
         let store = self.clone();
         blocking(move || {
-            // The lock moves into the work, which goes on when its caller goes away.
+            // The blocking task owns the lock, because it keeps running if the caller is cancelled.
             let _one = one;
             let length = derive::derive(&store, hash)?;
             lock(&store.inner.blobs).insert(key, length);
@@ -365,11 +363,11 @@ impl ContentStore {
         .await
     }
 
-    /// Hashes all bytes of content. Returns whether they still have this hash; false when
-    /// the content is not here.
+    /// Rehashes the content on disk and returns whether it still matches `hash`. Returns false if the content is
+    /// missing.
     ///
     /// # Errors
-    /// When the disk refuses to read it.
+    /// When the file cannot be read.
     pub async fn verify(&self, hash: ContentHash) -> Result<bool, ContentError> {
         let path = self.raw_path(&hash);
         blocking(move || {
@@ -392,15 +390,15 @@ impl ContentStore {
         .await
     }
 
-    /// The file that holds content. Opening it may block for a moment.
+    /// Returns a handle to the file that holds the content. May block briefly to open it.
     ///
     /// # Errors
-    /// When the content is not here, or the disk refuses.
+    /// When the content is missing, or on an I/O error.
     pub fn file(&self, hash: &ContentHash) -> Result<Arc<File>, ContentError> {
         self.open_file(&BlobKey::Raw(*hash), &self.raw_path(hash))
     }
 
-    /// Bytes of content in memory.
+    /// Current size of the chunk cache in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
         lock(&self.inner.cache).bytes()
@@ -412,7 +410,7 @@ impl ContentStore {
             return running.clone();
         }
         let store = self.clone();
-        // The read goes on to its end even when nobody waits for it any more. So it alone removes its entry.
+        // The read runs to completion even if all callers are cancelled, so the read itself removes its map entry.
         let read = blocking(move || {
             let chunk = store.read_chunk(&key);
             if let Ok(chunk) = &chunk {
@@ -453,8 +451,8 @@ impl ContentStore {
         Ok(Arc::clone(file))
     }
 
-    /// The error for content that could not be read. If its file is gone or too short, the content counts as
-    /// missing from now on, so that it is fetched again.
+    /// Converts a read error. If the file is missing or truncated, marks the content as missing so that it is fetched
+    /// again.
     fn read_error(&self, hash: ContentHash, path: &Path, error: io::Error) -> ContentError {
         if matches!(
             error.kind(),
@@ -468,7 +466,7 @@ impl ContentStore {
         ContentError::io("read", path, error)
     }
 
-    /// Notes that content is complete and has its final name.
+    /// Adds content to the index after it has been renamed into place.
     fn mark_stored(&self, hash: ContentHash, size: u64) {
         self.forget(&BlobKey::Raw(hash));
         lock(&self.inner.blobs).insert(BlobKey::Raw(hash), size);
@@ -518,7 +516,7 @@ impl ContentError {
     }
 }
 
-/// Runs blocking work on a thread that is meant for it.
+/// Runs `work` on tokio's blocking thread pool.
 async fn blocking<T, F>(work: F) -> Result<T, ContentError>
 where
     T: Send + 'static,
@@ -533,7 +531,8 @@ where
     }
 }
 
-/// Locks a mutex even after a panic elsewhere: our maps stay usable, since each change to them is one call.
+/// Locks a mutex and ignores poisoning. Each update of our maps is a single call, so a panic cannot leave them
+/// inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -546,7 +545,7 @@ fn empty(dir: &Path) -> Result<(), ContentError> {
     Ok(())
 }
 
-/// Lists content by name; whatever is not named like content is left alone.
+/// Indexes the content files in `dir`. Files whose names are not hashes are ignored.
 fn index(dir: &Path) -> Result<BTreeMap<BlobKey, u64>, ContentError> {
     let mut blobs = BTreeMap::new();
     for shard in entries(dir)? {

@@ -1,10 +1,9 @@
-//! The files of the group: metadata through Raft, bytes on every member's disk. I/O, through [`Group`] and
-//! [`ContentStore`] only.
+//! The group's files. Metadata is replicated through Raft, and each member stores the content on its own disk. All I/O
+//! goes through [`Group`] and [`ContentStore`].
 //!
-//! A put goes in this order: stream to the leader's disk; have a quorum of voters hold the bytes, synced;
-//! propose the entry that names them. So whoever can be elected can also find the bytes, and an
-//! acknowledged file survives the loss of any minority. Members outside that quorum fetch what they lack
-//! when they apply the entry.
+//! A put has three steps: stream the content to the leader's disk, have a quorum of voters fsync it, and propose the
+//! log entry that references it. Any future leader can therefore find the content, and an acknowledged file survives
+//! the loss of any minority. Members outside that quorum fetch the content when they apply the entry.
 
 mod background;
 mod cache;
@@ -55,32 +54,31 @@ pub(crate) use sharing::Sharing;
 #[doc(hidden)]
 pub use crate::compat::files::*;
 
-/// Files that are being received at the same time; more wait. TFTP clients can hold 16 of these
-/// places, for minutes when they are switched off in the middle: whoever puts a file by other ways
-/// finds a place all the same.
+/// Maximum number of files being received concurrently; further puts wait. TFTP uploads can hold 16 of these permits,
+/// for minutes if their clients are switched off, so the limit leaves room for other puts.
 const RECEIVED_MAX: usize = 64;
 
-/// Received files that are being stored by a majority at the same time; more wait.
+/// Maximum number of received files being replicated to a quorum concurrently; further puts wait.
 const PUTS_MAX: usize = 16;
 
-/// Fetches for sessions that wait, at the same time; more wait.
+/// Maximum number of concurrent fetches on behalf of waiting clients; further fetches wait.
 const URGENT_FETCHES_MAX: usize = 8;
 
-/// The files of this member's group. Clones share everything.
+/// Handle to the group's files on this member. Clones share all state.
 pub type Files = FilesOf<Replica<TftpState>>;
 
-/// Content that was made for one client of this member's group.
+/// A template rendered for one client and stored on a quorum.
 pub(crate) type RenderedContent = rendered::RenderedContentOf<Replica<TftpState>>;
 
 /// An open file of this member's group.
 pub type OpenFile = OpenFileOf<Replica<TftpState>>;
 
-/// What all files together may take.
+/// Storage limits for all files together.
 #[derive(Debug, Clone, Copy)]
 pub struct FileLimits {
-    /// Limit of files in the group.
+    /// Maximum number of files in the group.
     pub files_max: u32,
-    /// Limit of the bytes of all content on each member's disk.
+    /// Maximum total size of the content on each member's disk, in bytes.
     pub content_bytes_max: u64,
 }
 
@@ -99,9 +97,9 @@ struct Inner<G> {
     lag: Mutex<lag::Lag>,
     pins: Mutex<Pins>,
     flights: Mutex<BTreeMap<ContentHash, Arc<tokio::sync::Mutex<()>>>>,
-    /// Uploads that are under way.
+    /// Uploads in progress.
     partials: Mutex<BTreeMap<UploadId, Arc<PartialUpload>>>,
-    /// Notified when an upload begins.
+    /// Notified when a partial upload is added to `partials`.
     upload_started: Notify,
     received: Semaphore,
     puts: Semaphore,
@@ -110,35 +108,35 @@ struct Inner<G> {
     lost: Notify,
 }
 
-/// What is said of a file's bytes before they come. Other bytes are refused.
+/// The size and hash that a sender declares for a file in advance. A put whose data differs fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ExpectedContent {
-    /// The number of bytes.
+    /// Expected size in bytes, if known.
     pub size: Option<u64>,
-    /// Their SHA-256.
+    /// Expected SHA-256, if known.
     pub content: Option<ContentHash>,
 }
 
-/// What a put does where there is a file of that name.
+/// What a put does when a file of that name exists.
 #[derive(Clone, Copy)]
 enum PutMode<'a> {
     /// Replaces the file.
     Replace,
-    /// Leaves the file as it is, and fails.
+    /// Keeps the existing file and fails.
     New,
-    /// For the source of this name: replaces the file only if it came from this source.
+    /// Replaces the file only if it came from the named source.
     Of(&'a str),
 }
 
 /// A received file that is on this member's disk, but not in the log yet.
 struct StagedFile<'a, G: Group> {
-    /// The content and its size.
+    /// The hash and size of the content.
     stored: (ContentHash, u64),
     _pin: Pin<G>,
     _permit: SemaphorePermit<'a>,
 }
 
-/// Keeps content on this member's disk until it is dropped.
+/// Protects content from garbage collection until dropped.
 struct Pin<G: Group> {
     inner: Arc<Inner<G>>,
     hash: ContentHash,
@@ -157,8 +155,8 @@ impl ExpectedContent {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// The files of a replica. The caller has to await [`FilesOf::run`], and to let [`FilesOf::answerer`]
-    /// answer the other members.
+    /// Creates the file service of a member. The caller must await [`FilesOf::run`] and pass peer requests to
+    /// [`FilesOf::answerer`].
     #[must_use]
     pub fn new(group: G, store: ContentStore, limits: FileLimits) -> Self {
         let inner = Inner {
@@ -181,9 +179,10 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Creates or replaces a file; only on the leader. When it returns, a majority of the voters has the
-    /// bytes and the entry. If the future is dropped before, the file may or may not be replaced, but a
-    /// part of it is never seen.
+    /// Creates or replaces a file. Leader only.
+    ///
+    /// On success, a majority of the voters has both the content and the log entry. If the future is dropped early, the
+    /// file may or may not be replaced, but readers never see a partial file.
     ///
     /// # Errors
     /// See [`PutError`].
@@ -217,7 +216,7 @@ impl<G: Group> FilesOf<G> {
         self.commit_file(path, staged.stored, mode).await
     }
 
-    /// Receives a file, which stays on this member's disk at least as long as the result.
+    /// Receives a file onto this member's disk. The returned value pins the content.
     async fn stage<S, E>(
         &self,
         path: &FilePath,
@@ -241,7 +240,7 @@ impl<G: Group> FilesOf<G> {
             return Err(PutError::HashDiffers { expected, found });
         }
         let permit = self.acquire(&self.inner.puts).await?;
-        // Pinned before it gets its final name: from then on it could be found and deleted as idle content.
+        // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
         let pin = self.pin(sealed.hash());
         let stored = sealed.commit().await.map_err(PutError::Store)?;
         Ok(StagedFile {
@@ -251,7 +250,7 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    /// Makes content that is on this disk a file of the group. The caller keeps it pinned.
+    /// Replicates local content to a quorum and commits the file to the log. The caller must keep the content pinned.
     async fn commit_file(
         &self,
         path: FilePath,
@@ -305,7 +304,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Removes a file; only on the leader. Running transfers of it go on.
+    /// Removes a file. Leader only. Running downloads of the file continue.
     ///
     /// # Errors
     /// See [`RemoveError`].
@@ -323,7 +322,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// All files that this member knows, sorted by path.
+    /// Lists all files in this member's state, sorted by path.
     #[must_use]
     pub fn list(&self) -> Vec<(FilePath, FileVersion)> {
         self.inner.group.local(|state| {
@@ -334,11 +333,11 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    /// A file's bytes, on any member; fetched first when they are not here. They stay the same to the end of
-    /// the stream, whatever happens to the file.
+    /// Streams a file, first fetching its content if this member lacks it. Works on any member. The stream is
+    /// unaffected if the file is replaced or removed meanwhile.
     ///
     /// # Errors
-    /// When there is no such file, or nobody has its bytes.
+    /// When the file does not exist, or no reachable member has its content.
     pub async fn get(
         &self,
         path: &FilePath,
@@ -353,10 +352,10 @@ impl<G: Group> FilesOf<G> {
         Ok((version, peer::read_from(pin, version.size, 0)))
     }
 
-    /// The bytes of content, on any member; fetched first when they are not here. Returns its size, too.
+    /// Streams content by hash, first fetching it if this member lacks it. Works on any member. Also returns the size.
     ///
     /// # Errors
-    /// When nobody has the bytes.
+    /// When no reachable member has the content.
     pub async fn content(
         &self,
         hash: ContentHash,
@@ -372,11 +371,11 @@ impl<G: Group> FilesOf<G> {
         Ok((size, peer::read_from(pin, size, 0)))
     }
 
-    /// Makes sure that content is on this member's disk, before everything that is fetched in the
-    /// background. Returns its size.
+    /// Ensures that the content is on this member's disk and returns its size. The fetch does not queue behind
+    /// background fetches.
     ///
     /// # Errors
-    /// When it is not here and nobody sends it.
+    /// When the content is missing and no peer sends it.
     pub async fn ensure(&self, content: ContentHash) -> Result<u64, FetchError> {
         let size = self.inner.group.local(|state| state.content_size(&content));
         let unavailable = || FetchError::Unavailable {
@@ -398,7 +397,8 @@ impl<G: Group> FilesOf<G> {
         permit.map_err(|_| PutError::Propose(ProposeError::Stopping))
     }
 
-    /// Refuses what the log would refuse, before any byte is sent to anybody. The log has the last word.
+    /// Fails early, before any data is transferred, if the state machine would reject the put. The check is repeated
+    /// when the entry is applied.
     fn check_name(&self, path: &FilePath, mode: PutMode<'_>) -> Result<(), PutError> {
         let files_max = self.inner.limits.files_max;
         self.inner.group.local(|state| {
@@ -421,15 +421,15 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Bytes of new content that fit.
+    /// Bytes still available for new content.
     fn free(&self) -> u64 {
         let used = self.inner.group.local(TftpState::content_bytes);
         self.inner.limits.content_bytes_max.saturating_sub(used)
     }
 
-    /// The largest file that fits under this name.
+    /// The maximum size of a file that can be put at `path`.
     fn room_for(&self, path: &FilePath) -> u64 {
-        // A file that is put again as it is needs no room, however little there is.
+        // Putting an unchanged file again needs no extra space, so it must succeed even when the store is full.
         let current = self.inner.group.local(|state| state.lookup(path));
         self.free().max(current.map_or(0, |version| version.size))
     }
@@ -448,7 +448,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Streams a file to this member's disk, and breaks off once it is larger than a put may be.
+    /// Streams a file to this member's disk, and aborts as soon as it exceeds the available space.
     async fn receive<S, E>(
         &self,
         path: &FilePath,
@@ -511,7 +511,8 @@ impl<G: Group> Drop for Pin<G> {
     }
 }
 
-/// Locks a mutex even after a panic elsewhere: our maps stay usable, since each change to them is one call.
+/// Locks a mutex and ignores poisoning. Each update of our maps is a single call, so a panic cannot leave them
+/// inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

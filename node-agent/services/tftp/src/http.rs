@@ -1,4 +1,4 @@
-//! What an HTTP request for a file means, and the head of its answer (RFC 9110, RFC 9112). No I/O; the time is an
+//! HTTP semantics for files: parses requests and builds response heads (RFC 9110, RFC 9112). No I/O; the time is an
 //! argument.
 
 mod body;
@@ -16,54 +16,54 @@ pub(crate) use body::{Decoder, Framing};
 use conditions::{Conditions, Precondition};
 pub(crate) use listing::{Entry, listing};
 
-/// The longest head of a request, in bytes. Browsers send 2 KiB.
+/// Maximum size of a request head in bytes. Browsers send about 2 KiB.
 pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
-/// Fields in the head of a request. Browsers and proxies send thirty.
+/// Maximum number of header fields in a request. Browsers and proxies send about thirty.
 const FIELDS_MAX: usize = 100;
 
-/// What a request wants.
+/// The request method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Method {
-    /// The file.
+    /// Download the file.
     Get,
-    /// What a `GET` would say of the file.
+    /// Like `GET`, without the response body.
     Head,
-    /// To store the body under this name.
+    /// Upload the request body as the file.
     Put,
-    /// Something that is not done here.
+    /// Any unsupported method.
     Other,
 }
 
-/// A request, as far as it matters for a file.
+/// The parts of an HTTP request that matter for serving a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) method: Method,
-    /// The path as the client wrote it, without the query.
+    /// The request path as sent, without the query.
     pub(crate) target: String,
-    /// The name of the file: the path without its escapes.
+    /// The file name: the percent-decoded path.
     pub(crate) name: String,
     /// Whether another request may follow on the connection.
     pub(crate) keeps_alive: bool,
-    /// Whether the version is 1.0, whose clients must be told that the connection stays open.
+    /// Whether the request is HTTP/1.0, where the response must confirm keep-alive explicitly.
     is_http_1_0: bool,
-    /// Set if a body follows the head. Before its end, nothing can be read as a request.
+    /// The framing of the request body, if there is one. The body must be consumed before the next request is parsed.
     pub(crate) body: Option<Framing>,
-    /// Whether the client waits for a word before it sends the body (RFC 9110 §10.1.1).
+    /// Whether the client waits for `100 Continue` before it sends the body (RFC 9110 §10.1.1).
     pub(crate) expects_continue: bool,
-    /// Whether the body is a part of the file only, or has another form (RFC 9110 §14.5 and §8.4).
+    /// Whether the request has a `Content-Range` or a `Content-Encoding`, respectively (RFC 9110 §14.5 and §8.4).
     is_partial: bool,
     is_encoded: bool,
     conditions: Conditions,
 }
 
-/// What the bytes of a connection hold.
+/// The result of parsing the bytes received on a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Parsed {
     /// The head is not complete yet.
     Partial,
     /// A request, and the length of its head.
     Request(Box<Request>, usize),
-    /// No request that can be served. The connection has to be closed after the answer.
+    /// An invalid request. The connection must be closed after the error response.
     Refused(Status, &'static str),
 }
 
@@ -94,18 +94,18 @@ pub(crate) enum Status {
     InsufficientStorage = 507,
 }
 
-/// What follows the head of an answer.
+/// The body of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// Nothing.
+    /// No body.
     Nothing,
-    /// Text for people.
+    /// A human-readable message.
     Text(String),
-    /// These bytes of the file.
+    /// This byte range of the file.
     File(Range<u64>),
 }
 
-/// An answer, ready to be sent.
+/// A response that is ready to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HttpResponse {
     pub(crate) status: Status,
@@ -146,7 +146,7 @@ impl Status {
     }
 }
 
-/// Reads the first request of `bytes`.
+/// Parses the first request in `bytes`.
 pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
     let mut head = httparse::Request::new(&mut fields);
@@ -185,7 +185,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         return Parsed::Refused(Status::BadRequest, why);
     }
     for field in head.headers.iter() {
-        // Values that are no text are none that is understood here.
+        // None of the fields that we interpret has a valid non-UTF-8 value, so treat such values as empty.
         let value = str::from_utf8(field.value).unwrap_or_default().trim_ascii();
         if let Err((status, why)) = request.take(field.name, value) {
             return Parsed::Refused(status, why);
@@ -194,7 +194,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     Parsed::Request(Box::new(request), length)
 }
 
-/// RFC 9112 §3.2: a request has at most one valid `Host`, and only in HTTP/1.0 none.
+/// RFC 9112 §3.2: a request needs exactly one valid `Host` header. HTTP/1.0 may omit it.
 fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), &'static str> {
     // RFC 3986 §3.2.2 and §3.2.3: the characters of a host and its port.
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
@@ -208,7 +208,7 @@ fn check_host(fields: &[httparse::Header<'_>], is_http_1_0: bool) -> Result<(), 
     }
 }
 
-/// The framing that a `Transfer-Encoding` with this value asks for (RFC 9112 §6.1 and §6.3).
+/// Determines the body framing from the value of `Transfer-Encoding` (RFC 9112 §6.1 and §6.3).
 fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &'static str)> {
     let mut codings = value.rsplit(',').map(str::trim_ascii);
     if is_http_1_0 {
@@ -228,7 +228,7 @@ fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &
     }
 }
 
-/// The path of a request's target, which may also be a whole address (RFC 9112 §3.2.2).
+/// Extracts the path from a request target, which may be in absolute form (RFC 9112 §3.2.2).
 fn path_of(target: &str) -> &str {
     let path = match target.split_once("://") {
         Some((scheme, rest)) if !scheme.contains('/') => rest.find('/').map_or("/", |slash| &rest[slash..]),
@@ -249,7 +249,7 @@ impl Request {
                 }
             }
         } else if is("transfer-encoding") || is("content-length") {
-            // Two readers that find different ends in one body would take a part of it for a request (RFC 9112 §11.2).
+            // An ambiguous body length enables request smuggling (RFC 9112 §11.2).
             if self.body.is_some() {
                 return Err((Status::BadRequest, "the length of the body is said twice"));
             }
@@ -273,15 +273,15 @@ impl Request {
         Ok(())
     }
 
-    /// Whether bytes follow that belong to this request.
+    /// Whether the request has a non-empty body.
     pub(crate) fn has_body(&self) -> bool {
         !matches!(self.body, None | Some(Framing::Sized(0)))
     }
 
-    /// How the body of an upload ends, and whether it may replace a file.
+    /// Validates an upload. Returns the framing of its body, and whether it may overwrite a file.
     ///
     /// # Errors
-    /// When the client wants something else than to store a whole file.
+    /// The error response, when the request is not a plain upload of a whole file.
     pub(crate) fn upload(&self) -> Result<(Framing, bool), HttpResponse> {
         let refused = |status, text: &str| Err(HttpResponse::text(status, text));
         if self.is_partial {
@@ -307,7 +307,7 @@ impl Request {
         }
     }
 
-    /// The answer with a file.
+    /// Builds the response for `file`, honouring the request's preconditions and range.
     pub(crate) fn respond(&self, file: &FileVersion) -> HttpResponse {
         let tag = format!("\"{}\"", file.content);
         let modified = SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(file.modified_unix_ms);
@@ -346,7 +346,7 @@ impl Request {
         let mut fields = validators;
         fields.push(("Accept-Ranges", "bytes".to_owned()));
         fields.push(("Content-Type", types::of(&self.name).to_owned()));
-        // A browser must not run what a file holds as if it were a page of this server.
+        // Disable MIME sniffing, so that a browser never runs a file as a page of this origin.
         fields.push(("X-Content-Type-Options", "nosniff".to_owned()));
         if status == Status::PartialContent {
             let (first, last) = (bytes.start, bytes.end - 1);
@@ -361,7 +361,7 @@ impl Request {
 }
 
 impl HttpResponse {
-    /// A sentence for people.
+    /// A plain-text response with a one-line message.
     pub(crate) fn text(status: Status, text: &str) -> Self {
         let mut fields = vec![("Content-Type", "text/plain; charset=utf-8".to_owned())];
         if status == Status::Unavailable {
@@ -374,7 +374,7 @@ impl HttpResponse {
         }
     }
 
-    /// Says what can be done with a file (RFC 9110 §15.5.6).
+    /// A 405 response that lists the allowed methods (RFC 9110 §15.5.6).
     pub(crate) fn not_allowed(takes_uploads: bool) -> Self {
         let (text, methods) = if takes_uploads {
             (
@@ -389,7 +389,7 @@ impl HttpResponse {
         response
     }
 
-    /// Says that a file is stored, which `is_new` or replaces another one.
+    /// The response to a successful upload: 201 if the file `is_new`, otherwise 204.
     pub(crate) fn stored(file: &FileVersion, is_new: bool) -> Self {
         Self {
             status: if is_new {
@@ -402,7 +402,7 @@ impl HttpResponse {
         }
     }
 
-    /// A page of so many bytes that lists files.
+    /// The response for a directory listing of `bytes` bytes.
     pub(crate) fn page(bytes: u64) -> Self {
         Self {
             status: Status::Ok,
@@ -417,16 +417,16 @@ impl HttpResponse {
         }
     }
 
-    /// Sends the client to the directory `target`, which it asked for without the slash at the end.
+    /// Redirects a request for the directory `target` to the same path with a trailing slash.
     pub(crate) fn moved(target: &str) -> Self {
         let mut response = Self::text(Status::MovedPermanently, "it is a directory");
-        // Two slashes at the beginning would name another server.
+        // A location that starts with two slashes would redirect to another host.
         let path = target.trim_start_matches(['/', '\\']);
         response.fields.push(("Location", format!("/{path}/")));
         response
     }
 
-    /// Bytes of the body, also where it is not sent.
+    /// The length of the body in bytes, also for `HEAD` requests.
     fn length(&self) -> u64 {
         match &self.body {
             Body::Nothing => 0,
@@ -435,7 +435,7 @@ impl HttpResponse {
         }
     }
 
-    /// The head of the answer (RFC 9112 §4 and §5). Without a request, the connection is closed after it.
+    /// Encodes the status line and header fields (RFC 9112 §4 and §5). Without `request`, adds `Connection: close`.
     pub(crate) fn head(&self, request: Option<&Request>, now: SystemTime) -> Vec<u8> {
         let mut head = format!(
             "HTTP/1.1 {} {}\r\nDate: {}\r\n",
@@ -443,7 +443,7 @@ impl HttpResponse {
             self.status.reason(),
             httpdate::fmt_http_date(now)
         );
-        // RFC 9110 §8.6: these have no length of their own.
+        // RFC 9110 §8.6: 204 and 304 responses have no body, so omit `Content-Length`.
         if !matches!(self.status, Status::NotModified | Status::NoContent) {
             head.push_str(&format!("Content-Length: {}\r\n", self.length()));
         }

@@ -1,19 +1,19 @@
-//! A TFTP server whose transfers outlive the member that serves them.
+//! A replicated TFTP and HTTP boot server. Running TFTP transfers survive a leader failover.
 //!
 //! | file | role | I/O? |
 //! |---|---|---|
-//! | `packet.rs`, `netascii.rs`, `path.rs` | bytes and names as clients send them | no |
-//! | `names.rs` | from the name that a client asks for to a file, by rules | no |
-//! | `template.rs` | files that are made for one client | no |
-//! | `http.rs` | what requests over HTTP mean | no |
-//! | `transfer.rs` | one download, a state machine | no |
-//! | `upload.rs` | one upload, a state machine | no |
-//! | `state.rs` | files and sessions, on every member | no |
-//! | `content.rs` | the bytes of files on this member's disk | disk |
-//! | `files.rs` | files through the group: put, get, remove, fetch from peers | through `replication` |
+//! | `packet.rs`, `netascii.rs`, `path.rs` | wire formats and file names | no |
+//! | `names.rs` | rules that map a requested name to a file | no |
+//! | `template.rs` | renders templates for individual clients | no |
+//! | `http.rs` | HTTP request parsing and response heads | no |
+//! | `transfer.rs` | the state machine of one download | no |
+//! | `upload.rs` | the state machine of one upload | no |
+//! | `state.rs` | the replicated state: files and sessions | no |
+//! | `content.rs` | file content on this member's disk | disk |
+//! | `files.rs` | put, get and remove; content replication; the edge cache | through `replication` |
 //! | `sources.rs` | copies files from directories and URLs into the group | yes |
-//! | `server.rs` | the UDP server: runs on every member, answers clients on the leader | yes |
-//! | `server/http.rs` | the HTTP server: answers clients on every member | yes |
+//! | `server.rs` | the UDP server: runs on every member, serves clients on the leader | yes |
+//! | `server/http.rs` | the HTTP server: serves clients on every member | yes |
 
 mod compat;
 pub mod content;

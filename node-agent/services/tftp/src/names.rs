@@ -1,7 +1,7 @@
-//! From the name that a client asks for to the name of a file, by rules. Pure.
+//! Name rules: they map the name that a client requests to a file. Pure.
 //!
-//! A name goes through the rules from the first to the last. A rule that fits may put other names in its place,
-//! and each of these goes on through the rules below. The first one that has a file counts.
+//! Rules apply in order. A matching rule may replace the name with one or more candidates, and each candidate continues
+//! through the remaining rules. The first candidate for which a file exists wins.
 
 pub mod map_file;
 
@@ -16,44 +16,44 @@ use crate::path::FilePath;
 #[doc(hidden)]
 pub use crate::compat::names::*;
 
-/// Names that are looked up for one request at most. Rules that try several names each can multiply them.
+/// Maximum number of lookups per request. Rules with several candidates each would otherwise multiply without bound.
 pub const LOOKUPS_MAX: usize = 64;
 
-/// Stands for the client's address in the names of [`Action::Try`].
+/// Placeholder for the client's IP address in the replacements of [`Action::Try`].
 const ADDRESS: &str = "${address}";
 
-/// The rules for names, in their order.
+/// An ordered list of name rules.
 #[derive(Debug, Clone, Default)]
 pub struct Names {
     rules: Vec<NameRule>,
 }
 
-/// What happens to names that a pattern matches.
+/// A rule that applies to the names that match a pattern.
 #[derive(Debug, Clone)]
 pub struct NameRule {
-    /// Is searched in the name, which has no leading slash.
+    /// Regular expression that is searched for in the name. The name has no leading slash.
     pub pattern: Regex,
-    /// The clients' networks; empty for all clients.
+    /// The client networks that the rule applies to; empty for all clients.
     pub from: Vec<IpNet>,
-    /// What becomes of the name.
+    /// What to do with a matching name.
     pub action: Action,
-    /// What the client gets at most. Of several rules that limit the same, the last one counts.
+    /// Transfer limits and template settings. If several matching rules set the same limit, the last one wins.
     pub terms: RuleSettings,
 }
 
-/// What becomes of a name that a rule fits.
+/// What a rule does with a matching name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// It stays as it is.
+    /// Leaves the name unchanged.
     Keep,
-    /// The part that the pattern matched is replaced by each of these. `$1` and `${name}` stand for the groups of the
-    /// pattern, `$0` for the whole part, `$$` for a dollar sign, and `${address}` for the client's address.
+    /// Replaces the matched text with each of these candidates in turn. `$1` and `${name}` expand to capture groups,
+    /// `$0` to the whole match, `$$` to a dollar sign, and `${address}` to the client's IP address.
     Try(Vec<String>),
-    /// The client gets no file.
+    /// Denies the request.
     Refuse,
 }
 
-/// Limits for the options that a client may ask for (RFC 2347).
+/// The settings that name rules apply to a request: limits on TFTP options (RFC 2347), and template inputs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuleSettings {
     /// The largest `blksize`, in bytes.
@@ -64,30 +64,30 @@ pub struct RuleSettings {
     pub ignored_options: Vec<String>,
     /// Set if the file is a template, with the names of its tables.
     pub tables: Option<Vec<FilePath>>,
-    /// The named groups of all patterns that matched, with what they matched.
+    /// The named capture groups of all matching patterns, with the captured text.
     pub groups: Vec<(String, String)>,
 }
 
-/// What came of a name.
+/// The result of resolving a requested name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resolution {
-    /// A file.
+    /// The file to serve, with the settings of the matching rules.
     File(FilePath, RuleSettings),
-    /// None of the names has a file. This is the first that was looked up, unless no file can have it.
+    /// No candidate exists. Holds the first name that was looked up, or `None` if no candidate was a valid path.
     Missing(Option<FilePath>),
-    /// A rule refuses it.
+    /// A rule denies the request.
     Refused,
 }
 
 impl Names {
-    /// These rules.
+    /// Creates a rule list. The rules apply in the given order.
     #[must_use]
     pub const fn new(rules: Vec<NameRule>) -> Self {
         Self { rules }
     }
 
-    /// Finds the file for a name that `client` asks for. `find` returns the file of that name, and `note` is told each
-    /// step in words.
+    /// Resolves the `name` that `client` requests. `find` looks up a file by path, and `note` receives a human-readable
+    /// trace of each step.
     pub fn resolve(
         &self,
         name: &str,
@@ -98,8 +98,8 @@ impl Names {
         self.search(name, client, (find, &|_, _| false), note)
     }
 
-    /// The name under which `client` stores the upload `name`. `prefix_of` returns the prefix of the upload rule that
-    /// lets this client write a file. A rule that [hides](Self::hides) that prefix does not refuse the upload.
+    /// Resolves the path under which the upload `name` is stored. `prefix_of` returns the prefix of the upload rule
+    /// that lets `client` write a path. A name rule that [hides](Self::hides) that prefix does not deny the upload.
     pub(crate) fn resolve_upload<'a>(
         &self,
         name: &str,
@@ -133,32 +133,32 @@ impl Names {
         }
     }
 
-    /// Whether one rule refuses every name with this prefix to every client. An upload rule for such a prefix would be
-    /// useless if the refusal held for uploads too, so the two together mean a write-only prefix.
+    /// Whether a single rule denies every name under `prefix` to all clients. If that also applied to uploads, an
+    /// upload rule for the prefix would be useless, so the combination is treated as a write-only prefix.
     pub(crate) fn hides(&self, prefix: &str) -> bool {
         (0..self.rules.len()).any(|rule| self.rule_hides(rule, prefix))
     }
 
     fn rule_hides(&self, index: usize, prefix: &str) -> bool {
         let rule = &self.rules[index];
-        // A match within the prefix holds for all longer names, unless the pattern looks at what follows it.
+        // A match within the prefix also matches all longer names, unless the pattern has an anchor or a word boundary.
         let pattern = rule.pattern.as_str();
         let looks_ahead = ["$", r"\z", r"\b", r"\B", r"\<", r"\>"]
             .iter()
             .any(|anchor| pattern.contains(anchor));
-        // A later rule may lead other names to the prefix. Then the refusal guards it against direct uploads.
+        // If a later rule rewrites other names into the prefix, the denial is meant to block direct uploads too.
         let is_rewritten = self.rules[index..]
             .iter()
             .any(|rule| matches!(rule.action, Action::Try(_)));
         rule.refuses_to_all(prefix) && !looks_ahead && !is_rewritten
     }
 
-    /// Whether a rule refuses this name to every client.
+    /// Whether a rule denies `path` to all clients.
     pub(crate) fn refuse_to_all(&self, path: &FilePath) -> bool {
         self.rules.iter().any(|rule| rule.refuses_to_all(path.as_str()))
     }
 
-    /// Whether some client may get something else than the file that it names.
+    /// Whether any rule denies, rewrites or renders, so that a client may not get the file that it requests verbatim.
     pub(crate) fn restrict(&self) -> bool {
         let mut rules = self.rules.iter();
         rules.any(|rule| rule.action != Action::Keep || rule.terms.tables.is_some())
@@ -195,9 +195,9 @@ impl RuleSettings {
     }
 }
 
-/// Returns the file of a name.
+/// Looks up a file by path.
 type Find<'a> = dyn Fn(&FilePath) -> Option<FilePath> + 'a;
-/// Whether a name passes the refusing rule with this index.
+/// Whether a path is exempt from the denying rule with this index.
 type Passes<'a> = dyn Fn(usize, &FilePath) -> bool + 'a;
 
 struct Search<'a> {
@@ -211,9 +211,10 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Takes a name through the rules from number `next` on. Returns `None` if that leads to no file.
+    /// Applies the rules from index `next` on to `name`. Returns `None` if no candidate exists.
     fn follow(&mut self, name: &str, next: usize, mut terms: RuleSettings) -> Option<Resolution> {
-        // Here, because rules can make a million names of one, and each takes its time before it is looked up.
+        // Check the limit before applying rules: they can expand one name into a million, each of which costs regex
+        // matching.
         if self.lookups == LOOKUPS_MAX {
             let name = name.escape_debug();
             (self.note)(format_args!(
@@ -256,7 +257,8 @@ impl Search<'_> {
                     let whole = groups.get(0)?;
                     for to in names {
                         let mut changed = name[..whole.start()].to_owned();
-                        // Part by part: pasted behind `$1`, the address would become a part of the group's number.
+                        // Expand each segment separately: an address inserted right after `$1` would become part of the
+                        // group number.
                         for (position, part) in to.split(ADDRESS).enumerate() {
                             if position > 0 {
                                 changed.push_str(&self.client.to_string());

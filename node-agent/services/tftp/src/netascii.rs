@@ -27,15 +27,15 @@ pub fn encoded_len(chunk: &[u8]) -> u64 {
     (chunk.len() + doubled) as u64
 }
 
-/// The receiving side. It remembers a CR that ended the previous chunk.
+/// A streaming netascii decoder. It carries over a CR that ends a chunk.
 #[derive(Debug, Default)]
 pub struct Decoder {
     after_cr: bool,
 }
 
 impl Decoder {
-    /// Appends the text of `chunk` to `decoded`. A CR before anything but LF and NUL, which no netascii has,
-    /// stays as it is: the sender did not convert, and nothing of its file is lost.
+    /// Decodes `chunk` and appends the result to `decoded`. A CR followed by anything but LF or NUL is invalid netascii
+    /// and is kept unchanged, so no data is lost if the sender did not convert its file.
     pub fn decode(&mut self, chunk: &[u8], decoded: &mut Vec<u8>) {
         decoded.reserve(chunk.len());
         for &byte in chunk {
@@ -53,7 +53,7 @@ impl Decoder {
         }
     }
 
-    /// Appends what the end of the text makes certain: a CR that nothing followed.
+    /// Ends the input, and appends a trailing CR if one is pending.
     pub fn finish(self, decoded: &mut Vec<u8>) {
         if self.after_cr {
             decoded.push(CR);

@@ -1,7 +1,7 @@
-//! TFTP packets: bytes to values and back (RFC 1350, 2347, 2348, 2349, 7440).
+//! Encodes and decodes TFTP packets (RFC 1350, 2347, 2348, 2349, 7440).
 //!
-//! Pure: never reads a clock or a socket, never panics, whatever the bytes. Nothing is sent from here; what a
-//! server should answer to bytes it cannot read is [`DecodeError::error_code`].
+//! Pure, and never panics on any input. [`DecodeError::error_code`] says how a server should respond to a malformed
+//! packet.
 
 mod options;
 
@@ -9,15 +9,14 @@ use thiserror::Error;
 
 pub use options::{Limits, Negotiated, negotiate, transfer_size};
 
-/// The longest request that is read. RFC 2347 allows 512 octets; a little more is harmless, and firmware that
-/// pads its request or asks for a long path is not worth refusing.
+/// Maximum size of a request. RFC 2347 allows 512 octets, but some firmware pads its requests or uses long paths, and
+/// accepting more is harmless.
 pub const REQUEST_BYTES_MAX: usize = 1024;
 
-/// The longest message of an ERROR that is sent: it fits any terminal line and never
-/// outgrows the request by much.
+/// Maximum length of the message in an outgoing ERROR. It fits on a terminal line and limits traffic amplification.
 pub const ERROR_MESSAGE_BYTES_MAX: usize = 100;
 
-/// Bytes of a DATA packet before its payload.
+/// Size of the DATA header in bytes.
 pub const DATA_HEADER_BYTES: usize = 4;
 
 const READ_REQUEST: u8 = 1;
@@ -27,25 +26,25 @@ const ACK: u8 = 4;
 const ERROR: u8 = 5;
 const OACK: u8 = 6;
 
-/// One datagram.
+/// A decoded TFTP packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Packet<'a> {
     /// RRQ or WRQ.
     Request(Request),
     /// DATA: a block of the file.
     Data {
-        /// Its number modulo 65,536.
+        /// The block number modulo 65,536.
         block: u16,
-        /// Its bytes: fewer than the block size in the last block.
+        /// The block's data. Only the last block is shorter than the block size.
         payload: &'a [u8],
     },
     /// ACK: the number of the last block received in order, modulo 65,536.
     Ack(u16),
-    /// ERROR: the peer gives up.
+    /// ERROR: the peer aborts the transfer.
     Error {
-        /// As sent; see [`ErrorCode`] for the known ones.
+        /// The error code as sent; [`ErrorCode`] lists the known ones.
         code: u16,
-        /// For people. Bytes that are no UTF-8 are replaced.
+        /// The human-readable message. Invalid UTF-8 is replaced.
         message: String,
     },
     /// OACK: the options that the server grants.
@@ -66,11 +65,11 @@ pub struct Request {
     pub path: String,
     /// How the bytes of the file appear on the wire.
     pub mode: Mode,
-    /// In the order of the packet; no name occurs twice.
+    /// The options in packet order, without duplicate names.
     pub options: Vec<RequestOption>,
 }
 
-/// What a request asks for.
+/// The direction of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestKind {
     /// RRQ: the client wants to receive a file.
@@ -79,25 +78,25 @@ pub enum RequestKind {
     Write,
 }
 
-/// The transfer mode (RFC 1350 §1); its case does not matter.
+/// The transfer mode (RFC 1350 §1), which is case-insensitive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mode {
-    /// The bytes as they are.
+    /// Binary data, transferred unchanged.
     Octet,
     /// Text, with the line ends of a network virtual terminal.
     Netascii,
     /// Obsolete (RFC 1350 §1); a server should refuse it (RFC 1123 §4.2.2.1).
     Mail,
-    /// Any other word, as sent; to be refused.
+    /// Any other mode string, as sent. The server rejects it.
     Unknown(String),
 }
 
 /// One option with its value, both as sent (RFC 2347). Names are compared without regard to case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestOption {
-    /// As sent, so that an OACK can repeat the peer's own spelling.
+    /// The option name as sent, so that the OACK can echo the client's spelling.
     pub name: String,
-    /// As sent: not checked, perhaps empty.
+    /// The value as sent: unvalidated, and possibly empty.
     pub value: String,
 }
 
@@ -109,32 +108,32 @@ pub enum ErrorCode {
     NotDefined = 0,
     /// No such file.
     FileNotFound = 1,
-    /// The peer may not do that.
+    /// The client is not allowed to access the file.
     AccessViolation = 2,
     /// Disk full, or the file is too large.
     DiskFull = 3,
-    /// The packet makes no sense. U-Boot starts again, forever, after any code but 1 and 2.
+    /// Illegal TFTP operation. Beware that U-Boot retries forever after any code but 1 and 2.
     IllegalOperation = 4,
-    /// Nobody transfers anything from this address and port.
+    /// No transfer belongs to this address and port.
     UnknownTransferId = 5,
-    /// The file is there already.
+    /// The file already exists.
     FileExists = 6,
-    /// Obsolete with the mode `mail`.
+    /// No such user. Only the obsolete `mail` mode used it.
     NoSuchUser = 7,
     /// The options were refused (RFC 2347).
     OptionsRefused = 8,
 }
 
-/// Bytes that are no TFTP packet.
+/// Why a datagram is not a valid TFTP packet.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// Too short for an opcode, or for the opcode it has.
+    /// The datagram is too short to hold an opcode, or the fields that its opcode requires.
     #[error("packet of {bytes} bytes is too short")]
     TooShort {
         /// Length of the whole packet.
         bytes: usize,
     },
-    /// An opcode that no RFC names.
+    /// The opcode is not defined by any supported RFC.
     #[error("opcode {opcode} is unknown")]
     UnknownOpcode {
         /// The opcode as sent.
@@ -146,41 +145,40 @@ pub enum DecodeError {
         /// Length of the whole packet.
         bytes: usize,
     },
-    /// The path or the mode of a request is not closed by a NUL, or an option of an OACK
-    /// is not, or has no value.
+    /// A request's path or mode lacks its terminating NUL, or an OACK option is unterminated or has no value.
     #[error("{field} is missing or does not end with a NUL")]
     Unterminated {
         /// The part of the packet that was being read.
         field: &'static str,
-        /// Whether that was in a request, which deserves an answer.
+        /// Whether the packet is a request. Only requests get an ERROR in response.
         in_request: bool,
     },
-    /// A path that is no UTF-8: no file here can have that name.
+    /// The path is not UTF-8, so it cannot name any file.
     #[error("path is not UTF-8")]
     PathNotUtf8,
-    /// The mode of a request, or an option of an OACK, that is no UTF-8.
+    /// A request's mode or an OACK option is not UTF-8.
     #[error("{field} is not UTF-8")]
     NotUtf8 {
         /// The part of the packet that was being read.
         field: &'static str,
-        /// Whether that was in a request, which deserves an answer.
+        /// Whether the packet is a request. Only requests get an ERROR in response.
         in_request: bool,
     },
-    /// An option that is there twice (RFC 2347: each at most once).
+    /// An option occurs twice, which RFC 2347 forbids.
     #[error("option {name:?} is there twice")]
     DuplicateOption {
         /// The option's name as sent.
         name: String,
-        /// Whether that was in a request, which deserves an answer.
+        /// Whether the packet is a request. Only requests get an ERROR in response.
         in_request: bool,
     },
 }
 
 impl DecodeError {
-    /// The ERROR to answer with, or `None` to stay silent.
+    /// The error code to respond with, or `None` to drop the packet.
     ///
-    /// Only a request deserves an answer: answering other unreadable packets lets a forged one start an
-    /// endless exchange of ERRORs between two servers.
+    /// Only requests get a response. Otherwise one forged packet could start an endless exchange of ERRORs between two
+    /// servers.
     pub fn error_code(&self) -> Option<ErrorCode> {
         match self {
             Self::RequestTooLong { .. } => Some(ErrorCode::IllegalOperation),
@@ -195,10 +193,10 @@ impl DecodeError {
 }
 
 impl Packet<'_> {
-    /// Reads one datagram. Bytes after the two numbers of an ACK are ignored, as some firmware pads it.
+    /// Decodes one datagram. Trailing bytes in an ACK are ignored, because some firmware pads it.
     ///
     /// # Errors
-    /// When the bytes are no packet of the RFCs above.
+    /// When the datagram is not a valid TFTP packet.
     pub fn decode(bytes: &[u8]) -> Result<Packet<'_>, DecodeError> {
         let too_short = DecodeError::TooShort { bytes: bytes.len() };
         let Some((opcode, body)) = take_u16(bytes) else {
@@ -217,7 +215,7 @@ impl Packet<'_> {
                 .ok_or(too_short),
             ERROR => {
                 let (code, text) = take_u16(body).ok_or(too_short)?;
-                // Some clients leave out the NUL; what they say is clear without it.
+                // Some clients omit the terminating NUL, so do not require it.
                 let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
                 Ok(Packet::Error {
                     code,
@@ -229,7 +227,7 @@ impl Packet<'_> {
         }
     }
 
-    /// Writes the datagram. The server sends DATA by [`data_header`] instead, without copying the payload.
+    /// Encodes the packet. For DATA the server uses [`data_header`] instead, to avoid copying the payload.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Packet::Request(request) => {
@@ -255,13 +253,13 @@ impl Packet<'_> {
     }
 }
 
-/// The four bytes before the payload of DATA (RFC 1350 §5).
+/// Encodes the header of a DATA packet (RFC 1350 §5).
 ///
 /// ```text
 ///  2 bytes   2 bytes    0..=blksize bytes (RFC 2348; 512 unless negotiated)
 /// | opcode=3 | block u16 | data ... |        shorter than blksize ends the transfer
 /// ```
-/// Block numbers wrap to 0 after 65,535: the RFC is silent, most clients do this.
+/// Block numbers wrap to 0 after 65,535. The RFC does not specify this, but most clients do the same.
 pub fn data_header(block: u16) -> [u8; DATA_HEADER_BYTES] {
     let [high, low] = block.to_be_bytes();
     [0, DATA, high, low]
@@ -273,7 +271,7 @@ pub fn encode_ack(block: u16) -> [u8; 4] {
     [0, ACK, high, low]
 }
 
-/// ERROR (RFC 1350 §5). A message longer than [`ERROR_MESSAGE_BYTES_MAX`] is cut at a character's border.
+/// Encodes an ERROR (RFC 1350 §5). The message is truncated to [`ERROR_MESSAGE_BYTES_MAX`] at a character boundary.
 ///
 /// ```text
 ///  2 bytes    2 bytes     string  1 byte
@@ -308,7 +306,7 @@ impl Mode {
         }
     }
 
-    /// The word on the wire.
+    /// The mode string as it appears on the wire.
     pub fn as_str(&self) -> &str {
         match self {
             Self::Octet => "octet",
@@ -325,7 +323,7 @@ fn decode_request(kind: RequestKind, body: &[u8]) -> Result<Request, DecodeError
         return Err(DecodeError::RequestTooLong { bytes });
     }
     let (path, rest) = take_terminated(body, "path", true)?;
-    // Boot ROMs of old network cards send a byte of their DHCP option's end (RFC 2132 §3.2) behind the name.
+    // Old boot ROMs append the DHCP end option (0xff, RFC 2132 §3.2) to the file name.
     let path = path.strip_suffix(b"\xff").unwrap_or(path);
     let path = str::from_utf8(path)
         .map_err(|_| DecodeError::PathNotUtf8)?
@@ -340,8 +338,8 @@ fn decode_request(kind: RequestKind, body: &[u8]) -> Result<Request, DecodeError
     })
 }
 
-/// Reads name and value pairs to the end. NULs after the last pair are padding. In a request a damaged last
-/// pair is left out, like an option that is not known: firmware that writes one wants its file all the same.
+/// Decodes name/value pairs to the end of the packet; trailing NULs are padding. In a request, a malformed last pair is
+/// ignored like an unknown option, because firmware that sends one still needs its file.
 fn decode_options(mut rest: &[u8], in_request: bool) -> Result<Vec<RequestOption>, DecodeError> {
     let mut options: Vec<RequestOption> = Vec::new();
     while rest.iter().any(|&byte| byte != 0) {
@@ -349,8 +347,7 @@ fn decode_options(mut rest: &[u8], in_request: bool) -> Result<Vec<RequestOption
             Err(_) if in_request => break,
             option => option?,
         };
-        // RFC 2347: an option may be specified at most once; which of two values would
-        // count is anyone's guess.
+        // RFC 2347: an option may be specified only once, and no rule says which of two values would win.
         if options.iter().any(|known| known.name.eq_ignore_ascii_case(&name)) {
             return Err(DecodeError::DuplicateOption { name, in_request });
         }

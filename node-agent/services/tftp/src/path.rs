@@ -1,26 +1,26 @@
-//! The names of files: what clients ask for, turned into keys of the replicated map. Pure.
+//! Validates and normalises file names into keys of the replicated map. Pure.
 //!
-//! A name is never given to an operating system: it is only ever looked up in the map of [`crate::state`], by
-//! exact comparison, case included. `/etc/passwd`, however it is spelled, is either refused here or the key
-//! `etc/passwd`, which exists only if somebody put it.
+//! A name is never passed to the operating system. It is only looked up in [`crate::state`], by exact, case-sensitive
+//! comparison. Any spelling of `/etc/passwd` is either rejected or becomes the key `etc/passwd`, which exists only if a
+//! client has stored a file under that name.
 
 use std::borrow::Borrow;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest name in bytes: what fits beside the mode `netascii` into a request of 512 octets (RFC 2347,
-/// Packet Formats: opcode 2, name, NUL, mode 8, NUL).
+/// Maximum length of a name in bytes: what fits into a 512-octet request with the mode `netascii` (RFC 2347, Packet
+/// Formats: opcode 2, name, NUL, mode 8, NUL).
 pub const PATH_BYTES_MAX: usize = 500;
 
-/// A file's name in its one spelling: segments joined by single slashes, none of them empty, `.` or `..`.
+/// A normalised file name: segments joined by single slashes, none of them empty, `.` or `..`.
 ///
-/// It is stored in the log as a plain string and not checked again when it is read back: replicas must never
-/// differ on what an entry means, whatever a later version refuses.
+/// The log stores it as a plain string, and it is not validated again on decoding. Replicas must agree on the meaning
+/// of every entry, even if a later version rejects more names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FilePath(Box<str>);
 
-/// Why a name is refused.
+/// Why a file name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// Nothing is left of the name once it is normalised.
@@ -29,29 +29,29 @@ pub enum PathError {
     /// Longer than [`PATH_BYTES_MAX`].
     #[error("file name has {bytes} bytes, at most {PATH_BYTES_MAX} are allowed")]
     TooLong {
-        /// Its length once normalised.
+        /// The length of the normalised name in bytes.
         bytes: usize,
     },
-    /// A segment `..`, which no honest client needs.
+    /// The name has a `..` segment, which no legitimate client needs.
     #[error("file name climbs with \"..\"")]
     Climbs,
-    /// A control character or NUL: it would spoil logs and terminals.
+    /// The name has a control character or NUL, which could corrupt logs and terminals.
     #[error("file name holds the control character U+{code:04X}")]
     Control {
-        /// Its code point.
+        /// The character's code point.
         code: u32,
     },
-    /// Bytes that are no UTF-8.
+    /// The name is not valid UTF-8.
     #[error("file name is not UTF-8")]
     NotUtf8,
 }
 
 impl FilePath {
-    /// Normalises a name as clients send it: leading and doubled slashes go (GRUB, curl), backslashes become
-    /// slashes (Windows boot manager), segments `.` go.
+    /// Normalises a name from a client. Removes leading and doubled slashes (GRUB, curl) and `.` segments, and turns
+    /// backslashes into slashes (Windows boot manager).
     ///
     /// # Errors
-    /// When nothing is left, or the name climbs, is too long, or holds control characters.
+    /// When the name is empty, too long, or contains `..` or control characters.
     pub fn try_new(name: &str) -> Result<Self, PathError> {
         if let Some(control) = name.chars().find(|character| character.is_control()) {
             return Err(PathError::Control {
@@ -86,14 +86,14 @@ impl FilePath {
         Self::try_new(std::str::from_utf8(name).map_err(|_| PathError::NotUtf8)?)
     }
 
-    /// The normal spelling.
+    /// The normalised name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// Paths are sorted as their text is, so that a map can be searched by it.
+/// Paths sort like their strings, so a map keyed by path can be searched with a `&str`.
 impl Borrow<str> for FilePath {
     fn borrow(&self) -> &str {
         &self.0

@@ -1,8 +1,7 @@
-//! The TFTP server: runs on every member, and answers clients on the leader. The only part that opens sockets
-//! and reads clocks.
+//! The TFTP server. It runs on every member and serves clients on the leader.
 //!
-//! A follower stores the content and receives from the leader how far each client is, so that it can take
-//! over at any moment. The leader owns the socket: one task, one loop, no locks shared between transfers.
+//! A follower stores the content and receives each client's position from the leader, so that it can take over at any
+//! moment. The leader owns the socket and runs all transfers in one loop in one task, without locks between them.
 
 mod http;
 mod leader;
@@ -51,55 +50,55 @@ use socket::{Batch, ServerSocket};
 #[doc(hidden)]
 pub use crate::compat::{Absent, Web};
 
-/// Configuration of the TFTP service. Numbers are positive.
+/// Configuration of the TFTP service. All limits must be positive.
 pub struct Options {
     /// The UDP address that the leader serves.
     pub listen: SocketAddr,
-    /// A socket that is already bound to `listen`. A parent process holds it, so that the port is never
-    /// closed between two leaders.
+    /// A socket that is already bound to `listen`. The parent process keeps it open, so that the port is never closed
+    /// during a failover.
     pub socket: Option<std::net::UdpSocket>,
-    /// Set where clients do not send to this member's own address, but to one that moves to the current
-    /// leader, such as that of a Kubernetes Service. Transfers are then identified without the server's
-    /// address. A member that does not lead keeps its port open and passes datagrams on to the leader,
-    /// because clients are still routed to it for a while.
+    /// Set when clients reach the leader through NAT, as behind a Kubernetes Service. Transfers are then identified
+    /// without the server's address. Followers keep their port open and relay datagrams to the leader, because clients
+    /// are still routed to a former leader for a while.
     pub address_moves: Option<MovingAddress>,
     /// Reads and changes the group's files, and fetches their content from other members.
     pub files: Files,
     /// The files' content on this member's disk.
     pub store: ContentStore,
-    /// Limit of running downloads in the group.
+    /// Maximum number of running downloads in the group.
     pub sessions_max: u32,
-    /// Limit of running downloads of one client address.
+    /// Maximum number of running downloads per client IP address.
     pub sessions_per_client_max: u32,
-    /// When a silent client is given up.
+    /// When to give up on an unresponsive client.
     pub limits: Limits,
     /// The largest `blksize` that is granted.
     pub block_size_max: u16,
-    /// Whether blocks may be larger than what the network carries in one packet, so that they travel as IP fragments.
+    /// Whether to grant block sizes above the path MTU, which cause IP fragmentation.
     pub fragments: bool,
     /// The largest `windowsize` that is granted.
     pub window_size_max: u16,
-    /// How the names that clients ask for become names of files.
+    /// The rules that map requested names to files.
     pub naming: Arc<Naming>,
     /// Which files clients may upload.
     pub uploads: Uploads,
-    /// Set on a cache: says why a file is not here that its group has. A cache takes no uploads.
+    /// Set on an edge cache, to explain cache misses to clients. An edge cache rejects uploads.
     pub absent: Option<ExplainCacheMiss>,
-    /// Where transfers are counted.
+    /// The service's Prometheus metrics.
     pub metrics: Metrics,
 }
 
-/// Says why a file is absent here, though it exists elsewhere; none if it does not.
+/// Returns the message for a client that requests a file which exists upstream but is not cached. Returns `None` if the
+/// file does not exist upstream either.
 pub type ExplainCacheMiss = Arc<dyn Fn(&FilePath) -> Option<String> + Send + Sync>;
 
 impl Options {
-    /// Addresses that packets leave from when the address that the client sent to is unspecified.
+    /// Source addresses for outgoing packets, used when the address that the client sent to is unknown.
     fn sources(&self) -> Vec<IpAddr> {
         let moving = self.address_moves.as_ref();
         moving.map(|moving| moving.leads_to.clone()).unwrap_or_default()
     }
 
-    /// Buffers for what the listener receives.
+    /// Allocates the receive buffers for the UDP socket.
     fn batch(&self) -> Batch {
         Batch::new(self.address_moves.is_some(), !self.uploads.rules.is_empty())
     }
@@ -108,7 +107,7 @@ impl Options {
 /// The TFTP service, as `replication` runs it on each member.
 pub struct Tftp;
 
-/// What the server's tasks share.
+/// State shared by the server's tasks.
 struct Context {
     options: Options,
     replica: Replica<TftpState>,
@@ -130,7 +129,7 @@ impl Service for Tftp {
             position_table,
         });
         let told = context.replica.told();
-        // Tasks of their own, so that a packet wakes only the loop that it is for.
+        // Run background work in separate tasks, so that a packet wakes only the leader's loop.
         let mut beside = JoinSet::new();
         let keeping_until = until.clone();
         beside.spawn(async move { files.run(keeping_until).await });
@@ -153,7 +152,7 @@ impl Service for Tftp {
     }
 }
 
-/// Serves clients while this member leads, and follows while another one does, until `until` is requested.
+/// Switches between the leader and follower roles as leadership changes, until shutdown is requested.
 async fn alternate(
     context: &Arc<Context>,
     mut port: LeaderPort<TftpState>,
@@ -200,7 +199,7 @@ fn open(options: &Options, kept: Option<&mut KeptPort<'_>>) -> io::Result<Server
     ServerSocket::new(socket, options.sources())
 }
 
-/// Records on the board how far clients are, as leaders tell it.
+/// Records the client positions that the leader publishes.
 async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::Told>>) {
     let Some(mut told) = told else {
         return std::future::pending().await;
@@ -211,7 +210,7 @@ async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::
     std::future::pending().await
 }
 
-/// Removes ended sessions from the board.
+/// Removes ended sessions from the position table.
 async fn forget(context: Arc<Context>) {
     let mut applied = context.replica.applied();
     while applied.changed().await.is_ok() {
@@ -224,8 +223,7 @@ async fn forget(context: Arc<Context>) {
     std::future::pending().await
 }
 
-/// The running transfers as this member knows them, for the status page: the newest
-/// first, at most `rows_max`.
+/// Lists the running downloads for the status page, newest first, at most `rows_max`.
 pub fn transfers(replica: &Replica<TftpState>, metrics: &Metrics, rows_max: usize) -> serde_json::Value {
     replica.local(|state| {
         let rows: Vec<_> = state

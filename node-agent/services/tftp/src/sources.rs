@@ -1,7 +1,7 @@
-//! Sources of files that the group follows by itself: the leader keeps the group's files the same as theirs.
+//! File sources: directories and URLs that the leader continuously mirrors into the group.
 //!
-//! Each source is followed on its own. What to do is decided from the source and the replicated files alone.
-//! So a new leader goes on where the old one stopped, and finds nothing to do when all is done.
+//! Each source is synced by its own task. Every step is planned from the source and the replicated files alone, so a
+//! new leader resumes where the old one stopped, and does nothing if the files are in sync.
 
 mod directory;
 mod http;
@@ -30,15 +30,15 @@ pub use http::HttpFile;
 use plan::SourceListing;
 use sync::{SourceFile, SourceSync, SyncOutcome};
 
-/// The sources of one group.
+/// The configured sources of a group.
 pub struct Sources {
     sources: Vec<(Source, SourceSync)>,
     orphans: Orphans,
     pending: PendingSources,
 }
 
-/// Names of the sources that this member has not finished with since it started. It has finished with a
-/// source when all its files are taken, or after [`FIRST_LOOKS_MAX`] looks.
+/// The sources whose initial import has not finished since this member started. It finishes when all files are
+/// imported, or after [`INITIAL_SCANS_MAX`] scans.
 #[derive(Clone)]
 pub struct PendingSources {
     names: Arc<Mutex<BTreeSet<String>>>,
@@ -46,9 +46,9 @@ pub struct PendingSources {
 }
 
 impl PendingSources {
-    /// The first source of which the group has no file because this member, the leader, has not finished with
-    /// it. `None` on followers. A source that cannot be taken counts for [`FIRST_LOOKS_MAX`] looks only: it
-    /// must not keep the member from serving other files.
+    /// The first pending source from which the group has no file yet; the leader is not ready while there is one.
+    /// `None` on followers. A failing source blocks readiness for only [`INITIAL_SCANS_MAX`] scans, so that the other
+    /// files are served.
     pub fn first_blocking(&self) -> Option<String> {
         if !leads(&self.replica.leadership().borrow()) {
             return None;
@@ -121,20 +121,19 @@ impl Sources {
         })
     }
 
-    /// The sources that this member has not finished with. The value is shared, and shrinks while
-    /// [`Self::run`] works.
+    /// Returns a shared handle to the pending sources, which shrink while [`Self::run`] works.
     pub fn pending(&self) -> PendingSources {
         self.pending.clone()
     }
 
-    /// Follows every source while this member leads; never ends by itself.
+    /// Syncs every source whenever this member is the leader. Never returns.
     pub async fn run(self) -> Infallible {
         let mut followed = JoinSet::new();
         for (source, sync) in self.sources {
             followed.spawn(follow(source, sync, self.pending.clone()));
         }
         followed.spawn(self.orphans.remove());
-        // A task ends by a panic only, which is in the log. The other tasks go on.
+        // A task ends only by a panic, which is logged. The other tasks continue.
         while followed.join_next().await.is_some() {}
         std::future::pending().await
     }
@@ -155,7 +154,7 @@ impl Source {
         Ok(Self(Kind::Http(Box::new(Download::new(file, proxies)?))))
     }
 
-    /// Finds the files that the source has at the moment.
+    /// Lists the files that the source currently has.
     async fn scan(&mut self) -> SourceListing {
         match &mut self.0 {
             Kind::Directory(directory) => directory.scan().await,
@@ -163,16 +162,16 @@ impl Source {
         }
     }
 
-    /// Resolves when it is time for another look.
+    /// Waits until the source should be scanned again.
     async fn changed(&self) {
         match &self.0 {
             Kind::Directory(directory) => directory.changed().await,
-            // The sum of its bytes is known, so that only the group's file can change.
+            // The hash is fixed by the configuration, so only the group's copy can change.
             Kind::Http(_) => std::future::pending().await,
         }
     }
 
-    /// The bytes of a file that the last look found.
+    /// Opens a file that the last scan found.
     async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
         match &self.0 {
             Kind::Directory(directory) => directory.open(path).await,
@@ -181,7 +180,7 @@ impl Source {
     }
 }
 
-/// Looks at a source again and again while this member leads.
+/// Syncs one source repeatedly while this member is the leader.
 async fn follow(mut source: Source, mut sync: SourceSync, pending: PendingSources) {
     let mut leadership = sync.replica.leadership();
     let mut scans = 0_u32;
@@ -218,8 +217,8 @@ fn leads(leadership: &Leadership) -> bool {
     matches!(leadership, Leadership::Leader { .. })
 }
 
-/// Resolves when this member stops leading, or ends. It returns nothing, because the value that the channel
-/// gives would keep the channel locked.
+/// Waits until this member loses leadership or shuts down. It returns nothing, because the channel's value is a guard
+/// that would keep the channel locked.
 async fn leadership_lost(leadership: &mut watch::Receiver<Leadership>) {
     leadership.wait_for(|leadership| !leads(leadership)).await.ok();
 }
@@ -255,15 +254,14 @@ impl Orphans {
     }
 }
 
-/// After this many looks, a source that still changes or cannot be taken does not keep the member from being
-/// ready.
+/// After this many scans, a source that keeps changing or failing no longer delays the member's readiness.
 const INITIAL_SCANS_MAX: u32 = 10;
 
-/// How often the group's files are compared with what they were, and looked through for those of sources that are gone.
+/// How often to check the group's files for changes, and for files whose source is no longer configured.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A file that stayed the same for so long is taken: nobody is writing it any more.
+/// A file is imported once it has been unchanged for this long, which suggests that its writer has finished.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// The pause before the next look when the group could take no file.
+/// Delay before the next scan when the group could not store any file.
 const RETRY_AFTER: Duration = Duration::from_millis(500);

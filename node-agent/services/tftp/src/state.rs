@@ -1,9 +1,8 @@
-//! What every member holds of the TFTP service: which files there are, and which transfers run. Pure.
+//! The replicated state machine of the TFTP service: the files and the running downloads. Pure.
 //!
-//! The bytes of files are not here: files and sessions name content by its SHA-256, and [`crate::content`]
-//! keeps the bytes on each member's disk. Content is *referenced* while a file or a live session names it, so
-//! that a session keeps its version when its file is replaced or removed; content that is not referenced may
-//! be deleted anywhere.
+//! The state holds no file data. Files and sessions reference content by SHA-256, and [`crate::content`] stores it on
+//! each member's disk. Content is *referenced* while a file or a live session points to it, so a download keeps its
+//! version when the file is replaced or removed. Any member may delete unreferenced content.
 
 mod command;
 mod describe;
@@ -29,9 +28,9 @@ use crate::path::FilePath;
 use folded::Folded;
 use origin::Origins;
 
-/// The first byte of a snapshot in which no file came from a source.
+/// The version byte of a snapshot in which no file came from a source.
 const SNAPSHOT_VERSION: u8 = 1;
-/// The first byte of a snapshot that ends with the sources of its files.
+/// The version byte of a snapshot that is followed by the sources of its files.
 const SNAPSHOT_VERSION_SOURCED: u8 = 2;
 
 /// The current version of a file.
@@ -41,9 +40,9 @@ pub struct FileVersion {
     pub content: ContentHash,
     /// The content's length in bytes.
     pub size: u64,
-    /// The index of the log entry that put it.
+    /// The index of the log entry that stored this version.
     pub version: u64,
-    /// When it was put, in milliseconds since the Unix epoch.
+    /// When this version was stored, in milliseconds since the Unix epoch.
     pub modified_unix_ms: u64,
 }
 
@@ -63,7 +62,7 @@ pub struct TftpState {
     folded: Folded,
 }
 
-/// Content that is referenced.
+/// The size and the reference counts of one blob.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Content {
     size: u64,
@@ -75,14 +74,14 @@ struct Content {
 /// The body of a snapshot. The files' sources may follow it; the remaining state is derived from it.
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
-    /// Every referenced content with its size: a session's own size may be that of a conversion.
+    /// Every referenced blob with its size. A session's own size may be that of the netascii conversion.
     contents: Vec<(ContentHash, u64)>,
     content_changed: u64,
     files: Vec<(FilePath, FileVersion)>,
     sessions: Vec<SessionRecord>,
 }
 
-/// What refers to content, so that members keep it.
+/// The kind of a reference to content.
 #[derive(Clone, Copy)]
 enum Holder {
     File,
@@ -101,7 +100,7 @@ impl TftpState {
         self.files.iter()
     }
 
-    /// The files whose names begin with `prefix`, sorted by path.
+    /// The files whose paths start with `prefix`, sorted by path.
     pub fn files_with(&self, prefix: &str) -> impl Iterator<Item = (&FilePath, &FileVersion)> {
         let from = (Bound::Included(prefix), Bound::Unbounded);
         let files = self.files.range::<str, _>(from);
@@ -125,7 +124,7 @@ impl TftpState {
         self.sessions.get(&id)
     }
 
-    /// The session between these two ends.
+    /// The session between these client and server addresses.
     #[must_use]
     pub fn session_by_key(&self, key: &SessionKey) -> Option<&SessionRecord> {
         self.sessions.get(self.by_key.get(key)?)
@@ -137,7 +136,7 @@ impl TftpState {
         self.by_client.get(&client).copied().unwrap_or(0)
     }
 
-    /// All referenced content with its size, sorted by hash: what every member keeps on its disk.
+    /// All referenced content with its size, sorted by hash. Every member keeps this content on its disk.
     pub fn referenced(&self) -> impl ExactSizeIterator<Item = (ContentHash, u64)> {
         self.contents.iter().map(|(hash, content)| (*hash, content.size))
     }
@@ -148,7 +147,7 @@ impl TftpState {
         Some(self.contents.get(content)?.size)
     }
 
-    /// The content that running netascii sessions need converted.
+    /// The content for which running sessions need a netascii conversion.
     pub fn netascii_contents(&self) -> impl Iterator<Item = ContentHash> {
         self.contents
             .iter()
@@ -169,14 +168,14 @@ impl TftpState {
         self.content_changed
     }
 
-    /// Another number after each change of [`TftpState::files`]. After a snapshot, two states with the same number may differ
-    /// by files that were removed: look again after a while.
+    /// A value that changes with every change of [`TftpState::files`]. After a snapshot is restored, two states with
+    /// the same value may still differ by removed files, so callers should also recheck periodically.
     #[must_use]
     pub fn files_changed(&self) -> u64 {
         self.files_changed
     }
 
-    /// The same files, and no session.
+    /// Returns this state with all sessions closed.
     #[must_use]
     pub fn without_sessions(mut self) -> Self {
         let changed = self.content_changed;
@@ -196,7 +195,7 @@ impl TftpState {
         if !new_paths.is_empty() && self.files.len() + new_paths.len() > files_max {
             return Outcome::TooManyFiles;
         }
-        // Replaced content is not counted as free: it stays on the disks beside the new content for a while.
+        // Replaced content does not count as freed, because it stays on disk next to the new content for a while.
         let new_contents: BTreeMap<_, _> = files
             .iter()
             .filter(|file| !self.contents.contains_key(&file.content))
@@ -241,7 +240,7 @@ impl TftpState {
         Outcome::Removed
     }
 
-    /// Opens a session. `made` is the size of content that no file has to have.
+    /// Opens a session. `rendered_size` is set for a rendered template, whose content no file references.
     fn open(
         &mut self,
         at: LogTime,
@@ -285,7 +284,7 @@ impl TftpState {
         Outcome::Opened { id }
     }
 
-    /// Adds a session to the maps. It must be counted as a holder of its content already.
+    /// Adds a session to the indexes. The caller must already have counted its reference to the content.
     fn admit(&mut self, record: SessionRecord) {
         self.by_key.insert(record.fixed.key, record.id);
         *self.by_client.entry(record.fixed.key.client()).or_default() += 1;
@@ -307,8 +306,8 @@ impl TftpState {
         self.release(index, &record.fixed.content, Holder::Session(record.fixed.mode));
     }
 
-    /// Counts one more holder of this content. Returns the size that the first holder gave:
-    /// a hash has only one size.
+    /// Adds a reference to content and returns its size. The first reference determines the size, because a hash has
+    /// only one.
     fn hold(&mut self, index: u64, hash: ContentHash, size: u64, holder: Holder) -> u64 {
         let content = self.contents.entry(hash).or_insert(Content {
             size,

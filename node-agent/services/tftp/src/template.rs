@@ -1,4 +1,4 @@
-//! Files that are made for one client: a text file of the group with places to fill in. Pure.
+//! Renders a Jinja template for one client, from the request's variables and from JSON tables. Pure.
 
 mod depth;
 
@@ -18,33 +18,33 @@ use crate::path::FilePath;
 const STEPS_MAX: u64 = 5_000_000;
 /// The largest file that a template may produce, in bytes: four times the largest table.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// Bytes of the engine's explanation that an error repeats. It may quote a value of any size.
+/// Maximum length of the engine's error detail in our message. The detail may quote a value of any size.
 const DETAIL_BYTES_MAX: usize = 300;
 
-/// Why a template cannot be filled in, for the people who wrote it.
+/// Why a template could not be rendered. The message is meant for the template's author.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct TemplateError(String);
 
-/// What a template may name.
+/// The variables that a template can use.
 #[derive(Debug, Clone)]
 pub(crate) struct Variables<'a> {
-    /// `address`.
+    /// The client's IP address, available as `address`.
     pub(crate) client: IpAddr,
-    /// The named groups of the rules that led to the template.
+    /// The named capture groups of the rules that selected the template.
     pub(crate) groups: &'a [(String, String)],
-    /// The tables, by the names of their files.
+    /// The parsed tables, each with the path of its file.
     pub(crate) tables: Vec<(&'a FilePath, Value)>,
 }
 
-/// Reads a table: a JSON document.
+/// Parses a table, which is a JSON document.
 pub(crate) fn table(bytes: &[u8]) -> Result<Value, TemplateError> {
     serde_json::from_slice(bytes).map_err(|error| TemplateError(format!("it is no JSON: {error}")))
 }
 
-/// Renders a template. An undefined variable is an error, not an empty text.
+/// Renders a template. An undefined variable is an error, not an empty string.
 ///
-/// A value that contains itself, or is nested without bound, still overflows the stack: call this in a process that may die.
+/// A self-referential or endlessly nested value still overflows the stack, so call this in a process that may crash.
 pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Result<Vec<u8>, TemplateError> {
     let mut values = BTreeMap::from([("address".to_owned(), Value::from(variables.client.to_string()))]);
     for (path, table) in &variables.tables {
@@ -55,7 +55,7 @@ pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Resu
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     let mut syntax = SyntaxConfig::builder();
-    // Lines that only control others leave nothing behind.
+    // Lines that hold only a block tag produce no output.
     syntax
         .keep_trailing_newline(true)
         .trim_blocks(true)
@@ -66,7 +66,7 @@ pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Resu
     environment.set_fuel(Some(STEPS_MAX));
     let mut output = Output::default();
     let written = output.written.clone();
-    // The engine adds the line to an error of the formatter, but not to one of the writer.
+    // Check the size in the formatter: the engine adds a line number to its errors, but not to those of the writer.
     environment.set_formatter(move |out, state, value| {
         escape_formatter(out, state, value)?;
         check_size(&written)
@@ -81,7 +81,7 @@ pub(crate) fn render_template(template: &str, variables: &Variables<'_>) -> Resu
     }
 }
 
-/// Collects the file, and only counts what exceeds [`OUTPUT_BYTES_MAX`].
+/// Buffers the rendered file. Bytes beyond [`OUTPUT_BYTES_MAX`] are counted but not stored.
 #[derive(Default)]
 struct Output {
     bytes: Vec<u8>,
@@ -94,7 +94,7 @@ impl io::Write for Output {
         if before + bytes.len() <= OUTPUT_BYTES_MAX {
             self.bytes.extend_from_slice(bytes);
         } else if before > 2 * OUTPUT_BYTES_MAX {
-            // One huge value is being printed, and the formatter would notice only at its end.
+            // A single huge value is being written, and the formatter's size check would run only after it.
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         Ok(bytes.len())

@@ -1,78 +1,74 @@
-//! One read transfer, seen from the server: which packet to send when (RFC 1350, 2347, 7440).
+//! The server's state machine for one download: which packet to send when (RFC 1350, 2347, 7440).
 //!
-//! Pure. It owns no bytes, reads no clock and sends nothing: the driver tells it what happened by
-//! [`Transfer::handle`], drains [`Transfer::poll_output`], and calls again at [`Transfer::deadline`]. Times
-//! are durations since any epoch, the same for all calls.
+//! Pure: it holds no file data, reads no clock and sends nothing. The driver reports events through
+//! [`Transfer::handle`], drains [`Transfer::poll_output`], and calls again at [`Transfer::deadline`]. Times are
+//! durations since an arbitrary epoch, which must be the same for all calls.
 //!
 //! # Blocks
 //!
-//! Blocks are counted from 1 in 64 bits; block `k` holds the bytes from `(k - 1) * block_size`, and the last
-//! one is shorter than `block_size`, perhaps empty. On the wire only the low 16 bits appear. A 16-bit ACK
-//! means the one block in `acked..=acked + 32_767` that has these low bits, if that block can have been sent;
-//! anything else is old or nonsense and is ignored. For this to hold after a change of leader too, nothing is
-//! sent beyond `checkpoint + 32_767 - window_size`, where the checkpoint is a position that a quorum has
-//! stored ([`Output::Checkpoint`], [`Input::CheckpointCommitted`]).
+//! Blocks are numbered from 1 in 64 bits. Block `k` starts at offset `(k - 1) * block_size`, and the last one is
+//! shorter than `block_size`, possibly empty. Only the low 16 bits appear on the wire. An ACK refers to the one block
+//! in `acked..=acked + 32_767` with these low bits, if that block can have been sent; any other ACK is stale or invalid
+//! and is ignored. To keep this true across a failover, nothing is sent beyond `checkpoint + 32_767 - window_size`,
+//! where the checkpoint is a position that a quorum has committed ([`Output::Checkpoint`],
+//! [`Input::CheckpointCommitted`]).
 //!
 //! # The handshake is a checkpoint
 //!
-//! After an OACK, DATA 1 waits until a quorum knows that the client acknowledged it (checkpoint 0). A new
-//! leader must know this for certain, because both mistakes destroy the download: a client that has not seen
-//! the OACK takes DATA 1 for an answer without options and reads blocks of the wrong size; and curl, when an
-//! OACK comes late, starts to count from block 1 again and writes the same bytes twice. One commit per
-//! transfer buys that certainty.
+//! After an OACK, DATA 1 waits until the client's ACK of it is committed (checkpoint 0). A new leader must know for
+//! certain whether the client has seen the OACK, because a wrong guess either way corrupts the download. A client that
+//! missed the OACK takes DATA 1 as a response without options and expects the wrong block size. And curl, on a late
+//! OACK, restarts at block 1 and writes the same bytes twice. This certainty costs one commit per transfer.
 //!
 //! # Loss
 //!
-//! - A repeated ACK sends nothing (RFC 1123 §4.2.3.1, Sorcerer's Apprentice); only new ACKs and the timer do.
-//! - RFC 7440 §4: an ACK inside the window says that the block after it was lost; the next window starts
-//!   there. An ACK exactly one window after the previous one is no such sign, nor is the first ACK after a
-//!   retransmission: the client may have acknowledged a block that it had twice, and the rest is under way.
-//!   When the first block of a window is lost, the sign is a repetition of the last ACK; it is heeded once
-//!   per window, and never in lockstep.
-//! - A client that says nothing gets its window twice more, and then only the next block, at growing
-//!   intervals: whoever is there answers that, or repeats itself and is answered at once. So one that was
-//!   switched off costs a handful of packets.
-//! - A client acknowledges a window only when it is full, so to shrink the window after loss would make it
-//!   wait for its own time-out. Instead a window is sent in bursts, one per round trip: bursts halve on loss
-//!   and grow by one per round trip (RFC 7440 §6, RFC 8085 §3.1).
-//! - Until the peer has answered once, only the first packet is sent, at most three times
-//!   again: its address may be forged.
+//! - A duplicate ACK triggers no send (RFC 1123 §4.2.3.1, Sorcerer's Apprentice). Only new ACKs and the timer do.
+//! - RFC 7440 §4: an ACK inside the window means that the next block was lost, and the next window starts there. Two
+//!   ACKs do not indicate loss: one that is exactly a window after the previous ACK, and the first one after a
+//!   retransmission, which may acknowledge a duplicate block while the rest is in flight. Loss of a window's first
+//!   block shows as a duplicate of the last ACK; that counts once per window, and never in lockstep mode.
+//! - An unresponsive client gets its window twice more, and then only the next block, with exponential backoff. A live
+//!   client acknowledges that block, or retransmits and gets an immediate response. A client that was switched off
+//!   therefore costs only a few packets.
+//! - A client acknowledges only full windows, so shrinking the window after a loss would make it wait for its own
+//!   timeout. Instead, a window is sent in bursts, one per round trip. The burst size halves on loss and grows by one
+//!   per round trip (RFC 7440 §6, RFC 8085 §3.1).
+//! - Until the peer has responded once, only the first packet is sent, with at most three retransmissions, because its
+//!   address may be forged.
 //!
 //! # A new leader
 //!
-//! [`Transfer::resume`] sends at once, since GRUB never repeats an ACK and curl does so after 72 s (5 s with
-//! `--max-time`): one block, which most clients answer wherever they are. The position that it knows may be
-//! some blocks old, and then the client is ahead. What clients do with a block they do not expect differs:
-//! tftp-hpa, curl and busybox answer only the last block they have and the next one, and are deaf to all
-//! others; UEFI and iPXE acknowledge the last block they have; GRUB acknowledges the old block by its own
-//! number. So:
+//! [`Transfer::resume`] sends one block immediately, because GRUB never retransmits an ACK and curl does so only after
+//! 72 s (5 s with `--max-time`). Most clients respond to that block wherever they are. The known position may be a few
+//! blocks stale, so the client may be ahead. Clients differ in how they treat an unexpected block. tftp-hpa, curl and
+//! busybox respond only to their last block and the next one. UEFI and iPXE acknowledge the last block that they have.
+//! GRUB acknowledges the old block by its own number. The new leader therefore probes for the client's position, which
+//! this module calls the *walk*:
 //!
-//! - candidates are walked upward, one by one, never skipping one, until an ACK shows progress.
-//!   Each deaf client thus hears the one block that it understands, and old firmware that stores
-//!   whatever comes gets no hole;
-//! - lockstep candidates are a millisecond apart, not in one burst: tftp-hpa empties its socket buffer
-//!   whenever it sees an unexpected block, and would throw away the right candidate with the wrong ones;
-//! - what the client accepts during the walk is in order and correct, so an exact
-//!   position loses nothing by it;
-//! - the walk is as long as the client can have come since its position was told ([`Known::ahead`]). It is
-//!   repeated once, since a candidate may be lost. After that the client gets the next block only, then
-//!   nothing, and has to speak first: most that say nothing are switched off;
-//! - how long the client was silent under former leaders counts ([`Known::silent_for`]), for the packets that
-//!   it still gets and for the time after which it is forgotten;
-//! - an ACK ahead of the known position is accepted, up to the last block that the old leader can have sent.
-//!   An ACK of exactly the known position starts plainly from there; if that leads nowhere (it was an old
-//!   one), the timer walks again. The position never moves back.
+//! - Candidate blocks are sent in ascending order, without skipping any, until an ACK shows progress. Every client thus
+//!   receives the one block that it responds to, and old firmware that stores any block gets no hole.
+//! - In lockstep mode the candidates are 1 ms apart. tftp-hpa flushes its socket buffer on an unexpected block, so in a
+//!   burst it would discard the right candidate with the wrong ones.
+//! - Blocks that the client accepts during the walk are correct and in order, so the walk does no harm if the position
+//!   was exact.
+//! - The walk covers as many blocks as the client can have read since its position was published
+//!   ([`ResumeState::ahead`]). It runs twice, because a candidate may be lost. After that the client gets only the next
+//!   block, and finally nothing until it sends a packet: most unresponsive clients are switched off.
+//! - Idle time under previous leaders ([`ResumeState::silent_for`]) counts towards both the retransmission limit and
+//!   the idle timeout.
+//! - An ACK ahead of the known position is accepted, up to the last block that the old leader can have sent. An ACK of
+//!   exactly the known position resumes normal sending from there; if it turns out to be stale, the timer restarts the
+//!   walk. The position never decreases.
 //!
-//! While only the OACK is under way there is no walk, only the OACK again: DATA was not sent yet, see above.
-//! A planned hand-over knows the position exactly and sends one window, as any time-out would.
+//! While only the OACK is in flight there is no walk: no DATA has been sent, so the OACK is retransmitted. After a
+//! planned leadership transfer the position is exact, and one window is sent, as after a timeout.
 //!
-//! atftp takes a second OACK for an error and ends. To a client like it ([`Terms::one_oack`]) the OACK is
-//! repeated only when it asks again, or has been silent for longer than it ever is: it repeats its ACK, or
-//! its request if it missed the OACK, after 5 s. A new leader that does not know whether the OACK was
-//! acknowledged waits for that too.
+//! atftp aborts on a second OACK. For such clients ([`DownloadParams::one_oack`]) the OACK is retransmitted only when
+//! the request arrives again, or after a longer wait than the client's own timeout: atftp retransmits its ACK or its
+//! request after 5 s. A new leader that does not know whether the OACK was acknowledged waits in the same way.
 //!
-//! Given up for this: firmware so old that it stores whatever block comes (U-Boot of 2018) gets a hole if the
-//! link loses a block of the walk.
+//! Trade-off: firmware that stores any block it receives (U-Boot of 2018) gets a hole in the file if a block of the
+//! walk is lost.
 
 mod events;
 mod recovery;
@@ -89,27 +85,27 @@ use takeover::{WALK_GAP, Walk};
 #[doc(hidden)]
 pub use crate::compat::transfer::*;
 
-/// Half of the 16-bit block numbers, less one: two blocks that are no further apart than this have different
-/// numbers, and it is clear which one is later.
+/// Half the range of 16-bit block numbers, minus one. Two blocks at most this far apart have distinct numbers and an
+/// unambiguous order.
 const AMBIGUITY_MAX: u64 = 32_767;
 /// Blocks between two checkpoints: a quarter of [`AMBIGUITY_MAX`], so that a slow commit
 /// rarely stalls the transfer.
 const CHECKPOINT_INTERVAL: u64 = 8_192;
-/// Checkpoints that a slow transfer makes within `idle_max`, after which a silent client is forgotten. When
-/// all members were restarted, the last checkpoint tells them for how long the client has been silent.
+/// Number of checkpoints that a slow transfer commits per `idle_max`. After a restart of all members, the last
+/// checkpoint is the only record of how long the client has been idle.
 const CHECKPOINTS_PER_IDLE_TIME: u32 = 4;
-/// The longest pause between two parts of a window. Clients wait at least 1 s for the rest of it, and then acknowledge the part
-/// that they have: with pauses as long as that, each window would take one such wait for each part.
+/// Maximum gap between two bursts of a window. Clients wait at least 1 s for the rest of a window and then acknowledge
+/// the part that they have, so a gap that long would cost one such timeout per burst.
 const BURST_GAP_MAX: Duration = Duration::from_millis(10);
-/// How often a checkpoint that holds up the transfer is asked for again.
+/// How often a checkpoint that blocks the transfer is requested again.
 const CHECKPOINT_RETRY: Duration = Duration::from_secs(1);
-/// The number of a block on the wire: 65,536 is 0 again.
+/// The 16-bit wire number of a block: block 65,536 wraps to 0.
 #[expect(clippy::cast_possible_truncation, reason = "the wire carries the low 16 bits")]
 pub fn wire_number(block: u64) -> u16 {
     block as u16
 }
 
-/// One read transfer. See the module for the rules.
+/// The state machine of one download. The module documentation describes its rules.
 #[derive(Debug)]
 pub struct Transfer {
     terms: DownloadParams,
@@ -118,49 +114,49 @@ pub struct Transfer {
     position: Position,
     /// The last checkpoint that a quorum has stored.
     committed: Position,
-    /// The last checkpoint asked for, and when.
+    /// The last checkpoint that was requested, and when.
     proposed: Position,
     proposed_at: Duration,
-    /// The last block under way: sent since the last retransmission, or known to be acknowledged.
+    /// The last block that is in flight or acknowledged. A retransmission moves it back.
     sent: u64,
     /// The last block that this leader ever sent.
     sent_ever: u64,
-    /// The last block that any leader can ever have sent.
+    /// The highest block that any leader can have sent.
     ceiling: u64,
-    /// The last block that a former leader may have sent, so that the client may have it.
+    /// The highest block that a previous leader may have sent, and that the client may therefore have.
     maybe_sent_to: u64,
-    /// The rest of the walk, if one is going on.
+    /// The remaining candidates, while a walk is in progress.
     walk: Option<Walk>,
     walk_pass: u32,
-    /// Whether blocks under way were sent before, so that an early ACK is no sign of loss.
+    /// Whether the blocks in flight are retransmissions, in which case an early ACK does not indicate loss.
     resent: bool,
-    /// The last ACK that was taken for a sign of loss.
+    /// The last ACK that was treated as a sign of loss.
     gap: Option<u64>,
-    /// When the window after the last ACK was begun.
+    /// When the first block of the current window was sent.
     window_at: Duration,
     burst: u16,
     bursts_since_ack: u16,
     timer: RetransmitTimer,
-    /// A block that was sent only once, and when: its ACK measures the round trip.
+    /// A block that was sent only once, with its send time. Its ACK yields a round-trip sample.
     timed: Option<(u64, Duration)>,
     retransmissions: u32,
     retransmit_at: Duration,
     /// When the next burst of the window is due.
     burst_at: Option<Duration>,
-    /// When blocks were sent last.
+    /// When DATA was last sent.
     sent_at: Duration,
-    /// When the client is forgotten if it says nothing.
+    /// When the transfer ends unless the client sends a packet.
     idle_at: Duration,
-    /// Another leader began this transfer, and this one has not heard the client yet.
+    /// Whether this transfer was resumed after a failover and the client has sent nothing since.
     is_unheard: bool,
-    /// See [`Known::ahead`].
+    /// See [`ResumeState::ahead`].
     ahead: u64,
     closed: bool,
     outputs: VecDeque<Output>,
 }
 
 impl Transfer {
-    /// A transfer that was just agreed on. The first output is the OACK, or DATA 1.
+    /// Starts a newly negotiated download. The first output is the OACK, or DATA 1.
     pub fn open(terms: DownloadParams, limits: Limits, now: Duration) -> Self {
         let mut transfer = Self::new(terms, limits, now);
         transfer.committed = transfer.start();
@@ -169,7 +165,7 @@ impl Transfer {
         transfer
     }
 
-    /// Takes in what happened at `now`.
+    /// Handles an event that occurred at `now`.
     pub fn handle(&mut self, input: Input, now: Duration) {
         if self.closed {
             return;
@@ -190,12 +186,12 @@ impl Transfer {
         }
     }
 
-    /// The next thing to do, until `None`.
+    /// Returns the next action for the driver. Call it until it returns `None`.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// When to call with [`Input::Deadline`]; changes with each input. `Duration::MAX` once closed.
+    /// When the driver must pass [`Input::Deadline`]. It changes with each input, and is `Duration::MAX` once closed.
     pub fn deadline(&self) -> Duration {
         if self.closed {
             return Duration::MAX;
@@ -206,12 +202,12 @@ impl Transfer {
             .min(self.idle_at)
     }
 
-    /// How far the client is: what the followers should know.
+    /// The client's acknowledged position, which the leader publishes to the followers.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// What the client may be waiting for or already have.
+    /// The packets that have been sent but not yet acknowledged.
     pub fn outstanding(&self) -> Outstanding {
         if self.position == Position::Unheard && self.terms.has_oack {
             return Outstanding::Oack;
@@ -269,8 +265,7 @@ impl Transfer {
         }
     }
 
-    /// The checkpoint that every transfer begins with. Without an OACK, DATA 1 is the first packet and waits
-    /// for no commit.
+    /// The initial checkpoint. Without an OACK, DATA 1 is the first packet and needs no commit.
     fn start(&self) -> Position {
         if self.terms.has_oack {
             Position::Unheard
@@ -297,7 +292,7 @@ impl Transfer {
         }
     }
 
-    /// Repeats the first packet, without touching any timer.
+    /// Queues the first packet (the OACK or DATA 1) without changing any timer.
     fn push_first(&mut self) {
         if self.outputs.contains(&Output::SendOack) {
             return; // Waits to be sent anyway.
@@ -312,7 +307,7 @@ impl Transfer {
     fn end_of_error(&self, code: u16) -> End {
         match code {
             0 => End::ClientFinishedEarly { code },
-            // RFC 2347: ERROR 8 refuses the OACK. UEFI asks for the size that way.
+            // RFC 2347: ERROR 8 declines the OACK. UEFI uses that to query only the file size.
             8 if self.terms.has_oack && self.acked() == 0 => End::ClientFinishedEarly { code },
             _ => End::ClientError { code },
         }
@@ -326,7 +321,7 @@ impl Transfer {
         let waits = self.has_unsent() || self.is_waiting_client(now);
         self.hear(now);
         let position = Position::Acked(block);
-        // Without an OACK there is nothing that ACK 0 could mean.
+        // ACK 0 is valid only in response to an OACK.
         let means_something = block > 0 || self.terms.has_oack;
         if position > self.position && means_something {
             self.forget_unsent();
@@ -342,9 +337,8 @@ impl Transfer {
         }
     }
 
-    /// The block in `acked..=acked + 65_535` whose low 16 bits are `number`. If it is
-    /// beyond `acked + 32_767`, the ACK is really for an older block; then it is beyond the
-    /// ceiling too, and is ignored.
+    /// The block in `acked..=acked + 65_535` whose low 16 bits are `number`. A result beyond `acked + 32_767` means a
+    /// stale ACK; it also exceeds `ceiling`, so the caller ignores it.
     fn block_of(&self, number: u16) -> u64 {
         self.acked() + u64::from(number.wrapping_sub(wire_number(self.acked())))
     }
@@ -361,13 +355,13 @@ impl Transfer {
         let all_came = block == self.sent;
         let gap = window > 1 && block < self.sent && !window_full && !self.resent;
         if self.resent {
-            // More of the same ACK will follow, one for each block that the client had already.
+            // Expect duplicates of this ACK, one for each retransmitted block that the client already had.
             self.gap = Some(block);
         }
         self.position = Position::Acked(block);
         self.sent = self.sent.max(block);
-        // A new leader finds ACKs waiting before it has sent anything: an OACK that was acknowledged already
-        // must not go out again (atftp gives up on a second one).
+        // A new leader may read a queued ACK before it has sent anything. Cancel the pending OACK then, because atftp
+        // aborts on a second one.
         self.outputs.retain(|output| *output != Output::SendOack);
         self.walk = None;
         self.walk_pass = 0;
@@ -397,7 +391,7 @@ impl Transfer {
             .min(Position::Acked(self.last_block));
         self.proposed = self.proposed.max(self.committed);
         if self.committed > self.position {
-            // Only after a change of leader: the log knew more than we did.
+            // This happens only after a failover: the log has a later position than this leader knew.
             self.ceiling = self.ceiling.max(self.committed.block());
             self.handle_progress(self.committed.block(), now);
         } else if self.walk.is_none() {
@@ -419,14 +413,14 @@ impl Transfer {
         }
     }
 
-    /// Forgets what is under way beyond `block`.
+    /// Treats everything after `block` as not yet sent.
     fn restart_at(&mut self, block: u64) {
         self.sent = block;
         self.burst_at = None;
         self.timed = None;
     }
 
-    /// Sends what the window and the checkpoint allow, a burst at a time.
+    /// Sends the next burst, as far as the window and the checkpoint allow.
     fn fill(&mut self, now: Duration) {
         if self.burst_at.is_some_and(|at| now < at) {
             return;
@@ -440,7 +434,7 @@ impl Transfer {
             let sent_before = self.sent_ever;
             self.push_data(self.sent + 1, count, now);
             self.bursts_since_ack = self.bursts_since_ack.saturating_add(1);
-            // Within a window a client acknowledges only after it has waited for the rest in vain.
+            // Time only the last block of a window. A client acknowledges an earlier one only after a timeout.
             let expects_ack =
                 self.sent == self.acked() + u64::from(self.terms.window_size) || self.sent == self.last_block;
             if self.sent > sent_before && expects_ack {

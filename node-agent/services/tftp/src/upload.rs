@@ -1,23 +1,22 @@
-//! One write transfer, seen from the server: which packet to send when (RFC 1350, 2347, 7440).
+//! The server's state machine for one upload: which packet to send when (RFC 1350, 2347, 7440).
 //!
-//! Pure. It owns no bytes, reads no clock and sends nothing: the driver tells it what happened, drains
-//! [`Upload::poll_output`], and calls again at [`Upload::deadline`]. Times are durations since any
-//! epoch, the same for all calls.
+//! Pure: it holds no file data, reads no clock and sends nothing. The driver reports events, drains
+//! [`Upload::poll_output`], and calls again at [`Upload::deadline`]. Times are durations since an arbitrary epoch,
+//! which must be the same for all calls.
 //!
-//! - The last block is acknowledged only once the file is stored by a quorum ([`Upload::stored`]): a
-//!   client that got its last ACK can switch itself off. Until then its repetitions of the last
-//!   block are not answered.
-//! - Blocks are counted from 1 in 64 bits; on the wire only the low 16 bits appear, and only
-//!   the next block is taken.
-//! - A block that was taken before is acknowledged again, since that ACK may have been lost; a *sender* must
-//!   not repeat DATA for it (RFC 1123 §4.2.3.1), and ours never does.
-//! - With a window (RFC 7440 §4), a gap is answered by one ACK, of the last block in order, after which the
-//!   client starts its next window there.
-//! - No window is acknowledged before what has come is safe ([`Output::MakeRoom`]): a majority has it, and there is room
-//!   for more. So a new leader knows every block that was acknowledged, and goes on ([`Upload::resume`]).
-//! - The OACK is sent again only when the client repeats its request. curl takes a second OACK for the first one, and goes
-//!   on with the next part of its file.
-//! - After its end an upload stays for [`LINGER`], to answer a client that missed the last ACK (RFC 1350 §6).
+//! - The last block is acknowledged only after a quorum has stored the file ([`Upload::stored`]), because the client
+//!   may then power off. Until then, retransmissions of the last block get no response.
+//! - Blocks are numbered from 1 in 64 bits, and only the low 16 bits appear on the wire. Only the next block in
+//!   sequence is accepted.
+//! - A duplicate block is acknowledged again, because its ACK may have been lost. The *sender* must not retransmit DATA
+//!   for a duplicate ACK (RFC 1123 §4.2.3.1).
+//! - With a window (RFC 7440 §4), a gap triggers one ACK of the last in-order block, and the client starts its next
+//!   window there.
+//! - A window is acknowledged only once a majority has the data and there is room for more ([`Output::MakeRoom`]). A
+//!   new leader therefore has every acknowledged block and can resume ([`Upload::resume`]).
+//! - The OACK is retransmitted only when the request arrives again. curl mistakes a second OACK for the first one and
+//!   continues with the next part of its file.
+//! - A finished upload lingers for [`LINGER`], in case the client missed the last ACK (RFC 1350 §6).
 
 #[cfg(test)]
 mod tests;
@@ -30,27 +29,25 @@ use crate::transfer::{Limits, wire_number};
 #[doc(hidden)]
 pub use crate::compat::upload::*;
 
-/// How long to wait before the last packet is sent again, unless the client asked for
-/// another interval (RFC 2349).
+/// The initial retransmission timeout, unless the client requested another (RFC 2349).
 const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
-/// The longest interval after back-off: below the patience of common clients (25 s).
+/// The maximum timeout after backoff. It is below the 25 s after which common clients give up.
 const RETRANSMIT_AFTER_MAX: Duration = Duration::from_secs(8);
-/// For how long the last ACK is repeated to a client that sends its last block again: longer than the 5 s
-/// after which tftp-hpa and atftp do.
+/// How long a finished upload still acknowledges a retransmitted last block. tftp-hpa and atftp retransmit after 5 s.
 pub const LINGER: Duration = Duration::from_secs(20);
 
-/// What was agreed with the client.
+/// The negotiated parameters of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UploadParams {
     /// Bytes of each block but the last.
     pub block_size: u16,
     /// Blocks between two ACKs.
     pub window_size: u16,
-    /// The retransmission interval that the client asked for (RFC 2349).
+    /// The retransmission timeout that the client requested (RFC 2349).
     pub timeout: Option<Duration>,
     /// Whether the first packet is an OACK, and not ACK 0.
     pub has_oack: bool,
-    /// The largest file that is taken, in bytes as sent.
+    /// Maximum size of the file, in bytes as sent.
     pub bytes_max: u64,
 }
 
@@ -61,70 +58,70 @@ pub enum Output {
     SendOack,
     /// Send ACK with this number.
     SendAck(u16),
-    /// Make what has come safe, and have room for a window of blocks. Then call [`Upload::room`].
+    /// Wait until the received data is replicated and there is room for another window, then call [`Upload::room`].
     MakeRoom,
-    /// All bytes are there: store the file, then call [`Upload::stored`].
+    /// The file is complete: store it, then call [`Upload::stored`].
     Store,
-    /// The upload is over; forget it.
+    /// The upload has ended and can be dropped.
     Closed(End),
 }
 
 /// How an upload ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// The file is stored, and the client has had time to learn it.
+    /// The file is stored, and the linger period is over.
     Complete,
-    /// The client gave up.
+    /// The client aborted with an ERROR.
     ClientError {
         /// The code as the client sent it; any number is possible.
         code: u16,
     },
-    /// Nothing came from the client for too long.
+    /// The client was unresponsive for too long.
     Idle,
-    /// The file is larger than it may be. To be answered with an ERROR.
+    /// The file exceeds the size limit. The driver must send an ERROR.
     TooLarge,
-    /// A block is longer than agreed. To be answered with an ERROR.
+    /// A block exceeds the negotiated block size. The driver must send an ERROR.
     BlockTooLong,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Blocks come.
+    /// Blocks are being received.
     Receiving,
-    /// All blocks are there, and the file is being stored.
+    /// All blocks have been received, and the file is being stored.
     Storing,
     /// The last block is acknowledged.
     Stored,
     Closed,
 }
 
-/// One write transfer. See the module for the rules.
+/// The state machine of one upload. The module documentation describes its rules.
 #[derive(Debug)]
 pub struct Upload {
     terms: UploadParams,
     limits: Limits,
     phase: Phase,
-    /// Blocks taken, in order and without a gap.
+    /// Number of blocks received in sequence.
     received: u64,
     bytes: u64,
     /// The last block that was acknowledged.
     acked: u64,
-    /// Whether an ACK waits for room.
+    /// Whether the next ACK is waiting for [`Upload::room`].
     waits_for_room: bool,
-    /// The last block that was not the next one and was answered by an ACK of `received`.
+    /// The last out-of-order block that triggered an ACK.
     out_of_order: Option<u16>,
     retransmissions: u32,
     retransmit_after: Duration,
-    /// `Duration::MAX` when the client has to speak first.
+    /// When to retransmit the last packet; `Duration::MAX` if the client must send first.
     retransmit_at: Duration,
     heard_at: Duration,
-    /// Whether the client has spoken since this leader has the upload.
+    /// Whether the client has sent a packet to this leader.
     is_heard: bool,
     outputs: VecDeque<Output>,
 }
 
 impl Upload {
-    /// An upload that was just agreed on. The first output is the OACK, or ACK 0.
+    /// Starts a newly negotiated upload. The first output is the OACK, or ACK 0.
     #[must_use]
     pub fn open(terms: UploadParams, limits: Limits, now: Duration) -> Self {
         let mut upload = Self::new(terms, limits, now);
@@ -136,8 +133,8 @@ impl Upload {
         upload
     }
 
-    /// An upload that another leader began. `bytes` have come, as they were sent, and `is_whole` says that the last block
-    /// is among them. With `speaks`, the client hears at once which block is the next one.
+    /// Resumes an upload that a previous leader started. `bytes` have been received, and `is_whole` means that they
+    /// include the last block. With `speaks`, an ACK is sent immediately; otherwise the client must send first.
     #[must_use]
     pub fn resume(
         terms: UploadParams,
@@ -183,8 +180,7 @@ impl Upload {
         }
     }
 
-    /// Handles a DATA packet. Returns whether its payload is the next part of the file;
-    /// then the driver keeps it.
+    /// Handles a DATA packet. Returns true if it is the next block, whose payload the driver must then store.
     #[must_use]
     pub fn data(&mut self, number: u16, length: usize, now: Duration) -> bool {
         self.heard_at = now;
@@ -223,7 +219,7 @@ impl Upload {
         true
     }
 
-    /// There is room for another window.
+    /// Completes [`Output::MakeRoom`]: the received window may now be acknowledged.
     pub fn room(&mut self, now: Duration) {
         if std::mem::take(&mut self.waits_for_room) && self.phase == Phase::Receiving {
             self.push_ack();
@@ -231,7 +227,7 @@ impl Upload {
         }
     }
 
-    /// A quorum has stored the file.
+    /// Completes [`Output::Store`]: a quorum has stored the file.
     pub fn stored(&mut self, now: Duration) {
         if self.phase == Phase::Storing {
             self.phase = Phase::Stored;
@@ -243,14 +239,14 @@ impl Upload {
     /// Handles an ERROR packet, which ends the upload.
     pub fn peer_error(&mut self, code: u16) {
         match self.phase {
-            // RFC 1350 §6: an error after the last ACK changes nothing any more.
+            // RFC 1350 §6: an ERROR after the last ACK does not affect the result.
             Phase::Stored => self.close(End::Complete),
             _ => self.close(End::ClientError { code }),
         }
     }
 
-    /// Handles a repetition of the request. Returns false when blocks have come already, so that the
-    /// request begins another upload.
+    /// Handles a duplicate request. Returns false if blocks have already arrived, in which case the request starts a
+    /// new upload.
     #[must_use]
     pub fn repeated_request(&mut self, now: Duration) -> bool {
         if self.phase != Phase::Receiving || self.received > 0 {
@@ -262,15 +258,15 @@ impl Upload {
         true
     }
 
-    /// Whether this block can be the client's next one, or one that it repeats, and the client has not been heard since
-    /// another leader had the upload.
+    /// Whether this resumed upload has received nothing since the failover, and `number` could be its next block or a
+    /// retransmission.
     #[must_use]
     pub fn awaits(&self, number: u16) -> bool {
         let behind = wire_number(self.received + 1).wrapping_sub(number);
         !self.is_heard && behind <= self.terms.window_size
     }
 
-    /// It is [`Upload::deadline`], or later.
+    /// Handles the expiry of [`Upload::deadline`].
     pub fn fire(&mut self, now: Duration) {
         match self.phase {
             Phase::Stored if now >= self.heard_at + LINGER => self.close(End::Complete),
@@ -280,7 +276,7 @@ impl Upload {
                     return self.close(End::Idle);
                 }
                 self.retransmissions += 1;
-                // An interval that was agreed on stays the same (RFC 2349).
+                // A timeout that the client requested is not backed off (RFC 2349).
                 let longer = (self.retransmit_after * 2).min(RETRANSMIT_AFTER_MAX);
                 self.retransmit_after = self.terms.timeout.unwrap_or(longer);
                 self.retransmit_at = now + self.retransmit_after;
@@ -301,30 +297,30 @@ impl Upload {
         }
     }
 
-    /// The next thing to do, until `None`.
+    /// Returns the next action for the driver. Call it until it returns `None`.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Whether it only waits for its client's repetitions.
+    /// Whether the file is stored and the upload only waits for a retransmitted last block.
     #[must_use]
     pub fn lingers(&self) -> bool {
         self.phase == Phase::Stored
     }
 
-    /// Whether the next step is the client's: blocks are missing, and no ACK waits for the server.
+    /// Whether the upload is waiting for the client's next block, as opposed to the server's disk or replication.
     #[must_use]
     pub fn waits_for_client(&self) -> bool {
         self.phase == Phase::Receiving && !self.waits_for_room
     }
 
-    /// Whether the client has spoken since this leader has the upload.
+    /// Whether the client has sent a packet to this leader.
     #[must_use]
     pub fn is_heard(&self) -> bool {
         self.is_heard
     }
 
-    /// Bytes taken so far, as sent.
+    /// Bytes received so far, as sent.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -336,7 +332,7 @@ impl Upload {
         self.retransmit_at = now + self.retransmit_after;
     }
 
-    /// A block that is not the next one: an old one, or one after a gap.
+    /// Handles an out-of-order block: a duplicate, or one after a gap.
     fn unexpected(&mut self, number: u16, now: Duration) {
         let behind = wire_number(self.received).wrapping_sub(number);
         let is_old = behind < u16::MAX / 2;
@@ -344,8 +340,8 @@ impl Upload {
             return;
         }
         if self.terms.window_size > 1 {
-            // One ACK is enough: each block that follows in the window says the same. If the same block comes
-            // again, it is the client's next attempt.
+            // One ACK per gap is enough, although every later block of the window reveals it. If the same block arrives
+            // again, the client is retransmitting and needs another ACK.
             if self
                 .out_of_order
                 .is_some_and(|out_of_order| out_of_order != number)
@@ -354,7 +350,7 @@ impl Upload {
             }
             self.out_of_order = Some(number);
         } else if !is_old {
-            // In lockstep nobody can be ahead of us.
+            // A lockstep client cannot be ahead of us, so the block is invalid.
             return;
         }
         self.push_ack();

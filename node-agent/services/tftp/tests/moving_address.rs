@@ -1,6 +1,5 @@
-//! Clients whose packets still reach the old leader, as those of a Kubernetes Service do until its
-//! nodes have learned of the new one. Real members with ports of their own in one process; most clients
-//! here never repeat a packet.
+//! Tests clients whose packets still reach the old leader, as behind a Kubernetes Service until the nodes have
+//! switched. Real members run in one process, each with its own socket. Most clients here never retransmit.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test")]
 
 use std::future::Future;
@@ -33,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 const BLOCK_BYTES: usize = 512;
 
-/// How long a client waits for an answer before it repeats its packet, in tests where clients do so.
+/// The retransmission timeout of the test clients that retransmit.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
 async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -43,7 +42,7 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Says whether the nodes route clients to a member, and counts how often it was asked.
+/// Mocks whether the nodes route clients to a member, and counts the queries.
 #[derive(Clone)]
 struct Led {
     asked: watch::Sender<usize>,
@@ -67,7 +66,7 @@ impl Led {
         is_led
     }
 
-    /// Says yes to the next `more` questions, and then no.
+    /// Responds with true to the next `more` queries, and with false afterwards.
     fn only(&self, more: usize) {
         let times = self.asked.borrow().saturating_add(more);
         self.times.store(times, Ordering::SeqCst);
@@ -105,7 +104,7 @@ impl Member {
     async fn takes_the_lead(&self, members: &[Self]) {
         while !self.leads() {
             for member in members {
-                // Only the leader can hand its leadership over.
+                // Only the leader can transfer leadership.
                 member.node.transfer(Some(self.replica.id())).await.ok();
             }
             tokio::task::yield_now().await;
@@ -116,7 +115,7 @@ impl Member {
         let to = other.replica.id();
         within("a transfer", async {
             while self.leads() {
-                // Refused while the other one is behind.
+                // The transfer is refused while the target is lagging.
                 self.node.transfer(Some(to)).await.ok();
                 tokio::task::yield_now().await;
             }
@@ -161,8 +160,7 @@ impl Group {
         }
     }
 
-    /// Puts a file and returns its bytes. Sees to it that the first member leads, also when a busy
-    /// machine elected another one.
+    /// Puts a file and returns its bytes. Ensures that the first member leads, even if a busy machine elected another.
     async fn put(&self, name: &str, blocks: usize) -> Vec<u8> {
         let content: Vec<u8> = (0..BLOCK_BYTES * blocks - 1)
             .map(|at| (at * 31 / 7).to_le_bytes()[0])
@@ -196,8 +194,7 @@ impl Group {
     }
 }
 
-/// Takes a step of membership at whichever member leads: on a busy machine a leader loses its lease now and
-/// then.
+/// Runs a membership change on the current leader. On a busy machine, a leader occasionally loses its lease.
 async fn at_the_leader<T>(members: &[Member], step: impl AsyncFn(&Node) -> Result<T, MembershipError>) -> T {
     within("a step of membership", async {
         loop {
@@ -232,7 +229,7 @@ fn address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 0, number)
 }
 
-/// An address of its own on loopback: no client's socket takes the port while the member is down.
+/// Uses a separate loopback address, so that no client socket takes the port while the member is down.
 fn free_port() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0x7f03_0001);
     let host = Ipv4Addr::from(NEXT.fetch_add(1, Ordering::Relaxed));
@@ -314,19 +311,19 @@ async fn start_member(
     }
 }
 
-/// Downloads in lockstep, and sends each packet once, but for its request.
+/// A lockstep client that retransmits only its request.
 struct Client {
     socket: UdpSocket,
     content: Vec<u8>,
     acknowledged: u16,
-    /// Blocks that may come a second time: the first one for each repetition of the request, and one more from a new leader
-    /// that heard late how far the client is.
+    /// Number of duplicate blocks tolerated: one per retransmitted request, and one from a new leader with a stale
+    /// position.
     repeats_max: usize,
 }
 
 impl Client {
-    /// Asks for a file at one member, until an answer comes: a leader that is unsure of its lease on a busy machine answers
-    /// no request.
+    /// Requests a file from `member` until it responds. On a busy machine, a leader with an expired lease drops
+    /// requests.
     async fn ask(member: &Member, file: &str) -> Self {
         let mut client = Self::ask_once(member, file).await;
         within("an answer to the request", async {
@@ -350,7 +347,7 @@ impl Client {
         }
     }
 
-    /// Has some blocks of a file, the last one not acknowledged, when leadership moves.
+    /// Downloads a few blocks, leaves the last one unacknowledged, and transfers leadership.
     async fn half_way(old: &Member, new: &Member) -> Self {
         let mut client = Self::ask(old, "boot").await;
         for _ in 0..20 {
@@ -363,7 +360,7 @@ impl Client {
         client
     }
 
-    /// Takes the next block, which has to come from this member. Returns whether it is the last one.
+    /// Receives the next block, which must come from this member. Returns whether it is the last one.
     async fn take(&mut self, from: &Member) -> bool {
         let mut buffer = [0; 4 + BLOCK_BYTES];
         let number = self.acknowledged + 1;
@@ -394,7 +391,7 @@ impl Client {
         self.socket.send_to(&packet, to.listen).await.unwrap();
     }
 
-    /// Acknowledges the last block again and again until an answer comes.
+    /// Retransmits the last ACK until a response arrives.
     async fn acknowledge_until_answered(&self, to: &Member) {
         within("an answer", async {
             self.acknowledge(to).await;
@@ -419,7 +416,7 @@ async fn send_request(socket: &UdpSocket, member: &Member, file: &str) {
     socket.send_to(&request, member.listen).await.unwrap();
 }
 
-/// Whether a packet comes within [`REPEAT_AFTER`], after which the client repeats its own.
+/// Whether a packet arrives within [`REPEAT_AFTER`].
 async fn client_is_answered(socket: &UdpSocket) -> bool {
     let answer = tokio::time::timeout(REPEAT_AFTER, socket.readable());
     answer.await.is_ok()
@@ -433,17 +430,17 @@ async fn a_client_that_says_nothing_twice_is_served_by_way_of_the_old_leader() {
         unreachable!()
     };
     let mut client = Client::half_way(old, new).await;
-    // Still led to the old leader, whether or not the new one is there already.
+    // The client is still routed to the old leader, whether or not the new one has started.
     client.acknowledge(old).await;
     for _ in 0..10 {
         assert!(!client.take(old).await);
         client.acknowledge(old).await;
     }
     assert!(!client.take(old).await);
-    // Now the nodes have learned of the new one.
+    // Now the nodes route the client to the new leader.
     client.acknowledge(new).await;
     assert!(!client.take(new).await);
-    // An old packet that was under way for long does not lead the client back.
+    // A delayed packet through the old leader does not switch the return path back.
     client.acknowledge(old).await;
     client.acknowledge(new).await;
     let whole = client.finish(new).await;
@@ -462,8 +459,7 @@ async fn a_request_that_reaches_a_follower_is_answered_from_there() {
     group.stop().await;
 }
 
-/// What is sent from a member that clients are not led to any more reaches them from an
-/// address that they do not know.
+/// Packets from a member that clients are no longer routed to would reach them from an unknown address.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_leaves_from_a_member_that_clients_are_not_led_to() {
     let group = Group::start().await;
@@ -471,7 +467,7 @@ async fn nothing_leaves_from_a_member_that_clients_are_not_led_to() {
     let follower = &group.members[2];
     follower.led.only(1);
     let held_back = Client::ask_once(follower, "boot").await;
-    // The member asks twice: whether to pass the request on, and whether to send the answer.
+    // The member checks twice: before relaying the request, and before sending the response.
     follower.led.was_asked(2).await;
     let not_passed_on = Client::ask_once(follower, "boot").await;
     follower.led.was_asked(3).await;
@@ -488,7 +484,7 @@ async fn nothing_leaves_from_a_member_that_clients_are_not_led_to() {
     group.stop().await;
 }
 
-/// A node's address translation may give the client's packets another port, when its own is taken there.
+/// A node's NAT may remap the client's source port when the original one is in use there.
 #[tokio::test(flavor = "multi_thread")]
 async fn download_continues_from_a_remapped_port_after_a_failover() {
     let group = Group::start().await;
@@ -505,7 +501,7 @@ async fn download_continues_from_a_remapped_port_after_a_failover() {
         client.acknowledge(new).await;
     }
     assert!(!client.take(new).await);
-    // By its own port, and by the other one again.
+    // The client sends from its own port, and then from the remapped one again.
     let other = std::mem::replace(&mut client.socket, own);
     client.acknowledge(new).await;
     assert!(!client.take(new).await);
@@ -535,14 +531,14 @@ async fn ack_that_fits_several_sessions_is_ignored() {
         stranger.send_to(&[0, 4, 0, 2], new.listen).await.unwrap();
         assert!(!client_is_answered(&stranger).await);
     }
-    // Both still wait for their own clients.
+    // Both sessions are still waiting for their own clients.
     for client in clients {
         client.acknowledge_until_answered(new).await;
     }
     group.stop().await;
 }
 
-/// Sends a packet of an upload until this ACK comes from the member.
+/// Retransmits an upload packet until the member sends this ACK.
 async fn until_acknowledged(socket: &UdpSocket, to: &Member, packet: &[u8], number: u16) {
     let mut answer = [0; 100];
     within("an ACK", async {

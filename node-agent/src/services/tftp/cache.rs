@@ -1,4 +1,4 @@
-//! The TFTP service of a cache.
+//! Runs the TFTP service as an edge cache.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use tftp::state::TftpState;
 use super::Started;
 use crate::machine;
 
-/// The files of a cache.
+/// The edge cache of the TFTP service's files.
 type Cache = tftp::files::Cache<Replica<TftpState>, Line>;
 
-/// Makes this process a cache of the group that `terms` name.
+/// Sets this process up as an edge cache of the upstream group configured in `terms`.
 pub(super) async fn follow(
     terms: &machine::Cache,
     tftp: &TftpConfig,
@@ -43,12 +43,12 @@ pub(super) async fn follow(
     Ok(Cache::new(files.clone(), line, near, terms))
 }
 
-/// Says why a file is not here that the group has.
+/// Returns the callback that explains cache misses to clients.
 pub(super) fn absent(cache: Cache) -> ExplainCacheMiss {
     Arc::new(move |path| cache.absent(path))
 }
 
-/// Follows the group beside a service that is ready to run.
+/// Adds the cache's sync loop, status and readiness to a service that is ready to run.
 pub(super) fn beside(cache: Cache, started: Started) -> Started {
     let (following, shown) = (cache.clone(), cache.clone());
     let (served, transfers) = (started.serving, started.detail);
@@ -65,7 +65,7 @@ pub(super) fn beside(cache: Cache, started: Started) -> Started {
     }
 }
 
-/// The part of the status that tells how far the cache is.
+/// The cache's synchronization status and running transfers, for the status page.
 fn detail(progress: &FileCacheStatus, transfers: &Value) -> Value {
     json!({
         "newsOfTheGroup": machine::news(progress.trouble.as_ref()),

@@ -1,4 +1,4 @@
-//! The rules for names, from the configuration.
+//! Builds the name resolver from the configuration.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -26,7 +26,8 @@ pub(super) fn naming(tftp: &TftpConfig) -> anyhow::Result<Naming> {
     Ok(naming.with_template_workers(template_worker))
 }
 
-/// This binary as a worker. `/proc/self/exe` is still the running version after a package upgrade has replaced the file.
+/// The command that starts this binary as a template worker. `/proc/self/exe` still refers to the running version after
+/// a package upgrade has replaced the file.
 fn template_worker() -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("quorate-agent").arg("render-templates");
@@ -62,7 +63,7 @@ fn tables(template: &Template) -> anyhow::Result<Vec<FilePath>> {
     tables.collect()
 }
 
-/// The networks of a rule.
+/// Parses the client networks of a rule.
 pub(super) fn networks<T>(networks: &[String]) -> anyhow::Result<Vec<T>>
 where
     T: std::str::FromStr<Err: std::error::Error + Send + Sync + 'static>,

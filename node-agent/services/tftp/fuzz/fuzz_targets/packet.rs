@@ -1,4 +1,4 @@
-//! Arbitrary bytes never panic the reader, and what it read can be written and read again.
+//! The decoder never panics on arbitrary bytes, and every decoded packet survives an encode/decode round trip.
 
 #![no_main]
 
@@ -10,7 +10,7 @@ fuzz_target!(|bytes: &[u8]| {
         Ok(packet) => {
             let written = packet.encode();
             match &packet {
-                // Its message may be cut.
+                // Encoding may truncate the error message.
                 Packet::Error { .. } => assert!(Packet::decode(&written).is_ok()),
                 packet => assert_eq!(Packet::decode(&written).as_ref(), Ok(packet)),
             }

@@ -1,8 +1,8 @@
-//! Pieces of content in memory, shared by all sessions, bounded in bytes. Pure.
+//! The in-memory chunk cache, shared by all sessions and bounded in bytes. Pure.
 //!
-//! Eviction is "second chance": a hit only sets a mark, so it costs one search and no allocation; a hand goes
-//! round and drops the first piece without a mark, clearing marks on its way. Content that is read once from
-//! end to end therefore leaves before what many sessions read.
+//! Eviction uses the CLOCK (second chance) algorithm. A hit only sets a flag, so it costs one lookup and no allocation.
+//! The hand evicts the first chunk without the flag and clears flags as it passes. Content that is read once is
+//! therefore evicted before content that many sessions read.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use super::{BlobKey, CHUNK_BYTES};
 
-/// The cache holds at least this many chunks whatever its limit: a chunk that was just loaded must stay for
-/// the send that waits for it.
+/// Minimum capacity in chunks, regardless of the configured limit. A chunk that was just loaded must stay cached until
+/// the waiting send has used it.
 const CHUNKS_MIN: u64 = 8;
 
 /// One chunk of one blob.
@@ -66,7 +66,7 @@ impl ChunkCache {
         });
     }
 
-    /// Forgets all chunks of a blob.
+    /// Removes all cached chunks of a blob.
     pub(super) fn forget(&mut self, blob: &BlobKey) {
         let chunks: Vec<_> = self
             .indexes
@@ -108,7 +108,7 @@ impl ChunkCache {
     }
 }
 
-/// A chunk's bytes, and those of its places in the tables: many tiny files must not be free.
+/// Memory charged for a chunk: its length plus the table entries, so that many tiny files also count against the limit.
 fn cost(chunk: &Bytes) -> u64 {
     256 + chunk.len() as u64
 }

@@ -1,7 +1,7 @@
-//! Netascii conversions (RFC 1350 §1, RFC 764 via RFC 854): made once per content and kept as files, so that
-//! the offset of a block is a pure function and `tsize` is exact.
+//! Netascii conversions (RFC 1350 §1, RFC 764 via RFC 854). Content is converted once and the result is stored as a
+//! file, so that a block's offset follows from its number and `tsize` is exact.
 //!
-//! They can be made again at any time, so they are neither synced nor kept over a restart.
+//! A conversion can be recreated at any time, so it is neither fsynced nor kept across a restart.
 
 use std::fs::File;
 use std::io::Read;
@@ -11,7 +11,7 @@ use super::{CHUNK_BYTES, ContentError, ContentStore};
 use crate::netascii;
 use crate::state::ContentHash;
 
-/// Converts content; blocks. Returns the length of the conversion.
+/// Converts the content to netascii and returns the converted length. Blocks.
 pub(super) fn derive(store: &ContentStore, hash: ContentHash) -> Result<u64, ContentError> {
     let source = store.raw_path(&hash);
     let mut file = File::open(&source).map_err(|error| store.read_error(hash, &source, error))?;

@@ -25,7 +25,7 @@ fn hash_of(bytes: &[u8]) -> ContentHash {
     ContentHash(Sha256::digest(bytes).into())
 }
 
-/// Bytes without a pattern that a chunk's place could repeat.
+/// Pseudo-random bytes, so that no two chunks are equal.
 fn noise(length: usize) -> Vec<u8> {
     let mut x = 1_u32;
     (0..length)
@@ -99,7 +99,7 @@ async fn what_was_not_committed_leaves_nothing() {
     assert_eq!(fixture.files().len(), 1);
     drop(writer);
     assert!(fixture.files().is_empty());
-    // A process that was killed could not clean up: the next one does.
+    // Simulate the leftovers of a killed process. The next start must delete them.
     fs::write(fixture.dir.path().join("content/tmp/7"), "half").unwrap();
     let store = open(&fixture.dir).await;
     assert!(fixture.files().is_empty() && store.list().is_empty());
@@ -180,7 +180,7 @@ async fn bytes_that_are_here_take_no_room_again() {
     }
     assert_eq!(read_all(&fixture.store, BlobKey::Raw(known)).await, bytes);
     assert_eq!(fixture.files().len(), 3, "{:?}", fixture.files());
-    // A copy that has rotted is replaced.
+    // A corrupt copy is replaced.
     fs::write(&place, &changed).unwrap();
     let mut writer = fixture.store.writer_again(u64::MAX, 700_000, None).await.unwrap();
     writer.write(bytes.into()).await.unwrap();
@@ -192,7 +192,7 @@ async fn bytes_that_are_here_take_no_room_again() {
 async fn refused_rename_leaves_nothing() {
     let fixture = fixture().await;
     let name = hash_of(b"x").to_string();
-    // A file stands where the directory for the content must be.
+    // A regular file blocks the path of the content's directory.
     fs::write(fixture.store.inner.dir.join(&name[..2]), "").unwrap();
     assert!(matches!(
         fixture.write(b"x").await,
@@ -242,7 +242,7 @@ async fn block_is_joined_across_chunks() {
         assert_eq!(fixture.store.append_to(&key, offset, length, &mut out), Ok(()));
         assert_eq!(&out[4..], expected, "{length} bytes from {offset}");
     }
-    // The last block of a file of whole chunks is empty, and no chunk needs to be there for it.
+    // If the file is a whole number of chunks, its last block is empty and needs no cached chunk.
     let whole = BlobKey::Raw(fixture.write(&noise(262_144)).await.unwrap());
     assert_eq!(fixture.store.append_to(&whole, 262_144, 0, &mut out), Ok(()));
 }
@@ -259,7 +259,7 @@ async fn netascii_conversion_is_exact_and_remade_when_gone() {
     fixture.store.remove(&key).unwrap();
     assert!(fixture.store.contains(&hash) && fixture.store.length(&key).is_none());
     assert_eq!(fixture.store.load(&key, 0).await.unwrap(), expected.as_slice());
-    // A restart throws it away: it was never synced.
+    // A restart deletes the conversion, because it was never fsynced.
     let store = open(&fixture.dir).await;
     assert_eq!(store.length(&key), None);
     assert_eq!(store.load(&key, 0).await.unwrap(), expected.as_slice());

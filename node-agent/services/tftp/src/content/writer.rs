@@ -1,4 +1,4 @@
-//! Writing content: into a temporary file, hashed on the way, synced, and only then renamed into place.
+//! Writes content atomically: hashes it while writing a temporary file, fsyncs the file, then renames it into place.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -12,21 +12,22 @@ use sha2::{Digest, Sha256};
 use super::{CHUNK_BYTES, ContentError, ContentStore, blocking};
 use crate::state::ContentHash;
 
-/// Content on its way to the disk. Dropped before [`Sealed::commit`], it leaves nothing behind.
+/// Writes one blob to disk. Dropping it before [`Sealed::commit`] deletes the temporary file, unless the writer is
+/// resumable.
 #[derive(Debug)]
 pub struct BlobWriter {
     store: ContentStore,
     expected: Option<ContentHash>,
     bytes_max: u64,
     size: u64,
-    /// Bytes not yet written: senders' pieces may be small, and each write is a trip to another thread.
+    /// Write buffer. Senders may deliver small chunks, and each disk write is handed to a blocking thread.
     pending: Vec<u8>,
     pending_max: u64,
-    /// `None` once a write failed or was cancelled half way.
+    /// `None` after a write has failed or been cancelled.
     partial: Option<TempContent>,
 }
 
-/// Content that is complete and synced, under a temporary name still.
+/// Content that is complete and fsynced but still has its temporary name.
 #[derive(Debug)]
 pub struct Sealed {
     store: ContentStore,
@@ -39,11 +40,12 @@ pub struct Sealed {
 pub(super) struct TempContent {
     pub(super) temp: TempFile,
     pub(super) hasher: Sha256,
-    /// While `temp` is another name of content that is here already: how many bytes have come, all of them the same.
+    /// While `temp` is a hard link to existing content: the number of bytes received, all of which matched that
+    /// content.
     pub(super) matched: Option<u64>,
 }
 
-/// A file that is removed when dropped, unless it was kept.
+/// A file that is deleted on drop unless `kept` is set.
 #[derive(Debug)]
 pub(super) struct TempFile {
     pub(super) file: File,
@@ -52,7 +54,7 @@ pub(super) struct TempFile {
 }
 
 impl BlobWriter {
-    /// With `known`, what comes is written only from its first difference to that content on.
+    /// With `known`, incoming data is compared with that content and only written once the two differ.
     pub(super) async fn create(
         store: ContentStore,
         expected: Option<ContentHash>,
@@ -62,7 +64,7 @@ impl BlobWriter {
         let path = store.temp_path();
         let known = known.map(|hash| store.raw_path(&hash));
         let (temp, matched) = blocking(move || {
-            // The content may be gone by now, and some file systems give a file one name only.
+            // Linking can fail: the content may have been deleted, and some file systems have no hard links.
             let linked = known.and_then(|known| TempFile::link(&known, &path));
             match linked {
                 Some(temp) => Ok((temp, Some(0))),
@@ -105,16 +107,16 @@ impl BlobWriter {
         })
     }
 
-    /// Bytes taken so far.
+    /// Bytes accepted so far.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Takes the next bytes.
+    /// Appends `bytes` to the content.
     ///
     /// # Errors
-    /// When the content outgrows its limit or the disk refuses; the writer is of no more use then.
+    /// When the content exceeds the size limit, or on an I/O error. The writer is unusable afterwards.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), ContentError> {
         self.size += bytes.len() as u64;
         if self.size > self.bytes_max {
@@ -131,10 +133,10 @@ impl BlobWriter {
         }
     }
 
-    /// Writes what is pending and syncs the file.
+    /// Flushes the buffer and fsyncs the file.
     ///
     /// # Errors
-    /// When the disk refuses, or the bytes are not those that were expected.
+    /// On an I/O error, or when the content does not match the expected hash.
     pub async fn seal(mut self) -> Result<Sealed, ContentError> {
         self.flush().await?;
         let TempContent {
@@ -167,7 +169,7 @@ impl BlobWriter {
         })
     }
 
-    /// Reads back what this writer has flushed, also after its end.
+    /// Returns a reader for the data that this writer flushes. The reader stays valid after the writer is gone.
     pub(crate) fn written(&self) -> Result<WrittenReader, ContentError> {
         let temp = &self.partial.as_ref().ok_or(ContentError::Abandoned)?.temp;
         let file = temp.file.try_clone();
@@ -177,18 +179,18 @@ impl BlobWriter {
         })
     }
 
-    /// [`BlobWriter::seal`] and [`Sealed::commit`].
+    /// Calls [`BlobWriter::seal`], then [`Sealed::commit`].
     ///
     /// # Errors
-    /// Those of [`BlobWriter::seal`] and [`Sealed::commit`].
+    /// See [`BlobWriter::seal`] and [`Sealed::commit`].
     pub async fn commit(self) -> Result<(ContentHash, u64), ContentError> {
         self.seal().await?.commit().await
     }
 
-    /// Writes what is pending.
+    /// Writes the buffered data to the file, without fsync.
     ///
     /// # Errors
-    /// When the disk refuses; the writer is of no more use then.
+    /// On an I/O error. The writer is unusable afterwards.
     pub async fn flush(&mut self) -> Result<(), ContentError> {
         let mut partial = self.partial.take().ok_or(ContentError::Abandoned)?;
         let mut pending = std::mem::take(&mut self.pending);
@@ -212,7 +214,7 @@ pub(crate) struct WrittenReader {
 }
 
 impl WrittenReader {
-    /// Bytes that were written and flushed before.
+    /// Reads a range that the writer has already flushed.
     pub(crate) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, ContentError> {
         let Self { file, path } = self.clone();
         blocking(move || {
@@ -226,23 +228,23 @@ impl WrittenReader {
 }
 
 impl Sealed {
-    /// The SHA-256 of the bytes.
+    /// The SHA-256 of the content.
     #[must_use]
     pub fn hash(&self) -> ContentHash {
         self.hash
     }
 
-    /// The number of bytes.
+    /// The size of the content in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Renames the file into its place, for good: the directories are synced too. The same content that was
-    /// there before is replaced, which heals a damaged copy.
+    /// Renames the file into place and fsyncs the directories. An existing file with the same hash is replaced, which
+    /// repairs a corrupt copy.
     ///
     /// # Errors
-    /// When the disk refuses; nothing is left behind then.
+    /// On an I/O error. The temporary file is then deleted.
     pub async fn commit(self) -> Result<(ContentHash, u64), ContentError> {
         let Self {
             store,
@@ -270,11 +272,11 @@ impl Sealed {
     }
 }
 
-/// Bytes that wait for a write to content that comes slowly. A process that ends loses as many.
+/// Buffer size of a resumable writer. It is small because the data arrives slowly and a crash loses the buffer.
 const RESUMED_PENDING_MAX: u64 = 64 << 10;
 
 impl TempContent {
-    /// Opens content that was begun, or begins it; blocks. Returns how many bytes there are.
+    /// Opens or creates a partial download and hashes the data in it. Also returns its length. Blocks.
     fn resume(path: PathBuf, bytes_max: u64) -> Result<(Self, u64), ContentError> {
         let failed = |action, error| ContentError::io(action, &path, error);
         if let Some(dir) = path.parent() {
@@ -342,7 +344,7 @@ impl TempFile {
         }
     }
 
-    /// One more name for a file, which is opened for reading. `None` if that cannot be done here.
+    /// Creates a hard link to `target` and opens it for reading. Returns `None` if either step fails.
     fn link(target: &Path, path: &Path) -> Option<Self> {
         fs::hard_link(target, path).ok()?;
         let opened = File::open(path);
@@ -356,13 +358,13 @@ impl TempFile {
         })
     }
 
-    /// Does the file have these bytes at this place?
+    /// Whether the file contains `bytes` at `offset`.
     fn has(&self, bytes: &[u8], offset: u64) -> bool {
         let mut there = vec![0; bytes.len()];
         self.file.read_exact_at(&mut there, offset).is_ok() && there == bytes
     }
 
-    /// Makes a link a file of its own, unless it ends here.
+    /// Ends the file at `length`. If the linked content is longer, the link is replaced by a copy of its prefix.
     fn truncate_link(&mut self, length: u64) -> Result<(), ContentError> {
         let metadata = self.file.metadata();
         let metadata = metadata.map_err(|error| ContentError::io("examine", &self.path, error))?;
@@ -372,7 +374,7 @@ impl TempFile {
         self.copy_link_prefix(length)
     }
 
-    /// Makes a link a file of its own, with as many bytes of what it was.
+    /// Replaces the hard link with a new file that holds the first `length` bytes of the linked content.
     fn copy_link_prefix(&mut self, length: u64) -> Result<(), ContentError> {
         let failed = |error| ContentError::io("write", &self.path, error);
         fs::remove_file(&self.path).map_err(failed)?;
@@ -384,7 +386,7 @@ impl TempFile {
 
     pub(super) fn rename_into(mut self, target: &Path) -> Result<(), ContentError> {
         fs::rename(&self.path, target).map_err(|error| ContentError::io("rename into", target, error))?;
-        // Renamed to another name of the same file, both names stay (POSIX `rename`).
+        // POSIX `rename` does nothing if both paths are links to the same file, so the temporary name may still exist.
         self.kept = !self.path.exists();
         Ok(())
     }
@@ -406,7 +408,7 @@ impl Drop for TempFile {
     }
 }
 
-/// Makes names in a directory survive a power cut.
+/// Fsyncs a directory, so that its entries survive a power loss.
 fn sync_dir(dir: &Path) -> Result<(), ContentError> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())

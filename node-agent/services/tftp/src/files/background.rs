@@ -1,5 +1,5 @@
-//! What goes on in the background: fetching what is missing, deleting what is idle, making the conversions
-//! that running sessions need, looking for rot.
+//! Background tasks: fetching missing content, garbage collection, netascii conversion for running sessions, and
+//! scrubbing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,34 +13,35 @@ use super::{FilesOf, Group, Inner, lock};
 use crate::content::{BlobKey, ContentError};
 use crate::state::{ContentHash, TftpState};
 
-/// Fetches in the background at the same time: the disk and the link are there for transfers first.
+/// Maximum number of concurrent background fetches. It is low because client transfers have priority for the disk and
+/// the network.
 const FETCHES_MAX: usize = 2;
 
-/// Entries come in bursts; what they changed is looked at this often at most.
+/// Log entries arrive in bursts, so the state is checked at most this often.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// How often missing content is looked for even when nothing changed: a file may have vanished from the disk.
+/// How often to check for missing content even if the state is unchanged: a file may have disappeared from the disk.
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
 
-/// The first pause after a fetch failed. It doubles up to [`RETRY_MAX`].
+/// Initial backoff after a failed fetch. It doubles up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 
-/// The longest pause between two attempts to fetch the same content.
+/// Maximum backoff between two attempts to fetch the same content.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// How often idle content is looked for; small beside the grace it is given.
+/// How often garbage collection runs; short compared with the grace period.
 const COLLECT_EVERY: Duration = Duration::from_secs(10);
 
-/// When content is hashed again for the first time after a start: not while members come up and catch up.
+/// Delay of the first scrub after startup, so that it does not compete with members catching up.
 const SCRUB_FIRST_AFTER: Duration = Duration::from_secs(60);
 
-/// How often all content is hashed again.
+/// Interval between two scrubs.
 const SCRUB_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How fast content is hashed again, on average: a fraction of what any disk and one core can do.
+/// Average rate of a scrub: a fraction of what any disk and one core can sustain.
 const SCRUB_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// Content whose fetch failed.
+/// Backoff state of content whose fetch failed.
 #[derive(Debug, Clone, Copy)]
 struct Retry {
     at: Instant,
@@ -48,7 +49,7 @@ struct Retry {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Keeps this member's disk in step with the replicated map, until told to stop.
+    /// Keeps this member's disk in sync with the replicated state until shutdown is requested.
     pub async fn run(&self, until: Shutdown) {
         tokio::select! {
             () = until.requested() => {}
@@ -60,8 +61,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// The referenced content that is not on this member's disk, with its size. While there is some, this
-    /// member cannot replace another one that has it.
+    /// The referenced content that is missing from this member's disk, with its sizes. Until this is empty, the member
+    /// cannot replace one that has the content.
     #[must_use]
     pub fn missing(&self) -> BTreeMap<ContentHash, u64> {
         let referenced: Vec<_> = self.inner.group.local(|state| state.referenced().collect());
@@ -71,8 +72,8 @@ impl<G: Group> FilesOf<G> {
             .collect()
     }
 
-    /// How many contents this member lacks, so that it does not count as a copy of them. What is
-    /// on its way does not count.
+    /// The number of blobs that this member lacks, for its readiness. Content that was just put and is probably still
+    /// being fetched does not count.
     #[must_use]
     pub fn lacking(&self) -> usize {
         let changed = self.inner.group.local(TftpState::content_changed);
@@ -110,7 +111,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Tries to fetch all that is missing and not waiting for its next attempt.
+    /// Fetches all missing content that is not in backoff.
     async fn fetch_missing(&self, retries: &mut BTreeMap<ContentHash, Retry>) {
         let missing = self.missing();
         retries.retain(|hash, _| missing.contains_key(hash));
@@ -142,7 +143,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// A session's netascii conversion is made on every member, so that a new leader has it at once.
+    /// Creates the netascii conversions of running sessions on every member, so that a new leader can resume
+    /// immediately.
     async fn keep_converting(&self) {
         let mut applied = self.inner.group.applied();
         loop {
@@ -152,7 +154,7 @@ impl<G: Group> FilesOf<G> {
                 .local(|state| state.netascii_contents().collect());
             for content in wanted {
                 match self.inner.store.netascii(content).await {
-                    // What is missing is being fetched; it is converted when it is here.
+                    // Missing content is being fetched, and is converted in a later pass.
                     Ok(_) | Err(ContentError::Missing(_)) => {}
                     Err(error) => {
                         tracing::warn!(%content, error = error_chain(&error), "content could not be converted to netascii")
@@ -176,7 +178,8 @@ impl<G: Group> FilesOf<G> {
             );
             let files = self.clone();
             let now = now();
-            // A panic in there is a bug that the next round shows again; it must not end the rest.
+            // A panic in the collector must not stop the other tasks. It is a bug, and the next pass will show it
+            // again.
             if tokio::task::spawn_blocking(move || files.collect(knows_leader, now))
                 .await
                 .is_err()
@@ -186,10 +189,10 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Deletes content that has been idle for [`GRACE`](super::pins::GRACE); blocks.
+    /// Deletes content that has been unreferenced for [`GRACE`](super::pins::GRACE). Blocks.
     ///
-    /// Only while there is a leader. Without one, this member may hold the content of a put whose entry is in
-    /// the log but not committed, for as long as the quorum is gone.
+    /// Nothing is deleted while there is no leader. For as long as the quorum is lost, this member may hold the content
+    /// of a put whose entry is in the log but not yet committed.
     pub(super) fn collect(&self, knows_leader: bool, now: Instant) {
         let Inner {
             group, store, pins, ..
@@ -211,7 +214,7 @@ impl<G: Group> FilesOf<G> {
             .collect();
         let expired = lock(pins).expired(&idle, now);
         for key in expired {
-            // Locked until the blob is deleted, so that nobody pins it in between and then finds it gone.
+            // Hold the lock until the blob is deleted, so that no task can pin it between the check and the deletion.
             let pins = lock(pins);
             let is_used = group.local(|state| match key {
                 BlobKey::Raw(hash) => state.content_size(&hash).is_some(),
@@ -239,7 +242,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Hashes all content again, slowly. What has rotted is deleted and fetched again.
+    /// Rehashes all referenced content at a limited rate. Corrupt content is deleted and fetched again.
     pub async fn scrub(&self) {
         let referenced: Vec<_> = self.inner.group.local(|state| state.referenced().collect());
         for (content, size) in referenced {

@@ -1,14 +1,15 @@
-//! A cache: it follows the files of a group from outside, over a line that may be slow, lose packets, and break.
+//! The edge cache: mirrors the files of an upstream group over a WAN link that may be slow, lossy or down.
 //!
-//! Its own group has one member, which always leads. So it serves downloads from its own disk with the whole server of this
-//! crate, whatever the line does. Here the files of that small group are kept the same as those of the followed one, as far
-//! as they are wanted and fit:
+//! An edge cache runs its own single-member group, which always leads. It therefore serves downloads from its own disk
+//! with the regular server, regardless of the link. This module keeps that local group in sync with the upstream group,
+//! for the files that match the configured prefixes and fit:
 //!
-//! - One question waits at a member until the list of files is another one than the cache knows (`list.rs`).
-//! - `plan.rs` decides what to hold and to fetch.
-//! - Content comes from any member. Where a line breaks, the next answer goes on, also after a restart: no byte is paid for
-//!   twice. A file gets its content once that is whole; until then it stays as it was.
-//! - Of several caches at one place, only one fetches each content from afar (`near.rs`).
+//! - A long poll waits at an upstream member until the file list differs from the cache's (`list.rs`).
+//! - `plan.rs` decides which files to keep and which content to fetch.
+//! - Content comes from any upstream member. An interrupted download resumes at its offset, even after a restart, so no
+//!   byte crosses the link twice. A file keeps its old content until the new content is complete.
+//! - Edge caches at the same site share downloads: only one of them fetches a given blob over the link
+//!   (`neighbours.rs`).
 
 mod neighbours;
 mod plan;
@@ -38,56 +39,56 @@ use neighbours::{NeighbourWait, Neighbours};
 use plan::{Plan, plan};
 use rate_limit::RateLimiter;
 
-/// What the digest of a part without files is not.
+/// A digest that differs from that of an empty bucket, so that the upstream member responds immediately.
 const NO_DIGEST: u64 = u64::MAX;
 
-/// Contents that are fetched at the same time, so that small ones do not wait for the line's delay one by one.
+/// Maximum number of concurrent fetches, so that small files do not each pay the link's latency in turn.
 const FETCHES_MAX: usize = 8;
-/// Content from this size on has a connection of its own: on a line that loses packets each one carries only so much.
+/// Content of at least this size uses separate connections, because packet loss limits the throughput of each one.
 const LARGE_BYTES: u64 = 1 << 20;
-/// Connections for large content.
+/// Number of connections for large content.
 const LARGE_LANES: usize = 3;
-/// The pause before a question is asked again that was not answered.
+/// Delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The pause after this machine's disk refused.
+/// Delay before a fetch is retried after a local disk error.
 const DISK_RETRY_AFTER: Duration = Duration::from_secs(30);
-/// How often a cache looks for content that has vanished from its disk.
+/// How often the cache checks for content that has disappeared from its disk.
 const RECHECK_EVERY: Duration = Duration::from_secs(10);
-/// Files that clients have asked for in vain, and that are fetched first.
+/// Maximum number of files that are fetched with priority after a cache miss.
 const PRIORITY_FILES_MAX: usize = 64;
-/// Files in one log entry.
+/// Maximum number of files in one log entry.
 const FILES_PER_ENTRY_MAX: usize = 1000;
 
-/// What a cache holds, and what it may cost.
+/// Which files an edge cache stores, and its disk and bandwidth limits.
 #[derive(Debug, Clone, Default)]
 pub struct FileCacheOptions {
-    /// How the names of the files begin, the most important first; all files without any.
+    /// Path prefixes of the files to cache, highest priority first. Empty means all files.
     pub prefixes: Vec<String>,
-    /// Bytes of the files together. While a file is replaced, the old one counts beside them.
+    /// Maximum total size of the cached files in bytes. While a file is replaced, its old version takes extra space.
     pub bytes_max: u64,
-    /// Bytes of content that are fetched in a second; none: as many as come.
+    /// Maximum download rate in bytes per second; `None` for no limit.
     pub rate_max: Option<u64>,
 }
 
-/// The way to the group that a cache follows.
+/// An edge cache's connection to its upstream group.
 pub trait FileUpstream: Clone + Send + Sync + 'static {
-    /// Asks a member that can be reached. Questions on different lanes do not wait for each other. With `lacks`, the
-    /// bytes that the cache has yet to fetch, the member lists the cache.
+    /// Sends a request to a reachable member. Requests on different lanes do not block each other. With `lacks`, the
+    /// number of bytes that the cache still has to fetch, the member lists the cache in its status.
     fn ask(
         &self,
         lane: usize,
         request: Bytes,
         lacks: Option<u64>,
     ) -> impl Future<Output = Result<ReplyStream, AskError>> + Send;
-    /// Asks another member from now on.
+    /// Switches to another member for subsequent requests.
     fn turn(&self);
-    /// The group that was last given to [`Line::accept_group`], also in an earlier run.
+    /// The UUID last passed to [`FileUpstream::accept_group`]. It persists across restarts.
     fn followed_group(&self) -> Option<Uuid> {
         None
     }
-    /// Notes that the cache takes its list from this group; older members do not name theirs.
+    /// Records the group whose file list the cache has accepted. Older members do not send their group's UUID.
     fn accept_group(&self, _group: Option<Uuid>) {}
-    /// Reports that the cache does not take the empty list of an unrelated group. Returns the reason in a sentence.
+    /// Reports that the cache has rejected the empty file list of an unrelated group. Returns the error message.
     fn refuse_empty_group(&self) -> String {
         self.turn();
         "the members are in an unrelated, empty group".to_owned()
@@ -117,7 +118,7 @@ impl FileUpstream for replication::FileUpstream {
     }
 }
 
-/// Keeps the files of a cache. Clones share everything.
+/// An edge cache of a group's files. Clones share all state.
 pub struct Cache<G: Group, L> {
     inner: Arc<Inner<G, L>>,
 }
@@ -128,59 +129,59 @@ struct Inner<G: Group, L> {
     near: Neighbours<L>,
     options: FileCacheOptions,
     rate_limiter: RateLimiter,
-    /// The files of the followed group, as far as they are wanted.
+    /// The upstream group's files that match the configured prefixes.
     list: watch::Sender<Arc<List>>,
     cache: Mutex<CacheState>,
-    /// Notified when a client has asked for a file that is not here.
+    /// Notified when a client requests a file that has not been fetched yet.
     missed: Notify,
-    /// Notified when nothing is to be fetched any more.
+    /// Notified when the last missing content has been fetched.
     complete: Notify,
 }
 
 #[derive(Default)]
 struct CacheState {
-    /// Content to be fetched, with its size.
+    /// Content still to be fetched, with its size.
     lacking: BTreeMap<ContentHash, u64>,
     left_out: BTreeSet<FilePath>,
-    /// Files that clients have asked for in vain.
+    /// Files that clients have requested but that are not cached yet.
     asked: BTreeSet<FilePath>,
-    /// Up to which log index of the followed group the list was made.
+    /// The upstream log index that the file list reflects.
     index: u64,
-    /// Whether the last answer was older than the one before.
+    /// Whether the last response had a lower log index than the accepted list.
     is_behind: bool,
     has_connected: bool,
-    /// Whether the list is the group's. After a start it is that of the own files.
+    /// Whether the list came from upstream. After a restart it initially holds the locally cached files.
     has_list: bool,
-    /// Since when there is no news of the group, and why.
+    /// When and why contact with the upstream group was lost.
     trouble: Option<(Instant, String)>,
 }
 
-/// How far a cache is.
+/// The synchronization status of an edge cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileCacheStatus {
-    /// Files that it serves.
+    /// Number of cached files.
     pub files: usize,
-    /// Their bytes.
+    /// Total size of the cached files in bytes.
     pub bytes: u64,
-    /// Bytes that it has yet to fetch.
+    /// Bytes still to be fetched.
     pub lacks: u64,
-    /// Files that do not fit.
+    /// Number of files that do not fit into the cache.
     pub left_out: usize,
-    /// For how long there has been no news of the group, and why; none while all is well.
+    /// For how long and why the upstream group has been unreachable; `None` while it is reachable.
     pub trouble: Option<(Duration, String)>,
 }
 
-/// Why content did not come.
+/// Why a content download failed.
 enum DownloadError {
-    /// The line, or who is there.
+    /// The link failed, or the peer could not send the content.
     FileUpstream(String),
-    /// This machine's disk.
+    /// Writing to the local disk failed.
     Disk(ContentError),
 }
 
 impl<G: Group, L: FileUpstream> Cache<G, L> {
-    /// A cache whose own files are `files`. `near` are the caches at the same place by their addresses, with the ways to them;
-    /// `own` is what they call this one. The caller has to await [`Cache::run`].
+    /// Creates an edge cache that stores into `files`. `near` has the address of, and a link to, each cache at the same
+    /// site; `own` is this cache's address in their lists. The caller must await [`Cache::run`].
     #[must_use]
     pub fn new(
         files: FilesOf<G>,
@@ -204,10 +205,10 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    /// Follows the group; never ends by itself.
+    /// Keeps the cache in sync with the upstream group. Never returns.
     pub async fn run(&self) -> Infallible {
         let mut leadership = self.inner.files.inner.group.leadership();
-        // The own files are known once this process leads its own group, a moment after its start.
+        // The local files are known only once this process leads its single-member group, shortly after startup.
         let leads = leadership.wait_for(|role| matches!(role, Leadership::Leader { .. }));
         if leads.await.is_err() {
             return std::future::pending().await;
@@ -219,7 +220,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    /// How far this cache is.
+    /// Returns the current synchronization status.
     #[must_use]
     pub fn progress(&self) -> FileCacheStatus {
         let own = self.own_list();
@@ -234,7 +235,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    /// Why this cache is of no use yet: it has no file, and has not heard of its group.
+    /// The reason why the cache is not ready, if it has no files and has not reached the upstream group yet.
     #[must_use]
     pub fn not_ready(&self) -> Option<String> {
         let cache = lock(&self.inner.cache);
@@ -252,7 +253,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         Some(format!("no news of its group yet{}", why.unwrap_or_default()))
     }
 
-    /// Why a file is not here that the group has; none if it has no such file. It is fetched before others now.
+    /// Explains a cache miss for a file that exists upstream, and prioritizes its fetch. Returns `None` if the upstream
+    /// group has no such file.
     #[must_use]
     pub fn absent(&self, path: &FilePath) -> Option<String> {
         if !self.inner.list.borrow().contains_key(path) {
@@ -280,7 +282,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 continue;
             };
             failures = failures.saturating_add(1);
-            // One broken answer is no trouble: the next question goes on.
+            // A single failure is not reported, because the next request resumes where this one stopped.
             if failures > 1 {
                 self.note_failure(&why);
             }
@@ -288,13 +290,14 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    /// Waits for news of the group, and takes it in. An error says why there is none.
+    /// Long-polls the upstream group for changes to the file list, and applies them.
     async fn poll_list(&self) -> Result<(), String> {
         let mut list = List::clone(&self.inner.list.borrow());
         let parts = list::parts(list.len());
         let mut known = list::digests(&list, parts);
         if list.is_empty() && !lock(&self.inner.cache).has_connected {
-            // Of a group without files there is no news, and the first answer would take a minute.
+            // Force an immediate response. If the upstream group is empty too, the first poll would otherwise wait a
+            // minute.
             known.fill(NO_DIGEST);
         }
         let request = encode_request(&Request::List {
@@ -307,7 +310,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut replies = asked.map_err(|error| error.to_string())?;
         let first = tokio::select! {
             first = replies.next() => first,
-            // The next question tells the group that nothing is lacking any more.
+            // Restart the poll, so that the next request reports that nothing is missing any more.
             () = self.inner.complete.notified() => return Ok(()),
         };
         let (index, group) = match first {
@@ -335,7 +338,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                     has_files |= !part.files.is_empty();
                     list::replace(&mut list, part, parts);
                 }
-                // What has come counts. The next question asks for the rest.
+                // Keep the buckets received so far. The next request fetches the rest.
                 Err(why) => {
                     heard = Err(why);
                     break;
@@ -353,7 +356,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         heard
     }
 
-    /// Takes the list of `group` as of its log index `index`.
+    /// Accepts the file list of `group` as of its log index `index`.
     fn take_list(&self, list: List, index: u64, group: Option<Uuid>) {
         self.note_success();
         self.inner.link.accept_group(group);
@@ -368,8 +371,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         (cache.index, cache.is_behind) = (index, false);
     }
 
-    /// Whether a list comes from another group than the one that this cache has copied, and not from its successor. Where
-    /// either group is unknown, a log index that went back says so.
+    /// Whether the list comes from a group that is neither the one this cache has copied nor its successor. If either
+    /// UUID is unknown, a log index that went backwards indicates an unrelated group.
     fn is_unrelated(&self, index: u64, group: Option<Uuid>) -> bool {
         match (self.inner.link.followed_group(), group) {
             (Some(followed), Some(group)) => !same_lineage(followed, group),
@@ -377,8 +380,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
     }
 
-    /// Whether this answer is older than the one before, since another member gave it. If the next one is, too, it counts:
-    /// then the group was founded anew.
+    /// Whether to ignore this response because it is older than the accepted list, as happens when a lagging member
+    /// responds. A second older response in a row is accepted: the group was probably bootstrapped again.
     fn is_behind(&self, index: u64) -> bool {
         let mut cache = lock(&self.inner.cache);
         let is_older = index < cache.index;
@@ -444,7 +447,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         plan(list, &own.collect(), &options, is_here)
     }
 
-    /// Enters and removes what can be now. Returns what is to be fetched, in its order.
+    /// Commits the files whose content has arrived and removes obsolete files. Returns the content still to be fetched,
+    /// most urgent first.
     async fn apply_plan(&self, list: &List) -> Vec<(ContentHash, u64)> {
         let Plan {
             enter,
@@ -454,7 +458,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         } = self.plan(list);
         let files = &self.inner.files;
         let lacking: BTreeMap<_, _> = fetch.iter().copied().collect();
-        // Before the group has told its files, nobody knows which content is still wanted.
+        // Keep all partial downloads until the upstream list has arrived: any of them may still be needed.
         let has_list = lock(&self.inner.cache).has_list;
         let unfinished = files
             .inner
@@ -487,7 +491,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         lock(&self.inner.cache).lacking.contains_key(content)
     }
 
-    /// Fetches content until it is here or wanted no more, however often the line breaks.
+    /// Fetches content, retrying after failures, until it is stored or no longer needed.
     async fn fetch(&self, content: ContentHash, size: u64) -> ContentHash {
         let (mut begun, mut wait) = (None, NeighbourWait::new(Instant::now()));
         while self.is_wanted(&content) {
@@ -506,7 +510,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         content
     }
 
-    /// Takes what comes of content in one answer. What has come is on the disk afterwards.
+    /// Makes one download attempt. The data received is flushed to disk even if the link fails.
     async fn advance(
         &self,
         begun: &mut Option<BlobWriter>,
@@ -568,8 +572,8 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         Ok(())
     }
 
-    /// The bytes of content that another cache at this place has; none if they have to come from the group. An error says
-    /// that they are on their way to a cache whose turn it is.
+    /// Requests the content from the other caches at this site. Returns `None` if it must be fetched from upstream, and
+    /// an error if the caller should wait because a higher-ranked cache is fetching it.
     async fn request_from_neighbours(
         &self,
         request: &Bytes,
@@ -606,7 +610,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         Ok(None)
     }
 
-    /// The bytes of content from a member of the group.
+    /// Requests the content from a member of the upstream group.
     async fn request_from_group(
         &self,
         request: Bytes,
@@ -618,7 +622,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         };
         match ask(&self.inner.link, lane, request).await? {
             (ContentResponse::Found { size: found }, replies) if found == size => Ok(replies),
-            // Perhaps it is only being fetched there.
+            // That member may still be fetching the content itself, so try another one.
             (other, _) => {
                 self.inner.link.turn();
                 Err(DownloadError::FileUpstream(format!(
@@ -629,7 +633,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     }
 }
 
-/// Asks for content. Returns the head of the answer, and the rest.
+/// Sends a content request. Returns the response header and the stream of data that follows it.
 async fn ask(
     link: &impl FileUpstream,
     lane: usize,
@@ -644,7 +648,7 @@ async fn ask(
     ))
 }
 
-/// The next message of an answer that is not over yet.
+/// Reads the next message of a response. The end of the stream is an error.
 async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
     match replies.next().await {
         Some(message) => message.map_err(|error| DownloadError::FileUpstream(error.to_string())),
@@ -653,12 +657,13 @@ async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Enters files whose content is here, and removes others; only where this member is a majority.
+    /// Commits `files`, whose content must be on the local disk, and removes `remove`. Valid only in a single-member
+    /// group, because the content is not replicated.
     async fn enter(&self, files: Vec<NewFile>, remove: Vec<FilePath>) -> Result<(), ProposeError> {
         for files in files.chunks(FILES_PER_ENTRY_MAX) {
             let put = Command::Put {
                 files: files.to_vec(),
-                // The plan has its own limits.
+                // The cache plan has already enforced its own limits.
                 files_max: u32::MAX,
                 content_bytes_max: u64::MAX,
             };

@@ -1,4 +1,4 @@
-//! Why files are not put, removed or read.
+//! Errors of putting, removing and reading files.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use crate::content::ContentError;
 use crate::path::FilePath;
 use crate::state::ContentHash;
 
-/// Why a file was not put.
+/// Why a put failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PutError {
-    /// The sender's stream broke off.
+    /// The sender's stream failed.
     #[error("file was not received: {0}")]
     Receive(String),
-    /// The sender promised another length.
+    /// The received size differs from the declared size.
     #[error("{received} bytes were received, {declared} were declared")]
     SizeDiffers {
         /// Bytes that the sender declared.
@@ -23,60 +23,60 @@ pub enum PutError {
         /// Bytes that were received.
         received: u64,
     },
-    /// The file does not fit beside the content that is stored already.
+    /// The file would exceed the limit on the total content size.
     #[error(
         "file is too large: of {content_bytes_max} bytes for all content, {free} are free; remove files or raise contentBytesMax"
     )]
     TooLarge {
-        /// Limit of the bytes of all content.
+        /// The limit on the total content size, in bytes.
         content_bytes_max: u64,
-        /// Bytes that are left of this limit.
+        /// Bytes still available under that limit.
         free: u64,
     },
-    /// The group holds as many files as it may.
+    /// The group has reached its limit on the number of files.
     #[error("the group holds {files_max} files already; remove some or raise filesMax")]
     TooManyFiles {
-        /// Limit of files in the group.
+        /// Maximum number of files in the group.
         files_max: u32,
     },
-    /// The bytes are not those that were promised.
+    /// The received data does not match the expected hash.
     #[error("the bytes have the SHA-256 {found}, {expected} was promised")]
     HashDiffers {
-        /// SHA-256 that was promised.
+        /// The expected SHA-256.
         expected: ContentHash,
-        /// SHA-256 of the bytes that were received.
+        /// The SHA-256 of the received data.
         found: ContentHash,
     },
-    /// Only for sources: somebody else put the file.
+    /// A source tried to replace a file that a client or another source had put.
     #[error("the file was put by somebody else")]
     OfAnother,
-    /// Only for uploads that may replace nothing: there is a file of that name.
+    /// The file exists, and the upload may not overwrite it.
     #[error("there is a file of that name already")]
     Exists,
-    /// This member's disk refused.
+    /// Writing to this member's disk failed.
     #[error("content could not be stored")]
     Store(#[source] ContentError),
-    /// Too few members could store the bytes in time. Nothing was changed.
+    /// No quorum stored the content in time. The file is unchanged.
     #[error("only members {holders:?} hold the content, which is no majority: {failures}")]
     NoQuorum {
         /// Members that hold the content.
         holders: BTreeSet<NodeId>,
-        /// What the others answered.
+        /// The errors of the other members.
         failures: String,
     },
-    /// This member does not lead, or the log did not take the entry.
-    /// [`ProposeError::OutcomeUnknown`] is not failure.
+    /// This member is not the leader, or the proposal failed. After [`ProposeError::OutcomeUnknown`] the put may still
+    /// have succeeded.
     #[error("file could not be entered into the log")]
     Propose(#[source] ProposeError),
 }
 
-/// Why a file was not removed.
+/// Why a removal failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
     /// There is no such file.
     #[error("there is no file {0}")]
     NotFound(FilePath),
-    /// As [`PutError::Propose`].
+    /// The proposal failed; see [`PutError::Propose`].
     #[error("removal could not be entered into the log")]
     Propose(#[source] ProposeError),
 }
@@ -84,10 +84,10 @@ pub enum RemoveError {
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum GetError {
-    /// This member knows no such file.
+    /// The file does not exist in this member's state.
     #[error("there is no file {0}")]
     NotFound(FilePath),
-    /// The file's bytes are not on this member, and no other one sends them.
+    /// This member lacks the file's content and could not fetch it from a peer.
     #[error("content of the file could not be fetched")]
     Fetch(#[source] FetchError),
 }

@@ -1,4 +1,4 @@
-//! Files that clients hand to any member: it keeps the bytes, and the leader enters them into the log.
+//! Puts that arrive at any member: that member stores the content and forwards the commit to the leader.
 
 use std::error::Error;
 use std::pin::pin;
@@ -17,12 +17,12 @@ use crate::content::ContentError;
 use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion};
 
-/// How long a member looks for a leader that takes a file: several elections.
+/// How long a member waits for a leader to accept a file. It covers several elections.
 const LEADER_WAIT: Duration = Duration::from_secs(15);
-/// The pause before a leader is asked again.
+/// Delay before the request to the leader is retried.
 const LEADER_RETRY: Duration = Duration::from_millis(200);
 
-/// A file whose bytes are on the disk of the member that a client has handed it to.
+/// A put whose content is on the disk of the member that received it from the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ForwardedPut {
     path: FilePath,
@@ -32,26 +32,26 @@ pub(super) struct ForwardedPut {
     overwrite: bool,
 }
 
-/// Why a file that was handed in is not one of the group's.
+/// Why a forwarded put failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Declined {
     pub(crate) kind: DeclineKind,
-    /// In words for the client.
+    /// The error message for the client.
     pub(crate) reason: String,
 }
 
-/// What a client can do about it. A wire format between members: variants are only appended.
+/// The kind of a failed put, which determines the HTTP status. Members exchange it, so only append variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DeclineKind {
-    /// There is a file of that name, which may not be replaced.
+    /// The file exists and may not be overwritten.
     Exists,
-    /// There is no room for it.
+    /// A size limit is reached, or the disk is full.
     NoRoom,
-    /// What came is not what was announced, or the sender has gone.
+    /// The data differs from what the client declared, or the client disconnected.
     Broken,
-    /// The member that was asked does not lead.
+    /// The member that received the request is not the leader.
     NoLeader,
-    /// Another attempt may succeed. The file may have been stored.
+    /// A retry may succeed. The file may already have been stored.
     Failed,
 }
 
@@ -68,7 +68,7 @@ impl Declined {
         )
     }
 
-    /// Whether the next leader may take it.
+    /// Whether to retry once a leader is available.
     fn is_retryable(&self) -> bool {
         self.kind == DeclineKind::NoLeader
     }
@@ -93,8 +93,8 @@ impl From<PutError> for Declined {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// As [`FilesOf::put`], but on any member, and while the group has no leader for a moment. When it returns, this member
-    /// knows the file, too.
+    /// Like [`FilesOf::put`], but works on any member and waits out an election. On success the file is also visible in
+    /// this member's state.
     pub(crate) async fn put_via_leader<S, E>(
         &self,
         path: FilePath,
@@ -143,9 +143,9 @@ impl<G: Group> FilesOf<G> {
         Ok(self.commit_file(file.path.clone(), stored, mode).await?)
     }
 
-    /// Has another member, which leads, enter a file, and waits until this one knows it.
+    /// Requests that `leader` commit the file, and waits until this member has applied the entry.
     async fn commit_at(&self, leader: NodeId, file: &ForwardedPut) -> Result<FileVersion, Declined> {
-        // The bytes first: that can be tried as often as it takes, so a leader that is lost meanwhile loses nothing.
+        // Send the content first. That step is idempotent, so it can be retried safely if the leader fails.
         if let Err(reason) = self.request_hold(leader, file.content, file.size).await {
             tracing::debug!(leader, reason, "the leader does not take a file yet");
             return Err(Declined::new(
@@ -165,7 +165,7 @@ impl<G: Group> FilesOf<G> {
                 ContentResponse::Committed(version) => {
                     let mut applied = self.inner.group.applied();
                     let here = applied.wait_for(|applied| *applied >= version.version);
-                    // The group has it in any case.
+                    // The file is committed even if this wait times out.
                     timeout(LEADER_WAIT, here).await.ok();
                     return Ok(version);
                 }
@@ -175,13 +175,13 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// What a leader answers to [`Request::Enter`].
+    /// Handles [`Request::Commit`] on the leader.
     pub(super) async fn handle_commit(&self, file: &ForwardedPut) -> ContentResponse {
         let _pin = self.pin(file.content);
         if let Err(error) = self.check_leads() {
             return ContentResponse::Declined(error.into());
         }
-        // The member that asks has sent the bytes before. They may have been lost on this disk since.
+        // The requesting member has already sent the content, but it may have been lost from this disk since.
         if let Err(error) = self.obtain(file.content, Some(file.size), None).await {
             return ContentResponse::Declined(Declined::new(DeclineKind::Failed, error_chain(&error)));
         }
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
     use crate::files::peer::encode_response;
 
-    /// Members of two versions talk to each other during an upgrade.
+    /// Members of different versions exchange these messages during a rolling upgrade.
     #[test]
     fn messages_keep_their_bytes() {
         let (content, aa) = (ContentHash([0xaa; 32]), "aa".repeat(32));

@@ -1,4 +1,4 @@
-//! What [`super::FilesOf`] needs of replication, so that tests can connect stores without Raft.
+//! The replication interface that [`super::FilesOf`] depends on. Tests implement it without Raft.
 
 use std::collections::BTreeSet;
 
@@ -9,29 +9,29 @@ use uuid::Uuid;
 
 use crate::state::{Command, Outcome, TftpState};
 
-/// The group as one member sees it: the part of [`Replica`] that keeping files needs.
+/// One member's view of its group: the subset of [`Replica`] that the file service uses.
 pub trait Group: Clone + Send + Sync + 'static {
     /// Id of this member.
     fn id(&self) -> NodeId;
     /// The other members.
     fn peers(&self) -> Vec<Peer>;
-    /// Are these members a majority of the voters?
+    /// Whether `ids` form a majority of the voters.
     fn is_quorum(&self, ids: &BTreeSet<NodeId>) -> bool;
-    /// Who leads, as this member knows it.
+    /// Watches this member's view of the leadership.
     fn leadership(&self) -> watch::Receiver<Leadership>;
-    /// Whether this member's state is as new as the group's, but for a few seconds.
+    /// Whether this member's state lags behind the group's by a few seconds at most.
     fn is_current(&self) -> bool;
     /// UUID of the group, if it is known.
     fn uuid(&self) -> Option<Uuid> {
         None
     }
-    /// Changes whenever entries were applied here.
+    /// Watches the index of the last entry applied on this member.
     fn applied(&self) -> watch::Receiver<u64>;
-    /// This member's own state, maybe old.
+    /// Reads this member's local state, which may be stale.
     fn local<T>(&self, read: impl FnOnce(&TftpState) -> T) -> T;
-    /// Puts a command into the log, and returns its outcome once it is applied here. Only the leader can.
+    /// Proposes a command and returns its outcome once this member has applied it. Leader only.
     fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, ProposeError>> + Send;
-    /// Sends a request to a peer, and returns the stream of its answers.
+    /// Sends a request to a peer and returns the response stream.
     fn ask(&self, peer: NodeId, request: Bytes)
     -> impl Future<Output = Result<ReplyStream, AskError>> + Send;
 }

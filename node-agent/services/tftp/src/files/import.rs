@@ -1,6 +1,6 @@
-//! Finding the files of a directory, as people and machines have put them there. I/O.
+//! Scans a directory tree for files to import. Does blocking I/O.
 //!
-//! One entry that cannot be served never keeps the others out: it is listed with the reason.
+//! An entry that cannot be served never fails the scan: it is reported as skipped, with the reason.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,28 +10,27 @@ use std::rc::Rc;
 
 use crate::path::FilePath;
 
-/// Files, and directories, that one import may find. More than that is a mistake in the directory's name.
+/// Maximum number of files, and of directories, in one import. A larger tree probably means that the path is wrong.
 pub const IMPORT_FILES_MAX: usize = 1_000_000;
 
-/// Limit of directories inside directories.
+/// Maximum nesting depth of directories.
 const DEPTH_MAX: usize = 32;
 
-/// What a directory holds.
+/// The result of scanning a directory.
 #[derive(Debug, Default)]
 pub struct Import {
-    /// What can be put, sorted by path.
+    /// The files to import, sorted by path.
     pub files: Vec<ImportedFile>,
-    /// What cannot be put, and why: to be shown as warnings.
+    /// The entries that cannot be imported, to be shown as warnings.
     pub skipped: Vec<Skipped>,
-    /// The names, relative to the directory, of what is there but could not be read: permissions, a broken
-    /// disk, a server that is gone. Nothing is known of these files, nor of those below these directories.
-    /// They are in `skipped`, too.
+    /// Relative paths of the entries that exist but could not be read, for example because of permissions, a disk error
+    /// or an unreachable file server. Nothing is known about them or anything below them. They are also in `skipped`.
     pub unread: Vec<String>,
 }
 
 impl Import {
-    /// Whether the directory is known to have no file of this name. That is unknown when the file, or a
-    /// directory on its path, could not be read: then it returns false.
+    /// Whether the directory definitely has no file `name`. Returns false if the file, or a directory on its path,
+    /// could not be read.
     #[must_use]
     pub fn lacks(&self, name: &str) -> bool {
         let is_found = self.files.binary_search_by(|file| file.path.as_str().cmp(name));
@@ -43,23 +42,23 @@ impl Import {
     }
 }
 
-/// A file to be put.
+/// A file found by the scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportedFile {
-    /// The name it will have.
+    /// The name under which the group will serve the file.
     pub path: FilePath,
-    /// Where its bytes are: inside the directory, without symbolic links.
+    /// The file's canonical path on disk, inside the scanned directory.
     pub source: PathBuf,
-    /// Its length in bytes when it was found.
+    /// The file's size in bytes at the time of the scan.
     pub size: u64,
 }
 
-/// Something that will not be put.
+/// A directory entry that is not imported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Skipped {
     /// Path of the file or directory that was found.
     pub source: PathBuf,
-    /// Why it is left out, for people.
+    /// A human-readable reason for skipping the entry.
     pub reason: String,
 }
 
@@ -71,7 +70,7 @@ pub enum ImportError {
     Read {
         /// The directory that was to be imported.
         dir: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The directory holds more than [`IMPORT_FILES_MAX`] files or directories.
@@ -82,12 +81,11 @@ pub enum ImportError {
     },
 }
 
-/// Finds all regular files below a directory; blocks. Symbolic links are followed as long as they stay
-/// inside: the file or directory that they lead to is found once more, under the link's name.
+/// Finds all regular files below `dir`. Blocks. Symbolic links are followed if they stay inside `dir`; the target is
+/// then also listed under the link's name.
 ///
 /// # Errors
-/// When the directory cannot be read, or holds too many files. Trouble with a single entry is listed in
-/// [`Import::skipped`].
+/// When `dir` cannot be read or holds too many files. Errors of single entries are reported in [`Import::skipped`].
 pub fn import(dir: &Path) -> Result<Import, ImportError> {
     let unreadable = |source| ImportError::Read {
         dir: dir.to_owned(),
@@ -120,7 +118,7 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
             Err(error) if directory.parent.is_none() => return Err(unreadable(error)),
             Err(error) => walk.skip(&directory.path, SkipReason::from_io(&directory.name, &error)),
         }
-        // Directories count too: links between them can make many paths to few files.
+        // Directories count too, because symbolic links between them can create many paths to few files.
         if walk.files.len() > IMPORT_FILES_MAX || directories > IMPORT_FILES_MAX {
             return Err(ImportError::TooManyFiles { dir: dir.to_owned() });
         }
@@ -134,24 +132,24 @@ pub fn import(dir: &Path) -> Result<Import, ImportError> {
     })
 }
 
-/// A directory to go into.
+/// A directory that is queued for scanning.
 struct Directory {
-    /// Where it is, without symbolic links.
+    /// The canonical path of the directory.
     path: PathBuf,
-    /// Its name in the import, by way of the links that led to it; empty for the first one.
+    /// The directory's name in the import, including the names of links that led to it. Empty for the root.
     name: String,
-    /// The one in which it, or the link to it, was found.
+    /// The directory in which this one, or the link to it, was found.
     parent: Option<Rc<Directory>>,
 }
 
 impl Directory {
-    /// This directory, the one in which it was found, and so on to the first.
+    /// Iterates from this directory up to the root of the scan.
     fn ancestors(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |directory| directory.parent.as_deref())
     }
 }
 
-/// Why an entry is left out.
+/// Why a directory entry is skipped.
 struct SkipReason {
     reason: String,
     /// The entry's name in the import, if it exists but could not be read.
@@ -193,7 +191,7 @@ struct Walk {
 }
 
 impl Walk {
-    /// Records a file, or returns a directory to go into.
+    /// Records a file, or returns a subdirectory to scan.
     fn visit(&mut self, source: &Path, parent: &Rc<Directory>) -> Option<Directory> {
         let examined = self.examine(source, parent);
         examined.unwrap_or_else(|skip| {
@@ -224,13 +222,13 @@ impl Walk {
         let path = FilePath::try_new(&name).map_err(|error| error.to_string())?;
         let unreadable = |error: io::Error| SkipReason::from_io(&name, &error);
         let target = fs::canonicalize(source).map_err(unreadable)?;
-        // By components, not by text: `/var/data-private` is not inside `/var/data`.
+        // Compare path components, not strings: `/var/data-private` is not inside `/var/data`.
         if !target.starts_with(&self.root) {
             return Err("it is a symbolic link that leads outside".into());
         }
         let metadata = fs::metadata(&target).map_err(unreadable)?;
         if metadata.is_dir() {
-            // Such a link would be walked again and again.
+            // Following a link to an ancestor would loop forever.
             if parent
                 .ancestors()
                 .any(|directory| directory.path.starts_with(&target))
@@ -267,8 +265,8 @@ impl Walk {
     }
 }
 
-/// Whether only the kubelet uses this name. It keeps the files of a mounted ConfigMap in `..2026_11_21_…`,
-/// behind a link `..data`, and puts links to the files beside it. The import finds the files by those links.
+/// Whether the name is internal to the kubelet. The kubelet stores a mounted ConfigMap in `..2026_11_21_…` behind the
+/// link `..data`, and adds one link per file next to it. The scan finds the files through those per-file links.
 fn is_of_kubelet(segment: &str) -> bool {
     let dated = segment.strip_prefix("..");
     let is_dated = dated.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
@@ -346,7 +344,8 @@ mod tests {
         }
     }
 
-    /// As `ls -l` shows Debian's netboot tree: without the links there is no boot loader, and no menu.
+    /// The layout of Debian's netboot tree, where the boot loader and its menu are reachable only through symbolic
+    /// links.
     #[test]
     fn boot_loader_behind_a_link_is_found() {
         let dir = tempfile::tempdir().unwrap();

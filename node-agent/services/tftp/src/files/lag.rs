@@ -1,37 +1,35 @@
-//! How far this member's content is behind the replicated map. Decides whether it counts as a copy.
+//! Decides whether a member's content lags so far behind the replicated state that the member is not ready.
 //!
-//! While files are put, every member that was not in the quorum of a put lacks its content for a moment.
-//! That must not make it look unfit: under a steady load it would never be fit. So content counts as
-//! lacking when it has been away for longer than a fetch should take, or when there is so much of it that
-//! this can only be catching up.
+//! After each put, members outside its quorum briefly lack the content. That must not make them unready, or they would
+//! never be ready under steady load. Missing content therefore counts only when it has been missing for longer than a
+//! fetch should take, or when there is so much of it that the member must be catching up.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::state::ContentHash;
 
-/// For how long content may be on its way.
+/// How long missing content is assumed to be in flight.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(1);
-/// How many contents, and how many bytes, may be on their way.
+/// How many blobs, and how many bytes, are assumed to be in flight at most.
 const IN_FLIGHT_CONTENTS_MAX: usize = 64;
 const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 
-/// The content that was missing at the last look, and since when.
+/// The content that was missing at the last check, and since when.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     since: BTreeMap<ContentHash, Instant>,
-    /// The state's `content_changed` at the last look, if nothing was missing then.
+    /// The state's `content_changed` at the last check, if nothing was missing then.
     complete_at: Option<u64>,
 }
 
 impl Lag {
-    /// Whether nothing was missing at this version of the content, so that nobody need look again.
+    /// Whether nothing was missing at this value of `content_changed`, so that the check can be skipped.
     pub(super) fn is_complete_at(&self, content_changed: u64) -> bool {
         self.complete_at == Some(content_changed)
     }
 
-    /// How many contents this member lacks, if these are `missing` at `now`: none while
-    /// they may be on their way.
+    /// Returns the number of `missing` blobs, or 0 if they may all still be in flight.
     pub(super) fn lacking(
         &mut self,
         missing: &BTreeMap<ContentHash, u64>,
@@ -70,7 +68,7 @@ mod tests {
     fn content_that_has_just_been_put_is_no_lack() {
         let (mut lag, now) = (Lag::default(), Instant::now());
         assert_eq!(lag.lacking(&missing(3, 10), 1, now), 0);
-        // Others are missing now: the first ones have come.
+        // The first blobs have arrived, and different ones are missing now.
         let later = now + 2 * IN_FLIGHT_TIME_MAX;
         let others = missing(3, 10)
             .into_keys()

@@ -1,7 +1,7 @@
-//! The list of files as a cache gets it: in parts, of which only those travel that differ. Pure.
+//! Incremental sync of the file list to an edge cache. Pure.
 //!
-//! The cache sends a digest of each part of the list that it knows, the member answers with the parts whose digests differ
-//! from its own. Nothing is remembered of earlier lists, so it does not matter which member is asked.
+//! The list is hashed into buckets ([`Part`]). The cache sends a digest of each of its buckets, and the member responds
+//! with the buckets whose digests differ from its own. Members keep no state per cache, so any member can respond.
 
 use std::collections::BTreeMap;
 
@@ -10,48 +10,48 @@ use serde::{Deserialize, Serialize};
 use crate::path::FilePath;
 use crate::state::ContentHash;
 
-/// The most parts of a list. With them, one changed file among 100,000 costs 400 others.
+/// Maximum number of buckets. With 100,000 files, one change then transfers about 400 entries.
 pub(super) const PARTS_MAX: usize = 256;
-/// The fewest parts: an empty list says that it wants all in so many messages.
+/// Minimum number of buckets. A cache with an empty list receives the whole list in this many messages.
 const PARTS_MIN: usize = 8;
 
-/// What a list says of a file.
+/// The entry of one file in the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Listed {
     /// SHA-256 of the file's bytes.
     pub(super) content: ContentHash,
-    /// Their number.
+    /// Size of the file in bytes.
     pub(super) size: u64,
 }
 
-/// The files of a group by their names.
+/// The files of a group, keyed by path.
 pub(super) type List = BTreeMap<FilePath, Listed>;
 
-/// One part of a list. A wire format between members of different versions (postcard).
+/// One bucket of the file list. Different versions exchange it in postcard encoding, so the layout is fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Part {
     pub(super) number: u32,
     pub(super) files: Vec<(FilePath, Listed)>,
 }
 
-/// How many parts a list of so many files has: about as many as each part has files.
+/// The number of buckets for a list of `files` entries: about the square root.
 pub(super) fn parts(files: usize) -> usize {
     files.isqrt().next_power_of_two().clamp(PARTS_MIN, PARTS_MAX)
 }
 
-/// The digest of each of `parts` parts.
+/// Computes the digest of each of the `parts` buckets.
 pub(super) fn digests(list: &List, parts: usize) -> Vec<u64> {
     let mut digests = vec![0_u64; parts];
     for (path, file) in list {
         let name = hash(START, path.as_str().as_bytes());
-        // A sum, so that the order means nothing.
+        // The digest is a sum, so it does not depend on the order of the files.
         let digest = &mut digests[part_of(name, parts)];
         *digest = digest.wrapping_add(hash(name, &file.content.0));
     }
     digests
 }
 
-/// The parts of `list` that differ from those with these digests.
+/// Returns the buckets of `list` whose digests differ from `known`.
 pub(super) fn differing(list: &List, known: &[u64]) -> Vec<Part> {
     let own = digests(list, known.len());
     let numbers = (0..).zip(own.iter().zip(known));
@@ -77,7 +77,7 @@ pub(super) fn differing(list: &List, known: &[u64]) -> Vec<Part> {
         .collect()
 }
 
-/// Puts a part in the place of the one that `list` had, in a list of `parts` parts.
+/// Replaces one bucket of `list`, which is divided into `parts` buckets.
 pub(super) fn replace(list: &mut List, part: Part, parts: usize) {
     list.retain(|path, _| {
         let number = part_of(hash(START, path.as_str().as_bytes()), parts);
@@ -87,17 +87,18 @@ pub(super) fn replace(list: &mut List, part: Part, parts: usize) {
 }
 
 fn part_of(name: u64, parts: usize) -> usize {
-    // The high bits: of the low ones, the last byte of a name decides most.
+    // Use the high bits: the low bits of FNV depend mostly on the last byte of the name.
     usize::try_from(name >> 40).unwrap_or_default() % parts
 }
 
-/// FNV-1a (<http://www.isthe.com/chongo/tech/comp/fnv/>), continued from `hash`. Both ends must agree on it for ever.
+/// FNV-1a (<http://www.isthe.com/chongo/tech/comp/fnv/>), continued from `hash`. It is part of the wire protocol and
+/// must never change.
 pub(super) fn hash(hash: u64, bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.iter().fold(hash, step)
 }
 
-/// What [`hash`] begins with.
+/// The FNV offset basis: the initial value for [`hash`].
 pub(super) const START: u64 = 0xcbf2_9ce4_8422_2325;
 
 #[cfg(test)]
@@ -117,7 +118,7 @@ mod tests {
         files.iter().map(file).collect()
     }
 
-    /// Members of different versions must agree on these.
+    /// Members and edge caches of different versions must compute the same digests.
     #[test]
     fn digests_stay() {
         assert_eq!(hash(START, b"foobar"), 0x8594_4171_f739_67e8);

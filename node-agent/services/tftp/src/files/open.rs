@@ -1,4 +1,4 @@
-//! Files that are read in parts.
+//! Open files, for reading byte ranges.
 
 use std::fs::File;
 use std::ops::Range;
@@ -11,7 +11,8 @@ use crate::content::{BlobKey, CHUNK_BYTES, ContentError};
 use crate::path::FilePath;
 use crate::state::FileVersion;
 
-/// A file whose bytes stay the same and on this member's disk while this exists, whatever happens to the file.
+/// An open file. Its content stays on this member's disk while this value exists, even if the file is replaced or
+/// removed.
 pub struct OpenFileOf<G: Group> {
     /// The version that was opened.
     pub version: FileVersion,
@@ -19,10 +20,10 @@ pub struct OpenFileOf<G: Group> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Opens a file, on any member; its bytes are fetched first when they are not here.
+    /// Opens a file, first fetching its content if this member lacks it. Works on any member.
     ///
     /// # Errors
-    /// When there is no such file, or nobody has its bytes.
+    /// When the file does not exist, or no reachable member has its content.
     pub async fn open(&self, path: &FilePath) -> Result<OpenFileOf<G>, GetError> {
         let found = self.inner.group.local(|state| state.lookup(path));
         let version = found.ok_or_else(|| GetError::NotFound(path.clone()))?;
@@ -33,10 +34,11 @@ impl<G: Group> FilesOf<G> {
 }
 
 impl<G: Group> OpenFileOf<G> {
-    /// The first bytes of a range that is not empty and ends within the file: as many as one read brings.
+    /// Reads from the start of `range`, up to the end of the range or of the chunk. The range must be non-empty and lie
+    /// within the file.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the content cannot be read.
     pub async fn piece(&self, range: Range<u64>) -> Result<Bytes, ContentError> {
         let key = BlobKey::Raw(self.pin.hash);
         let chunk = self.pin.inner.store.load(&key, range.start / CHUNK_BYTES).await?;
@@ -51,11 +53,11 @@ impl<G: Group> OpenFileOf<G> {
         Ok(chunk.slice(first..end))
     }
 
-    /// The file on the disk that has the bytes. It can be read also after it was deleted there. Opening it may block for a
-    /// moment.
+    /// Returns a handle to the content's file on disk, which stays readable even after that file is deleted. May block
+    /// briefly.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the file cannot be opened.
     pub fn file(&self) -> Result<Arc<File>, ContentError> {
         self.pin.inner.store.file(&self.pin.hash)
     }

@@ -1,9 +1,8 @@
-//! Uploads on their way. Each member has a draft of an upload: the bytes that the client has sent so far, first in memory
-//! and then on disk.
+//! Partial uploads: the data that a TFTP client has sent so far, buffered in memory and then written to disk.
 //!
-//! The leader copies its drafts to the other voters, beside the log ([`copies`]). What a client has sent is acknowledged
-//! once a majority has it, so a new leader finds all of it at one member at least, and goes on with the upload. The bytes
-//! are kept as they were sent: their number says which block comes next.
+//! The leader replicates each partial upload to the other voters outside the Raft log ([`replicate`]). A block is
+//! acknowledged only once a majority has it, so after a failover the new leader finds all acknowledged data on at least
+//! one member and resumes the upload. Data is stored exactly as sent, so its length determines the next block number.
 
 mod replicate;
 
@@ -28,94 +27,95 @@ use crate::state::{ContentHash, FileVersion, SessionKey};
 
 pub(super) use replicate::REQUEST_VERSION;
 
-/// Limit of the drafts that a member has: those of all uploads of a leader, and those of one before it.
+/// Maximum number of partial uploads on a member: enough for those of the current and the previous leader.
 const PARTIAL_UPLOADS_MAX: usize = 512;
-/// Bytes that are written to the disk at once, unless the file ends before.
+/// The buffer is written to disk when it reaches this size, or when the upload ends.
 const FLUSH_BYTES: usize = 256 << 10;
-/// With more bytes than this waiting for the disk, a client is not asked for more.
+/// Backpressure: while more than this many bytes await the disk, the client's next ACK is delayed.
 const UNFLUSHED_BYTES_MAX: u64 = 2 << 20;
-/// The largest part of a draft that is sent to another member at once.
+/// Maximum bytes of an upload that are sent to another member in one message.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// A draft that no leader has asked for this long is deleted. A client waits for 25 s at most for an answer.
+/// A partial upload that no leader has refreshed for this long is deleted. Clients give up after 25 s at most.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
-/// Names an upload in its group: the term of the leader that began it, and that leader's count.
+/// Identifies an upload in the group: the term of the leader that started it, and a sequence number within that term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct UploadId {
     pub(crate) term: u64,
     pub(crate) number: u64,
 }
 
-/// What was agreed with the client when its upload began.
+/// The target and the negotiated options of an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UploadSpec {
     pub(crate) key: SessionKey,
     pub(crate) path: FilePath,
     /// Whether the file may replace one of the same name.
     pub(crate) overwrite: bool,
-    /// Whether the bytes are network text, which is converted once the file is whole.
+    /// Whether the data is netascii, which is decoded once the upload is complete.
     pub(crate) netascii: bool,
-    /// The file's size, if the client has said it.
+    /// The file size that the client declared, if any.
     pub(crate) declared: Option<u64>,
     /// Bytes of each block but the last.
     pub(crate) block_size: u16,
     /// Blocks between two ACKs.
     pub(crate) window_size: u16,
-    /// The retransmission interval that the client asked for, in milliseconds; 0 when it asked for none.
+    /// The retransmission timeout that the client requested, in milliseconds; 0 if it requested none.
     pub(crate) timeout_ms: u32,
-    /// The OACK; empty when there is none.
+    /// The encoded OACK packet; empty if no options were negotiated.
     pub(crate) oack: Vec<u8>,
-    /// Whether bytes are acknowledged before a majority has them.
+    /// Whether blocks are acknowledged without being replicated first.
     pub(crate) leader_only: bool,
 }
 
-/// How much of an upload there is.
+/// How much of an upload has been received.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Extent {
-    /// Bytes as they were sent, without a gap: whole blocks, unless `is_whole`.
+    /// Contiguous bytes received, as sent. A multiple of the block size unless `is_whole`.
     pub(crate) bytes: u64,
-    /// Whether the last block is among them.
+    /// Whether the last block has been received.
     pub(crate) is_whole: bool,
 }
 
-/// An upload as far as this member has it.
+/// This member's copy of an upload in progress.
 #[derive(Debug)]
 pub(crate) struct PartialUpload {
     pub(crate) id: UploadId,
     pub(crate) spec: UploadSpec,
     tail: Mutex<Tail>,
     extent: watch::Sender<Extent>,
-    /// Bytes that are on disk.
+    /// Number of bytes written to disk.
     written: watch::Sender<u64>,
-    /// Notified when there is enough to write.
+    /// Notified when the buffer is due to be written to disk.
     to_write: Notify,
-    /// The content's hash and size once all of it is on disk, or why it is not.
+    /// Set when the disk write ends: the hash and size of the content, or the error.
     stored: watch::Sender<Option<Result<(ContentHash, u64), ContentError>>>,
-    /// The file, once the log has it. Whoever changes or removes it afterwards must not lose that to this draft.
+    /// Set once the file is committed. It prevents a resumed upload from overwriting a later change or removal of the
+    /// file.
     committed: OnceLock<FileVersion>,
-    /// On the leader: how much each other voter has.
+    /// On the leader: the replication state of each other voter.
     copies: watch::Sender<BTreeMap<NodeId, PeerCopy>>,
-    /// Notified when a leader asks for it.
+    /// Notified whenever a leader uses this upload, which restarts the [`ABANDONED_AFTER`] timer.
     refreshed: Notify,
     over: Shutdown,
 }
 
-/// How much of a draft another voter has.
+/// The state of another voter's copy of a partial upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PeerCopy {
     Has(Extent),
-    /// It takes no copies: its disk is full, or its version does not know them. Uploads go on without it.
+    /// The voter rejects copies because its disk is full or its version is too old. The upload continues without it.
     Refuses,
 }
 
-/// The end of a draft, which is not on disk yet.
+/// The buffered end of a partial upload, not yet written to disk.
 #[derive(Debug, Default)]
 struct Tail {
-    /// How many bytes come before it.
+    /// Offset of the buffer within the upload.
     from: u64,
     bytes: BytesMut,
     is_whole: bool,
-    /// Reads the bytes that come before it.
+    /// Reader for the data before `from`, which is on disk.
     before: Option<WrittenReader>,
 }
 
@@ -145,12 +145,12 @@ impl PartialUpload {
         }
     }
 
-    /// How much of the upload is here.
+    /// How much of the upload this member has.
     pub(crate) fn extent(&self) -> Extent {
         *self.extent.borrow()
     }
 
-    /// Whether the log has the file, or had it.
+    /// Whether the file has been committed, even if it was changed or removed later.
     pub(super) fn is_committed(&self) -> bool {
         self.committed.get().is_some()
     }
@@ -160,12 +160,12 @@ impl PartialUpload {
         self.add(self.extent().bytes, block, false);
     }
 
-    /// Notes that the last block is here.
+    /// Marks the upload as complete.
     pub(crate) fn end(&self) {
         self.add(self.extent().bytes, &[], true);
     }
 
-    /// Adds bytes that begin at `offset`, as far as they are new and follow those that are here.
+    /// Appends the new part of `bytes`, which start at `offset`. Data that would leave a gap is ignored.
     fn add(&self, offset: u64, bytes: &[u8], is_whole: bool) {
         let mut tail = lock(&self.tail);
         let known = tail.extent().bytes.checked_sub(offset);
@@ -182,7 +182,7 @@ impl PartialUpload {
         }
     }
 
-    /// Waits until enough has gathered for the disk. Returns it, and whether it is the end.
+    /// Waits until the buffer is due to be written. Returns its data, and whether that is the end of the upload.
     async fn unwritten(&self) -> (Bytes, bool) {
         loop {
             {
@@ -202,11 +202,11 @@ impl PartialUpload {
         self.written.send_replace(tail.from);
     }
 
-    /// Waits until not too much waits for the disk.
+    /// Waits until at most [`UNFLUSHED_BYTES_MAX`] bytes await the disk.
     async fn has_room(&self) {
         let bytes = self.extent().bytes;
         let mut written = self.written.subscribe();
-        // A draft whose disk has failed writes nothing any more.
+        // After a disk error `written` never advances, so also stop waiting when the write has ended.
         tokio::select! {
             biased;
             _ = written.wait_for(|written| bytes - written <= UNFLUSHED_BYTES_MAX) => {}
@@ -214,7 +214,7 @@ impl PartialUpload {
         }
     }
 
-    /// The bytes from `offset` on, whole blocks, and whether they are the end.
+    /// Reads whole blocks from `offset`, at most [`PART_BYTES_MAX`] bytes. Also returns whether they end the upload.
     async fn part(&self, offset: u64) -> Result<(Bytes, bool), ContentError> {
         let block = usize::from(self.spec.block_size);
         let most = PART_BYTES_MAX / block * block;
@@ -252,7 +252,7 @@ impl PartialUpload {
         }
     }
 
-    /// Waits until the draft is given up, or no leader asks for it any more.
+    /// Waits until the upload is discarded, or no leader has refreshed it for [`ABANDONED_AFTER`].
     async fn abandoned(&self) {
         let timed_out = async { while timeout(ABANDONED_AFTER, self.refreshed.notified()).await.is_ok() {} };
         tokio::select! {
@@ -263,10 +263,10 @@ impl PartialUpload {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Begins a draft on this member, or returns the one that there is.
+    /// Returns this member's partial upload with this `id`, creating it if needed.
     ///
     /// # Errors
-    /// When there are too many, in words for the log.
+    /// A message for the log when there are too many partial uploads.
     pub(crate) fn partial_upload(
         &self,
         id: UploadId,
@@ -288,7 +288,7 @@ impl<G: Group> FilesOf<G> {
         Ok(partial)
     }
 
-    /// Gives an upload up, here and at the other members.
+    /// Discards a partial upload on this member and on the others.
     pub(crate) async fn discard_upload(&self, partial: &PartialUpload) {
         partial.over.request();
         if !partial.spec.leader_only {
@@ -296,7 +296,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Keeps the drafts that there are.
+    /// Runs [`Self::persist_upload`] for every partial upload on this member. Never returns.
     pub(super) async fn persist_uploads(&self) -> Infallible {
         let mut kept = BTreeSet::new();
         let mut keeping = FuturesUnordered::new();
@@ -312,7 +312,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Writes a draft to the disk, and keeps the content as long as a leader may ask for it.
+    /// Writes a partial upload to disk, and pins its content until the upload is discarded or abandoned.
     async fn persist_upload(&self, partial: Arc<PartialUpload>) -> UploadId {
         let kept = async {
             let written = self.write_upload(&partial).await;
@@ -338,7 +338,7 @@ impl<G: Group> FilesOf<G> {
         partial.id
     }
 
-    /// Waits until the log has the file.
+    /// Waits until the uploaded file appears in the replicated state, and records that in `partial`.
     async fn wait_for_commit(&self, partial: &PartialUpload, content: ContentHash) {
         let mut applied = self.inner.group.applied();
         loop {
@@ -368,14 +368,14 @@ impl<G: Group> FilesOf<G> {
             }
         }
         let sealed = writer.seal().await?;
-        // Pinned before it gets its final name: from then on it could be found and deleted as idle content.
+        // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
         let pin = self.pin(sealed.hash());
         let (_, size) = sealed.commit().await?;
         Ok((pin, size))
     }
 
-    /// Copies a draft to the other voters while it grows, and stores the file once it is whole; only on the leader.
-    /// `is_resumed` says that another leader began the upload, and may have stored it already.
+    /// Replicates an upload to the other voters as it grows, and commits the file once it is complete. Leader only.
+    /// `is_resumed` means that a previous leader started the upload and may have committed it already.
     ///
     /// # Errors
     /// See [`PutError`].
@@ -425,20 +425,20 @@ impl<G: Group> FilesOf<G> {
         if is_resumed && let Some(committed) = partial.committed.get().copied().or(present) {
             return Ok(committed);
         }
-        // The others have the bytes, and need not fetch them again.
+        // Let replication finish first, so that the other members do not fetch the same data again.
         self.wait_for_quorum(partial).await;
         let _permit = self.acquire(&self.inner.puts).await?;
         self.commit_file(spec.path.clone(), (content, size), mode).await
     }
 
-    /// Returns once the bytes that are here now may be acknowledged.
+    /// Waits until the data received so far may be acknowledged: the disk keeps up, and a quorum has the data.
     pub(crate) async fn wait_until_ackable(&self, partial: &PartialUpload) {
         partial.has_room().await;
         self.wait_for_quorum(partial).await;
     }
 }
 
-/// The text of an upload in the netascii mode.
+/// Decodes the data of a netascii upload.
 fn decoded(
     bytes: impl stream::Stream<Item = Result<Bytes, ContentError>> + Send,
 ) -> impl stream::Stream<Item = Result<Bytes, ContentError>> + Send {

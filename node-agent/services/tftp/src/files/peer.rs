@@ -1,13 +1,15 @@
-//! What members ask each other about content: `Fetch` and `Hold`, both ends, and the answer to `Enter`; and what caches ask
-//! members: `FetchSlowly` and `List`, the answers.
+//! The peer protocol for content. It has both ends of `Fetch` and `Hold`, and the server side of `Commit` and of the
+//! edge caches' `FetchSlowly` and `List`.
 //!
 //! ```text
 //! request   | version u8 = 1 | postcard Request |
-//! answer    one message postcard Answer, then to a Fetch the bytes from `offset` on, in messages of any size;
-//!           to a List a message for each part that differs, postcard Part
-//! Listed    | postcard Answer | UUID of the group, 16 bytes; older members send none, older caches ignore it |
+//! response  one message with a postcard ContentResponse, followed
+//!           for Fetch by the data from `offset` on, in messages of any size;
+//!           for List by one message with a postcard Part for each bucket that differs
+//! Listed    | postcard ContentResponse | group UUID, 16 bytes; older members omit it, older caches ignore it |
 //! ```
-//! While a peer works on a `Hold` or an `Enter` it sends `Working` now and then, so that silence means that it is gone.
+//! While a peer processes a `Hold` or a `Commit`, it sends `Working` as a keepalive, so a timeout means that it is
+//! gone.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,92 +32,91 @@ use crate::state::{ContentHash, FileVersion, TftpState};
 
 const REQUEST_VERSION: u8 = 1;
 
-/// A peer that says nothing for this long is given up: five times what it takes to say `Working`.
+/// A request fails when the peer sends nothing for this long: five keepalive intervals.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a peer that works on a `Hold` says so.
+/// Interval of the `Working` keepalives.
 const WORKING_EVERY: Duration = Duration::from_secs(1);
 
-/// The largest message to a cache: a tenth of a second on a line of a megabit.
+/// Maximum size of a message to an edge cache: about 0.1 s on a 1 Mbit/s link.
 const WAN_MESSAGE_BYTES: usize = 16 << 10;
 
-/// How long a cache waits at most for news of files. It learns then how new its list is.
+/// Timeout of an edge cache's long poll. The response then confirms that its list is current.
 const LIST_WAIT: Duration = Duration::from_secs(60);
 
-/// The pause after which files are listed that have changed: changes come in bursts.
+/// Delay between a change and the response to a long poll, because changes come in bursts.
 const LIST_DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// How often a member looks whether it still hears its leader while a cache waits for news.
+/// How often a member checks during a long poll that it is still in contact with the leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A wire format between members of different versions: variants are only appended.
+/// A request about content. Members of different versions exchange it, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Send the content's bytes from `offset` on.
     Fetch { content: ContentHash, offset: u64 },
-    /// Make sure that you have the content on disk, from `source` or anybody.
+    /// Store the content on disk, fetching it from `source` or any other member.
     Hold {
         content: ContentHash,
         size: u64,
         source: NodeId,
     },
-    /// As `Fetch`, in messages of at most [`SLOW_BYTES`].
+    /// Like `Fetch`, but in messages of at most [`WAN_MESSAGE_BYTES`].
     FetchSlowly { content: ContentHash, offset: u64 },
-    /// Say which files there are whose names begin with one of these, once they are others than the asker knows, or after
-    /// [`LIST_WAIT`].
+    /// Long poll for the file list. The member responds when its list differs from the cache's, or after [`LIST_WAIT`].
     List {
-        /// None stand for all names.
+        /// Path prefixes of the files to list. Empty means all files.
         prefixes: Vec<String>,
-        /// The digest of each part of the asker's list.
+        /// The digest of each bucket of the cache's list.
         known: Vec<u64>,
     },
-    /// Enter this file into the log. Only a leader can.
+    /// Commit this file to the log. Only the leader accepts it.
     Commit(ForwardedPut),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ContentResponse {
-    /// The bytes follow; the content has this many in all.
+    /// The data follows. `size` is the total size of the content.
     Found { size: u64 },
-    /// The content is not here.
+    /// The peer does not have the content.
     Absent,
-    /// Still fetching.
+    /// Keepalive: the request is still being processed.
     Working,
-    /// The content is here, synced.
+    /// The peer has the content on disk, fsynced.
     Held,
-    /// It could not be done.
+    /// The peer could not store the content.
     Failed { reason: String },
-    /// The parts that differ follow, as of this log index.
+    /// The buckets that differ follow, as of this log index.
     Listed { index: u64 },
-    /// Only of a cache: it has so many bytes of the content, and fetches the rest.
+    /// Sent only by an edge cache: it has `bytes` of the content and is fetching the rest.
     Coming { bytes: u64 },
-    /// The log has the file.
+    /// The file was committed.
     Committed(FileVersion),
-    /// The file was not entered.
+    /// The file was rejected, or its commit failed.
     Declined(Declined),
 }
 
-/// Why content did not come.
+/// Why content could not be fetched.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FetchError {
-    /// No member that can be reached has the whole content.
+    /// No reachable member has an intact copy of the content.
     #[error("no member could send content {content}: {}", format_attempts(.attempts))]
     Unavailable {
         /// SHA-256 of the content.
         content: ContentHash,
-        /// What each peer's attempt came to.
+        /// The error of each peer that was tried.
         attempts: Vec<(NodeId, String)>,
     },
-    /// This member's disk refused.
+    /// Writing to this member's disk failed.
     #[error("content could not be stored")]
     Storage(#[source] ContentError),
 }
 
-/// What one peer's attempt came to.
+/// The outcome of fetching from one peer.
 enum PullOutcome {
-    /// All bytes are there.
+    /// All bytes were received.
     All,
-    /// This peer cannot go on; what it sent is kept.
+    /// The peer could not send the rest. The data received so far is kept.
     Stuck(String),
 }
 
@@ -161,7 +162,7 @@ fn encode_listed(index: u64, group: Option<Uuid>) -> Bytes {
         .into()
 }
 
-/// The log index and the group in the first message of the response to a `List`.
+/// Decodes the log index and the group UUID from the first message of the response to `List`.
 pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), String> {
     match postcard::take_from_bytes(message) {
         Ok((ContentResponse::Listed { index }, rest)) => {
@@ -172,7 +173,7 @@ pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), Strin
     }
 }
 
-/// The next message of an answer; silence and the end of the stream are errors.
+/// Reads the next message of a response. A timeout and the end of the stream are errors.
 pub(super) async fn next_message(replies: &mut ReplyStream) -> Result<Bytes, String> {
     match timeout(IDLE_TIMEOUT, replies.next()).await {
         Ok(Some(Ok(message))) => Ok(message),
@@ -191,8 +192,8 @@ pub(super) fn decode_response(message: &[u8]) -> Result<ContentResponse, String>
 }
 
 impl<G: Group> FilesOf<G> {
-    /// The handler of the other members' requests for content. It does not keep this object alive, and
-    /// refuses requests once it is gone.
+    /// Returns the handler for content requests from peers. It holds only a weak reference to `self`, and rejects
+    /// requests once `self` is dropped.
     #[must_use]
     pub fn answerer(&self) -> Answerer {
         let weak = Arc::downgrade(&self.inner);
@@ -267,8 +268,7 @@ impl<G: Group> FilesOf<G> {
         stream::once(list_changes).flat_map(stream::iter).boxed()
     }
 
-    /// Waits until the files are others than those with these digests, for [`LIST_WAIT`] at most. Returns the messages of
-    /// the answer.
+    /// Waits up to [`LIST_WAIT`] until the file list differs from the `known` digests. Returns the response messages.
     async fn list_changes(
         &self,
         prefixes: &[String],
@@ -279,7 +279,7 @@ impl<G: Group> FilesOf<G> {
         let files_changed = || group.local(TftpState::files_changed);
         let mut applied = group.applied();
         let mut wait = pin!(sleep(LIST_WAIT));
-        // A member that is new, behind or cut off would have the cache remove files that the group has.
+        // A member that is new, lagging or partitioned has a stale list, which would make the cache delete valid files.
         let outdated = || {
             vec![Err(AskError(
                 "the member is not up to date with a leader".to_owned(),
@@ -315,7 +315,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// The files whose names begin with one of the prefixes, or all without any.
+    /// Lists the files that match one of the `prefixes`, or all files if there are none.
     pub(super) fn listed(&self, prefixes: &[String]) -> List {
         let is_asked_for = |path: &FilePath| {
             prefixes.is_empty() || prefixes.iter().any(|prefix| path.as_str().starts_with(prefix))
@@ -330,7 +330,7 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    /// Asks a peer to hold content, and waits until it does.
+    /// Requests that `peer` store the content, and waits until it has done so.
     pub(super) async fn request_hold(
         &self,
         peer: NodeId,
@@ -360,8 +360,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Makes sure that content is on this disk with the right length, fetching it if need be. Concurrent
-    /// callers for the same content share one fetch.
+    /// Ensures that the content is on the local disk with the right length, fetching it if needed. Concurrent callers
+    /// share one fetch.
     pub(super) async fn obtain(
         &self,
         content: ContentHash,
@@ -377,8 +377,8 @@ impl<G: Group> FilesOf<G> {
         self.fetch(content, size, source).await
     }
 
-    /// Fetches content from whoever has it: from `source` first, then from the leader, then from the rest. A
-    /// peer that breaks off is followed by the next one from where it stopped.
+    /// Fetches content, trying `source` first, then the leader, then the other members. If a peer fails midway, the
+    /// next one resumes at that offset.
     async fn fetch(
         &self,
         content: ContentHash,
@@ -396,8 +396,8 @@ impl<G: Group> FilesOf<G> {
         let mut writer = new_writer().await?;
         let mut attempts = Vec::new();
         for peer in self.sources(source) {
-            // When the bytes turn out wrong and other peers had sent a part of them, this peer is asked
-            // once more, for all of them.
+            // If the hash is wrong and other peers supplied part of the data, fetch the whole content from this peer
+            // again.
             loop {
                 let is_alone = writer.size() == 0;
                 match self.pull(peer, &mut writer, content, size).await? {
@@ -432,8 +432,7 @@ impl<G: Group> FilesOf<G> {
         ids
     }
 
-    /// Appends the bytes that `peer` has beyond those that were written already. Returns an error only when
-    /// this member's disk refuses.
+    /// Fetches the rest of the content from `peer` into `writer`. Only a local disk error is returned as an error.
     async fn pull(
         &self,
         peer: NodeId,
@@ -480,7 +479,7 @@ impl<G: Group> FilesOf<G> {
     }
 }
 
-/// The bytes of content from `offset` on, in chunks; pinned while the stream lives.
+/// Streams content in chunks from `offset` on. The stream keeps the content pinned.
 pub(super) fn read_from<G: Group>(
     pin: Pin<G>,
     size: u64,
@@ -505,8 +504,8 @@ pub(super) fn read_from<G: Group>(
     })
 }
 
-/// Says `Working` now and then until the answer is there. The work goes on only while the asker listens. If it asks again,
-/// content that is complete is found at once.
+/// Runs `work` and sends `Working` keepalives until it completes. The work is cancelled if the requester disconnects; a
+/// retry then finds any content that was already complete.
 fn with_keepalives(work: impl Future<Output = ContentResponse> + Send + 'static) -> ReplyStream {
     stream::unfold(Some(work.boxed()), |work| async move {
         let mut work = work?;
@@ -518,7 +517,7 @@ fn with_keepalives(work: impl Future<Output = ContentResponse> + Send + 'static)
     .boxed()
 }
 
-/// A message in pieces of at most [`SLOW_BYTES`].
+/// Splits a message into messages of at most [`WAN_MESSAGE_BYTES`].
 fn split_message(message: Result<Bytes, AskError>) -> Vec<Result<Bytes, AskError>> {
     let mut rest = match message {
         Ok(message) => message,
@@ -536,7 +535,7 @@ pub(super) fn refused(reason: &str) -> ReplyStream {
     stream::iter([Err(AskError(reason.to_owned()))]).boxed()
 }
 
-/// A fetch that is under way; whoever wants the same content waits for it.
+/// Deduplicates fetches: all tasks that need the same content wait on one lock.
 struct SharedFetch<'a, G: Group> {
     inner: &'a Inner<G>,
     content: ContentHash,
@@ -553,8 +552,8 @@ impl<'a, G: Group> SharedFetch<'a, G> {
 impl<G: Group> Drop for SharedFetch<'_, G> {
     fn drop(&mut self) {
         let mut flights = super::lock(&self.inner.flights);
-        // The reference is dropped while the map is locked. Of two flights that end at once, the second one
-        // then finds only the map's own reference, and removes the entry.
+        // Drop our reference while the map is locked. If two tasks finish at once, the second then sees only the map's
+        // own reference and removes the entry.
         drop(std::mem::take(&mut self.lock));
         if flights
             .get(&self.content)

@@ -1,4 +1,4 @@
-//! Which content may be deleted here, and when. Pure: the time is an argument.
+//! Decides which content the garbage collector may delete, and when. Pure: the time is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use crate::content::BlobKey;
 use crate::state::ContentHash;
 
-/// How long content must have been unreferenced before it is deleted. A put makes its content durable on a
-/// quorum before the entry that references it is committed; this is many times what lies between the two.
+/// How long content must be unreferenced before it is deleted. A put stores its content on a quorum before the entry
+/// that references it is committed; the grace period is many times that gap.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
 
-/// Content in use here, and since when the rest has been idle.
+/// Reference counts of pinned content, and the time since which each other blob has been unreferenced.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     pinned: BTreeMap<ContentHash, u32>,
@@ -22,7 +22,7 @@ impl Pins {
         *self.pinned.entry(hash).or_default() += 1;
     }
 
-    /// Ends one pin. The content's grace starts anew.
+    /// Releases one pin, and restarts the content's grace period.
     pub(super) fn unpin(&mut self, hash: ContentHash) {
         if let Some(count) = self.pinned.get_mut(&hash) {
             *count -= 1;
@@ -43,14 +43,14 @@ impl Pins {
         self.pinned.is_empty()
     }
 
-    /// May a blob that was among the [`Pins::expired`] still be deleted? Not if it was pinned since, even for
-    /// a moment: a peer may count on it now.
+    /// Whether a blob returned by [`Pins::expired`] may still be deleted. It may not if it has been pinned since, even
+    /// briefly, because a peer may now rely on it.
     pub(super) fn is_still_idle(&self, key: &BlobKey) -> bool {
         self.idle_since.contains_key(key) && !self.is_pinned(&key.content())
     }
 
-    /// The blobs of `idle` that have been idle for [`GRACE`], pinned ones among them. For a blob that is not
-    /// in `idle`, the time starts anew when it is in there again.
+    /// Returns the blobs in `idle` that have been idle for [`GRACE`], including pinned ones. The grace period of any
+    /// blob that is not in `idle` is reset.
     pub(super) fn expired(&mut self, idle: &BTreeSet<BlobKey>, now: Instant) -> Vec<BlobKey> {
         self.idle_since.retain(|key, _| idle.contains(key));
         for key in idle {
@@ -63,8 +63,8 @@ impl Pins {
             .collect()
     }
 
-    /// Starts the time of all idle content anew: this member may be behind, and content that it does not
-    /// reference may be needed.
+    /// Restarts the grace period of all blobs. This member may be lagging, so content that looks unreferenced may be
+    /// needed.
     pub(super) fn restart_grace(&mut self) {
         self.idle_since.clear();
     }

@@ -1,4 +1,4 @@
-//! Having a majority of the voters hold content before the log names it.
+//! Replicates content to a majority of the voters before a log entry references it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -12,20 +12,20 @@ use tokio::time::sleep;
 use super::{FilesOf, Group, PutError, lock, pins};
 use crate::state::ContentHash;
 
-/// How long a put waits for a quorum to hold a small file: several elections and a restart of a member.
+/// Base timeout for a quorum to store content. It covers several elections and the restart of a member.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A put waits longer for a large file: as if the slowest link carried this much.
+/// The slowest link speed assumed, in bytes per second. It extends the timeout for large files.
 const HOLD_BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// How long to wait before a member that could not hold content is asked again.
+/// Delay before a failed `Hold` request is retried.
 const HOLD_RETRY: Duration = Duration::from_millis(500);
 
-/// How often a member that holds content already is asked again while the quorum waits for slower ones. It
-/// deletes what nothing names after [`pins::GRACE`], and each question begins that time anew.
+/// How often `Hold` is sent again to a member that already has the content while slower members catch up. A member
+/// deletes unreferenced content after [`pins::GRACE`], and each request restarts that period.
 const HOLD_REFRESH: Duration = Duration::from_secs(pins::GRACE.as_secs() / 3);
 
-/// The last answer of each member that does not hold the content yet.
+/// The last error of each member that does not have the content yet.
 type Failures = Mutex<BTreeMap<NodeId, String>>;
 
 impl<G: Group> FilesOf<G> {
@@ -68,7 +68,7 @@ impl<G: Group> FilesOf<G> {
         })
     }
 
-    /// After a pause, asks a member to hold content, again and again, until it does.
+    /// Waits for `pause`, then sends `Hold` to `peer` until it succeeds.
     async fn hold_at(
         &self,
         peer: NodeId,
@@ -88,12 +88,12 @@ impl<G: Group> FilesOf<G> {
         peer
     }
 
-    /// Waits until this member leads no more, and returns the error for whoever puts a file then.
+    /// Waits until this member loses leadership, and returns the error for the pending put.
     async fn leadership_lost(&self) -> PutError {
         let mut leadership = self.inner.group.leadership();
         let changed = leadership.wait_for(|role| !matches!(role, Leadership::Leader { .. }));
-        // Copied, because `wait_for` returns a lock on the channel. If it were kept while somebody asks for
-        // the role again, both would wait for ever, and the sender between them too.
+        // Copy the value, because `wait_for` returns a read guard on the channel. Holding it while the role is read
+        // again would deadlock with a waiting sender.
         let role = changed.await.map(|role| *role);
         PutError::Propose(match role {
             Ok(Leadership::Follower { leader }) => ProposeError::NotLeader { leader },

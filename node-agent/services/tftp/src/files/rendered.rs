@@ -1,11 +1,11 @@
-//! Content that belongs to no file, but to the session of one client.
+//! Stores rendered templates. Their content is referenced by one client's session instead of by a file.
 
 use bytes::Bytes;
 
 use super::{FilesOf, Group, Pin, PutError};
 use crate::state::ContentHash;
 
-/// Content that a majority has on disk. It stays there while this exists, and as long as a session has it.
+/// Rendered content that a majority has on disk. It is kept while this value exists or a session references it.
 pub(crate) struct RenderedContentOf<G: Group> {
     pub(crate) content: ContentHash,
     pub(crate) size: u64,
@@ -13,10 +13,10 @@ pub(crate) struct RenderedContentOf<G: Group> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Has a majority store these bytes; only on the leader.
+    /// Stores `bytes` on a majority of the voters. Leader only.
     ///
     /// # Errors
-    /// When a disk refuses, or there is no majority.
+    /// On a disk error, or when no majority stores the content in time.
     pub(crate) async fn store_rendered(&self, bytes: Bytes) -> Result<RenderedContentOf<G>, PutError> {
         let _permit = self.acquire(&self.inner.puts).await?;
         let mut writer = self
@@ -27,7 +27,7 @@ impl<G: Group> FilesOf<G> {
             .map_err(PutError::Store)?;
         writer.write(bytes).await.map_err(PutError::Store)?;
         let sealed = writer.seal().await.map_err(PutError::Store)?;
-        // Pinned before it gets its final name: from then on it could be found and deleted as idle content.
+        // Pin before the rename: afterwards the garbage collector could find the content unreferenced and delete it.
         let pin = self.pin(sealed.hash());
         let (content, size) = sealed.commit().await.map_err(PutError::Store)?;
         self.replicate(content, size).await?;

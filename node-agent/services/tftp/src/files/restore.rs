@@ -1,4 +1,4 @@
-//! The files of a backup, for the member that founds a group with it.
+//! Restores file content from a backup, on the member that bootstraps the restored group.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use tokio_util::io::ReaderStream;
 use crate::content::ContentStore;
 use crate::state::{ContentHash, TftpState};
 
-/// Brings the content of a backup's files onto this member's disk, before a group begins with them.
+/// Copies the content of a backup's files into this member's store before the restored group starts.
 #[derive(Debug)]
 pub struct ContentRestorer {
     store: ContentStore,
@@ -21,13 +21,13 @@ pub struct ContentRestorer {
 }
 
 impl ContentRestorer {
-    /// `dir` has the content, each in a file that its SHA-256 names (64 lowercase hexadecimal digits).
+    /// `dir` holds the backup's content, one file per blob, named by its SHA-256 in lowercase hexadecimal.
     #[must_use]
     pub const fn new(store: ContentStore, dir: PathBuf) -> Self {
         Self { store, dir }
     }
 
-    /// Copies content that is not here yet. Other bytes than those of the hash are refused.
+    /// Copies one blob into the store unless it is already there. Fails if the data does not match `hash`.
     async fn copy_in(&self, hash: ContentHash, size: u64) -> Result<(), String> {
         if self.store.size(&hash) == Some(size) {
             return Ok(());
@@ -60,7 +60,7 @@ impl Keeper for ContentRestorer {
         None
     }
 
-    /// Downloads that ran when the backup was taken are left out: their clients have given up.
+    /// Drops the downloads that were running when the backup was taken, because their clients have given up by now.
     fn adopt(&self, state: Bytes, _: Option<&str>) -> Result<Bytes, String> {
         let state = TftpState::restore(&state).map_err(|error| error.to_string())?;
         let state = state.without_sessions();
@@ -74,7 +74,7 @@ impl Keeper for ContentRestorer {
     }
 }
 
-/// How much of a file is read at once.
+/// Size of the read buffer.
 const READ_BYTES: usize = 256 << 10;
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
     use crate::path::FilePath;
     use crate::state::{Command, NewFile};
 
-    /// A state with one file, whose content this is the hash of.
+    /// A snapshot of a state with one file that has this content.
     fn state(content: ContentHash) -> Bytes {
         let mut state = TftpState::default();
         let file = NewFile {

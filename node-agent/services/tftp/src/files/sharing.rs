@@ -1,6 +1,6 @@
-//! Which files a member keeps from edge caches.
+//! Decides which files a member withholds from edge caches.
 //!
-//! A cache without access rules appends [`WITHOUT_RULES`] to its request for the list. Older members ignore the byte.
+//! A cache without access rules appends the byte [`WITHOUT_RULES`] to its `List` request. Older members ignore it.
 
 use std::fmt;
 
@@ -13,10 +13,10 @@ use crate::path::FilePath;
 
 const WITHOUT_RULES: u8 = 1;
 
-/// Whether a file is kept from a cache; the second argument says whether that cache has access rules.
+/// Returns whether a file is withheld from a cache. The second argument is whether that cache has access rules.
 type Withholds = dyn Fn(&FilePath, bool) -> bool + Send + Sync;
 
-/// What the access rules of this process mean for edge caches.
+/// How this process's access rules apply to edge caches.
 pub(crate) struct Sharing {
     /// Whether this process has access rules.
     pub(crate) has_rules: bool,
@@ -30,12 +30,12 @@ impl fmt::Debug for Sharing {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Only the first call counts.
+    /// Sets the sharing rules. Later calls have no effect.
     pub(crate) fn share(&self, sharing: Sharing) {
         self.inner.sharing.set(sharing).ok();
     }
 
-    /// Marks this cache's encoded request for the list, if the cache has no access rules.
+    /// Appends [`WITHOUT_RULES`] to an encoded `List` request if this cache has no access rules.
     pub(super) fn marked(&self, request: Bytes) -> Bytes {
         match self.inner.sharing.get() {
             Some(sharing) if !sharing.has_rules => [&request[..], &[WITHOUT_RULES]].concat().into(),
@@ -43,7 +43,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// The files with these prefixes that a cache may have.
+    /// Lists the files under `prefixes` that the requesting cache may have.
     pub(super) fn shared(&self, prefixes: &[String], cache_has_rules: bool) -> List {
         let mut list = self.listed(prefixes);
         if let Some(sharing) = self.inner.sharing.get() {
@@ -53,7 +53,8 @@ impl<G: Group> FilesOf<G> {
     }
 }
 
-/// Whether the cache that sent this encoded request has access rules. An older cache does not say, and counts as having them.
+/// Whether the cache that sent this encoded request has access rules. Older caches send no marker and are assumed to
+/// have them.
 pub(super) fn has_rules(request: &[u8]) -> bool {
     let decoded = postcard::take_from_bytes::<Request>(request.get(1..).unwrap_or_default());
     !matches!(decoded, Ok((_, [WITHOUT_RULES, ..])))

@@ -1,5 +1,5 @@
-//! Files that come from a source. A source replaces and removes only the files that it brought itself, and
-//! none that a person or another source has put.
+//! Puts and removals on behalf of a file source. A source replaces and removes only its own files, never those of a
+//! client or another source.
 
 use std::error::Error;
 
@@ -11,10 +11,10 @@ use crate::path::FilePath;
 use crate::state::{Command, ContentHash, FileVersion, Outcome};
 
 impl<G: Group> FilesOf<G> {
-    /// As [`FilesOf::put`], for a source; the bytes must be those of `content`.
+    /// Like [`FilesOf::put`], on behalf of `source`. The data must have the hash `content`.
     ///
     /// # Errors
-    /// See [`PutError`]; [`PutError::OfAnother`] when the file is not this source's.
+    /// See [`PutError`]; [`PutError::OfAnother`] when the existing file does not belong to this source.
     pub async fn put_from<S, E>(
         &self,
         source: &str,
@@ -33,11 +33,10 @@ impl<G: Group> FilesOf<G> {
         self.put_of(source, path, bytes, expected).await
     }
 
-    /// As [`FilesOf::put_from`], for a source that may not know the size or the hash of
-    /// the bytes before they come.
+    /// Like [`FilesOf::put_from`], for a source that may not know the size or the hash in advance.
     ///
     /// # Errors
-    /// See [`PutError`]; [`PutError::OfAnother`] when the file is not this source's.
+    /// See [`PutError`]; [`PutError::OfAnother`] when the existing file does not belong to this source.
     pub async fn put_of<S, E>(
         &self,
         source: &str,
@@ -53,10 +52,10 @@ impl<G: Group> FilesOf<G> {
             .await
     }
 
-    /// As [`FilesOf::remove`], for a source.
+    /// Like [`FilesOf::remove`], on behalf of `source`.
     ///
     /// # Errors
-    /// See [`RemoveError`]; [`RemoveError::NotFound`] also when the file is not this source's.
+    /// See [`RemoveError`]; [`RemoveError::NotFound`] also when the file does not belong to this source.
     pub async fn remove_from(&self, source: &str, path: FilePath) -> Result<(), RemoveError> {
         let command = Command::RemoveFrom {
             source: source.to_owned(),

@@ -15,17 +15,17 @@ use super::*;
 use crate::content::BlobKey;
 use crate::state::{NewSession, SessionId, SessionKey, TransferMode};
 
-/// How a member answers.
+/// A fault injected into a member's responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     None,
-    /// No answer at all.
+    /// The member does not respond.
     Down,
-    /// The answer ends after so many messages.
+    /// The response ends after this many messages.
     Truncates(usize),
     /// The first byte of every message but the first is wrong.
     Corrupts,
-    /// As `Corrupts`, and the answer ends after so many messages.
+    /// Like `Corrupts`, and the response ends after this many messages.
     CorruptsAndTruncates(usize),
 }
 
@@ -130,8 +130,8 @@ impl Group for TestGroup {
     fn is_quorum(&self, ids: &BTreeSet<NodeId>) -> bool {
         ids.len() * 2 > self.net.members.len()
     }
-    /// Whoever asks must not hold a lock on an earlier answer: a change that comes right now would wait for
-    /// that lock, and the asker for the change.
+    /// The caller must not hold a read guard from an earlier call: a concurrent leadership change would wait for that
+    /// guard while the caller waits for the change.
     fn leadership(&self) -> watch::Receiver<Leadership> {
         let (net, id) = (Arc::clone(&self.net), self.id);
         let change = move || net.members[&id].leadership.send_if_modified(|_| false);
@@ -189,7 +189,7 @@ struct Fixture {
     dir: TempDir,
 }
 
-/// A change that takes this long never ends. Only a test that fails waits for it.
+/// A leadership change that takes this long is deadlocked. Only a failing test waits for it.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(10);
 
 const LIMITS: FileLimits = FileLimits {
@@ -239,7 +239,7 @@ impl Fixture {
             .await
     }
 
-    /// Content on one member's disk that the others do not know of.
+    /// Writes content to one member's disk only.
     async fn plant(&self, id: NodeId, bytes: &[u8]) -> ContentHash {
         let mut writer = self.store(id).writer(u64::MAX).await.unwrap();
         writer.write(Bytes::copy_from_slice(bytes)).await.unwrap();
@@ -286,7 +286,7 @@ fn pattern(length: usize) -> Vec<u8> {
     (0..length).map(|at| at.to_le_bytes()[at % 3]).collect()
 }
 
-/// Waits for something that a background task must bring about.
+/// Waits until a background task has made the condition true.
 async fn until_true(mut is_true: impl FnMut() -> bool) {
     let waited = async {
         while !is_true() {
@@ -380,7 +380,7 @@ async fn putting_known_content_again_moves_no_bytes() {
     let bytes = pattern(500_000);
     let first = fixture.put("a", &bytes).await.unwrap();
     fixture.net.fail(1, Fault::Down);
-    // Nobody can fetch from the leader, and nobody needs to.
+    // Fetching from the leader would fail, but no member needs to fetch.
     let second = fixture.put("b", &bytes).await.unwrap();
     assert_eq!((first.content, second.version), (second.content, 2));
 }
@@ -450,7 +450,7 @@ async fn any_member_reads_a_file_and_fetches_it_first() {
     fixture.put("a", &bytes).await.unwrap();
     fixture.net.fail(3, Fault::None);
     let (version, stream) = fixture.files[&3].get(&path("a")).await.unwrap();
-    // Removed in the middle, and long ago: the stream keeps the bytes here.
+    // The file is removed mid-stream and its grace period passes, but the stream keeps the content pinned.
     fixture.net.apply(&Command::Remove { path: path("a") });
     let later = background::now() + 10 * pins::GRACE;
     fixture.files[&3].collect(true, later);
@@ -529,7 +529,7 @@ async fn concurrent_requests_share_one_fetch() {
 async fn hold_sends_keepalives_while_it_works() {
     let fixture = fixture(2).await;
     let content = ContentHash([7; 32]);
-    // Somebody is fetching it already, and takes his time.
+    // Simulate a slow fetch of the same content that is already running.
     let flight = lock(&fixture.files[&2].inner.flights)
         .entry(content)
         .or_default()
@@ -590,7 +590,7 @@ async fn idle_content_goes_after_its_grace_and_nothing_else() {
     files.collect(true, start);
     files.collect(true, start + pins::GRACE - Duration::from_millis(1));
     assert_eq!(fixture.store(1).list().len(), 7);
-    // Without a leader nobody knows what is referenced: the grace starts anew.
+    // Without a leader the references are uncertain, so the grace period restarts.
     files.collect(false, start + pins::GRACE);
     files.collect(true, start + pins::GRACE);
     assert_eq!(fixture.store(1).list().len(), 7);
@@ -599,7 +599,7 @@ async fn idle_content_goes_after_its_grace_and_nothing_else() {
     assert!(!has(BlobKey::Raw(idle)) && !has(BlobKey::Netascii(kept)));
     assert!(has(BlobKey::Raw(kept)) && has(BlobKey::Raw(pinned)));
     assert!(has(BlobKey::Raw(session)) && has(BlobKey::Netascii(session)));
-    // The grace of what was pinned starts when the pin ends, that of a session's content with the session.
+    // The grace period starts when the pin is dropped, or when the session that references the content ends.
     drop(pin);
     fixture.net.apply(&Command::Close {
         sessions: vec![SessionId(3)],
@@ -623,7 +623,7 @@ async fn member_fetches_missing_and_corrupt_content() {
     let test = async {
         until_true(|| files.missing().is_empty()).await;
         assert!(fixture.store(3).contains(&content));
-        // A file that is put while the member runs: the log entry tells it what to fetch.
+        // A file that is put while the member runs is fetched when its log entry is applied.
         let second = fixture.put("b", b"second").await.unwrap().content;
         until_true(|| fixture.store(3).contains(&second)).await;
         // A bit of the stored content flips on the member's disk.
@@ -635,8 +635,7 @@ async fn member_fetches_missing_and_corrupt_content() {
         files.scrub().await;
         until_true(|| fixture.store(3).contains(&content)).await;
         assert!(fixture.store(3).verify(content).await.unwrap());
-        // The stored file shrinks, and is not in memory: whoever reads it learns that it is
-        // missing and has it fetched.
+        // The stored file is truncated and not cached. The next read detects that and triggers a fetch.
         fixture.store(3).remove(&BlobKey::Raw(content)).unwrap();
         files.ensure(content).await.unwrap();
         std::fs::write(&stored, "short").unwrap();

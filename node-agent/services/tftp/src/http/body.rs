@@ -1,41 +1,41 @@
-//! Where the body of a request ends, and what of it has come (RFC 9112 §6 and §7). No I/O.
+//! Incremental decoder for request bodies, sized or chunked (RFC 9112 §6 and §7). No I/O.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
 use super::HEAD_BYTES_MAX;
 
-/// Fields behind the last chunk of a body. Hardly any client sends one.
+/// Maximum number of trailer fields after the last chunk. Clients rarely send any.
 const TRAILERS_MAX: usize = 16;
 
 const NO_CHUNK_SIZE: &str = "the head of a chunk is not a hexadecimal size followed by CRLF";
 
-/// How the end of a body is found (RFC 9112 §6.3).
+/// How the end of a request body is determined (RFC 9112 §6.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// It has so many bytes.
+    /// The body has this `Content-Length`.
     Sized(u64),
-    /// It comes in chunks that say their lengths, and the last one is empty.
+    /// The body uses the chunked transfer coding.
     Chunked,
 }
 
-/// Takes a body out of the bytes that come on its connection.
+/// Extracts a request body from the bytes received on a connection.
 #[derive(Debug)]
 pub(crate) struct Decoder(Next);
 
-/// What comes next on the connection.
+/// What the decoder expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// So many bytes of a body that is not in chunks.
+    /// This many more bytes of a sized body.
     Rest(u64),
-    /// The length of a chunk.
+    /// The size line of a chunk.
     ChunkHead,
-    /// So many bytes of a chunk.
+    /// This many more bytes of the current chunk.
     Chunk(u64),
-    /// The end of the line behind a chunk.
+    /// The CRLF after a chunk.
     ChunkEnd,
-    /// Fields, and the empty line behind them.
+    /// The trailer fields and the final empty line.
     Trailers,
-    /// Another request.
+    /// The next request: the body is complete.
     Request,
 }
 
@@ -47,16 +47,16 @@ impl Decoder {
         })
     }
 
-    /// Whether all of the body was taken.
+    /// Whether the whole body has been consumed.
     pub(crate) fn is_over(&self) -> bool {
         matches!(self.0, Next::Request | Next::Rest(0))
     }
 
-    /// Takes the next part of the body from the front of `bytes`. `None` means that more has to come first, unless the body
-    /// [is over](Self::is_over).
+    /// Removes the next part of the body from the front of `bytes`. `None` means that more input is needed, unless the
+    /// body [is complete](Self::is_over).
     ///
     /// # Errors
-    /// When these are no chunks.
+    /// When the chunked encoding is malformed.
     pub(crate) fn take(&mut self, bytes: &mut BytesMut) -> Result<Option<Bytes>, &'static str> {
         loop {
             match self.0 {
@@ -116,8 +116,8 @@ impl Decoder {
     }
 }
 
-/// The size in a chunk's first line, which is given without its line feed (RFC 9112 §7.1). `httparse` takes an empty line for
-/// 0, and line feeds inside an extension, where a proxy before this server may see another end of the body.
+/// Parses a chunk size line, given without its line feed (RFC 9112 §7.1). `httparse` is too lenient here: it reads an
+/// empty line as 0 and allows line feeds in extensions, so a proxy could disagree with it on where the body ends.
 fn chunk_size(line: &[u8]) -> Option<u64> {
     let line = line.strip_suffix(b"\r")?;
     let (digits, rest) = line.split_at(line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count());
@@ -137,7 +137,7 @@ fn has_bare_line_feed(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// What is read of a body that comes in pieces of `step` bytes, and what is left on the connection.
+    /// Decodes a body that arrives `step` bytes at a time. Returns the body and the bytes left on the connection.
     fn read(framing: Framing, sent: &[u8], step: usize) -> Result<(String, String), &'static str> {
         let (mut decoder, mut waiting, mut body) = (Decoder::new(framing), BytesMut::new(), Vec::new());
         let mut chunks = sent.chunks(step);

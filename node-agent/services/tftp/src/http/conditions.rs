@@ -1,9 +1,9 @@
-//! Under which conditions a client wants a file, and which part of it (RFC 9110 §13 and §14).
+//! Conditional requests and range requests (RFC 9110 §13 and §14).
 
 use std::ops::Range;
 use std::time::SystemTime;
 
-/// The fields of a request that say so.
+/// The precondition and range headers of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Conditions {
     if_match: Option<String>,
@@ -14,14 +14,14 @@ pub(super) struct Conditions {
     range: Option<String>,
 }
 
-/// Whether the conditions of a request hold.
+/// The result of evaluating a request's preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Precondition {
-    /// The file is to be sent.
+    /// Send the file.
     Holds,
-    /// The client has this file already.
+    /// The client's copy is current: respond with 304.
     Unchanged,
-    /// The client wants another file than there is.
+    /// The file is not the version that the client expects: respond with 412.
     Fails,
 }
 
@@ -44,8 +44,8 @@ impl Conditions {
         }
     }
 
-    /// Whether an upload may replace a file; `None` if the client set conditions that cannot be checked in the moment in which
-    /// the file is stored.
+    /// Whether an upload may overwrite a file. `None` if the client set preconditions that cannot be checked atomically
+    /// with the commit.
     pub(super) fn overwrite(&self) -> Option<bool> {
         let others = [self.if_match.is_some(), self.if_unmodified_since.is_some()];
         match self.if_none_match.as_deref() {
@@ -69,7 +69,8 @@ impl Conditions {
         }
         let is_known = match (&self.if_none_match, self.if_modified_since) {
             (Some(tags), _) => lists(tags, tag, true),
-            // Not "or later", as RFC 9110 §13.1.3 recommends: rules can lead a name to an older file than the client has.
+            // Require equality, although RFC 9110 §13.1.3 recommends "earlier or equal": a name rule can redirect the
+            // name to a file that is older than the client's copy.
             (None, Some(since)) => modified == since,
             (None, None) => false,
         };
@@ -80,13 +81,13 @@ impl Conditions {
         }
     }
 
-    /// The bytes that the client wants; `None` for all, and an empty range for bytes that the file does not have. Several
-    /// ranges at once get the whole file, as RFC 9110 §14.2 allows.
+    /// The requested byte range: `None` for the whole file, and an empty range if it is unsatisfiable. A request for
+    /// several ranges gets the whole file, as RFC 9110 §14.2 allows.
     pub(super) fn range(&self, tag: &str, modified: u64, size: u64) -> Option<Range<u64>> {
         let is_same = match &self.if_range {
             None => true,
             Some(own) if own.starts_with('"') => own == tag,
-            // RFC 9110 §13.1.5: a date has to be the very one that the file has.
+            // RFC 9110 §13.1.5: a date in `If-Range` must match the modification time exactly.
             Some(date) => seconds(date) == Some(modified),
         };
         let (unit, range) = self.range.as_ref().filter(|_| is_same)?.split_once('=')?;
@@ -104,7 +105,7 @@ impl Conditions {
             size
         } else {
             let last = number(last)?;
-            // A range that ends before it begins is none (RFC 9110 §14.1.1).
+            // A range whose end precedes its start is invalid and is ignored (RFC 9110 §14.1.1).
             if last < first {
                 return None;
             }
@@ -114,7 +115,7 @@ impl Conditions {
     }
 }
 
-/// Whether a list of entity tags has this one. Weak tags only count where that is allowed (RFC 9110 §8.8.3.2).
+/// Whether the list of entity tags contains `tag`. Weak tags match only if `may_be_weak` (RFC 9110 §8.8.3.2).
 fn lists(tags: &str, tag: &str, may_be_weak: bool) -> bool {
     tags.split(',').map(str::trim).any(|listed| {
         let strong = listed.strip_prefix("W/").filter(|_| may_be_weak);

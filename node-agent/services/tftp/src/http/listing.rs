@@ -1,24 +1,25 @@
-//! The page that lists the files of a directory.
+//! The HTML page of a directory listing.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// What a link keeps as it is (RFC 3986 §2.3).
+/// Characters to percent-encode in links: all but the unreserved ones (RFC 3986 §2.3).
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// A file or a directory, by its name there.
+/// An entry of a directory listing, named relative to the directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Entry {
-    /// It has further files.
+    /// A subdirectory.
     Directory(String),
-    /// Its size in bytes.
+    /// A file and its size in bytes.
     File(String, u64),
 }
 
-/// The page for a directory. `name` ends with a slash, unless it is empty. `is_cut` says that there are more entries.
+/// Renders the listing of directory `name`, which is empty or ends with a slash. `is_cut` adds a note that the listing
+/// is truncated.
 pub(crate) fn listing(name: &str, entries: impl IntoIterator<Item = Entry>, is_cut: bool) -> String {
     let title = escape(&format!("/{name}"));
     let mut page = format!(

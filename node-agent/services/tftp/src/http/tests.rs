@@ -24,7 +24,7 @@ fn request(text: &str) -> Request {
     }
 }
 
-/// The status and the bytes that a request with these fields gets of a file of 1000 bytes.
+/// The status and byte range of the response to a request with these headers, for a file of 1000 bytes.
 fn asked(fields: &str) -> (u16, Option<Range<u64>>) {
     let response = request(&format!("GET /a HTTP/1.1\n{fields}\n")).respond(&file(1000));
     let bytes = match response.body {
@@ -82,7 +82,7 @@ fn ranges_are_cut_to_the_file() {
         ("bytes=-5000", (206, Some(0..1000))),
         ("bytes=1000-", (416, None)),
         ("bytes=-0", (416, None)),
-        // What is no single range of bytes is ignored.
+        // Anything but a single byte range is ignored.
         ("bytes=0-1,5-6", (200, Some(0..1000))),
         ("bytes=9-1", (200, Some(0..1000))),
         ("lines=1-2", (200, Some(0..1000))),

@@ -1,8 +1,9 @@
-//! Media types of files, by the ends of their names.
+//! Maps file name extensions to media types.
 
-/// The type of a file with this name.
+/// The media type for a file name.
 ///
-/// UEFI boots what has one of its own types (UEFI specification, 24.7.5.1.3). For all others it looks at the name.
+/// UEFI HTTP boot recognizes its own media types (UEFI specification, 24.7.5.1.3), and falls back to the file name for
+/// all others.
 pub(super) fn of(name: &str) -> &'static str {
     let end = name.rsplit_once('.').map_or("", |(_, end)| end);
     let is = |known: &[&str]| known.iter().any(|known| end.eq_ignore_ascii_case(known));

@@ -1,4 +1,4 @@
-//! The `--map-file` of tftpd-hpa (tftpd(8), FILENAME REMAPPING), read as it is. Pure.
+//! Reads and applies an unmodified tftpd-hpa `--map-file` (tftpd(8), FILENAME REMAPPING). Pure.
 //!
 //! ```text
 //! # operation   regular expression   replacement
@@ -6,8 +6,7 @@
 //! ri            ^/?tftpboot/
 //! a             ^private/
 //! ```
-//! The expressions are not POSIX's in one respect: of several alternatives the first that matches counts, not the
-//! longest.
+//! The expressions differ from POSIX in one respect: in an alternation the first match wins, not the longest.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,16 +16,17 @@ use regex_lite::{Captures, Regex, RegexBuilder};
 #[doc(hidden)]
 pub use crate::compat::map_file::*;
 
-/// Rules that are carried out for one name at most, as in tftpd-hpa.
+/// Maximum number of rule applications for one name, as in tftpd-hpa.
 const STEPS_MAX: usize = 4096;
 
-/// The longest name that a rule may make, in bytes.
+/// Maximum length of a rewritten name, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// Memory for all compiled expressions of a file, in bytes. Each gets a share by its length: `(a{999}){999}` is short, but not small.
+/// Memory limit for all compiled expressions of a map file, in bytes. Each expression gets a share proportional to its
+/// length, because a short one such as `(a{999}){999}` can compile to a huge automaton.
 const COMPILED_BYTES_MAX: usize = 128 << 20;
 
-/// A table of rules.
+/// A parsed map file.
 #[derive(Debug, Clone, Default)]
 pub struct MapFile {
     rules: Vec<Rule>,
@@ -41,83 +41,83 @@ struct Rule {
     then: Then,
 }
 
-/// To which requests a rule applies.
+/// The conditions under which a rule applies.
 #[derive(Debug, Clone, Default)]
 struct When {
-    /// `G`.
+    /// Flag `G`: only read requests.
     only_reads: bool,
-    /// `P`.
+    /// Flag `P`: only write requests.
     only_writes: bool,
-    /// `4`.
+    /// Flag `4`: only IPv4 clients.
     only_ipv4: bool,
-    /// `6`.
+    /// Flag `6`: only IPv6 clients.
     only_ipv6: bool,
-    /// `~`.
+    /// Flag `~`: the rule applies if the pattern does not match.
     is_inverse: bool,
 }
 
 #[derive(Debug, Clone)]
 enum Act {
     Nothing,
-    /// `r`, with how often.
+    /// Flag `r`: replace the match with this text.
     Replace(String, Repeat),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Repeat {
     Once,
-    /// `g`: from the beginning each time.
+    /// Flag `g`: replace repeatedly, searching from the start each time.
     Again,
-    /// `gg`: behind what was replaced.
+    /// Flag `gg`: replace repeatedly, searching on after the previous replacement.
     Behind,
 }
 
-/// What follows after a rule that matched.
+/// How processing continues after a rule has matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Then {
     Next,
-    /// `e`.
+    /// Flag `e`: stop.
     End,
-    /// `E`: the end if there is such a file; if not, the replacement is undone.
+    /// Flag `E`: stop if the file exists; otherwise undo the replacement and continue.
     EndIfFile,
-    /// `s`.
+    /// Flag `s`: restart at the first rule.
     Restart,
-    /// `a`.
+    /// Flag `a`: deny the request.
     Refuse,
-    /// `j`, with the number of the rule behind the label.
+    /// Flag `j`: jump to the rule with this index, which follows the label.
     Jump(usize),
 }
 
-/// Why a name is refused.
+/// Why the map file rejects a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemapError {
     /// A rule with the operation `a` matches.
     #[error("line {line} of the map file refuses it")]
     ByRule {
-        /// The rule's line, from 1.
+        /// The rule's line number, starting at 1.
         line: usize,
     },
-    /// The rules lead in a circle, or make a name longer and longer.
+    /// The rules loop, or grow the name beyond the length limit.
     #[error("the map file does not come to an end with it")]
     Endless,
 }
 
-/// What a client asks for.
+/// The parts of a request that name resolution depends on.
 #[derive(Debug, Clone, Copy)]
 pub struct NameRequest<'a> {
     /// The name as the client sent it.
     pub name: &'a str,
     /// The client's address.
     pub client: IpAddr,
-    /// Whether the client sends the file.
+    /// Whether the request is an upload.
     pub writes: bool,
 }
 
 impl MapFile {
-    /// Reads a table.
+    /// Parses the text of a map file.
     ///
     /// # Errors
-    /// When a line cannot be read; the text names it.
+    /// When a line is invalid. The message includes the line number.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut labels = BTreeMap::new();
         let mut lines = Vec::new();
@@ -144,10 +144,10 @@ impl MapFile {
         })
     }
 
-    /// The name that the rules make of the one that was asked for. `is_file` says whether there is such a file.
+    /// Applies the rules and returns the rewritten name. `is_file` reports whether a file exists.
     ///
     /// # Errors
-    /// When a rule refuses the request, or the rules do not come to an end.
+    /// When a rule denies the request, or the rules do not terminate.
     pub fn apply(
         &self,
         asked: NameRequest<'_>,
@@ -199,7 +199,7 @@ impl When {
 }
 
 impl Rule {
-    /// `share` is the memory that the compiled expression may take for each of its bytes.
+    /// `share` is the memory limit of the compiled expression, per byte of the pattern.
     fn parse(
         line: usize,
         words: &[String],
@@ -245,7 +245,7 @@ impl Rule {
             1 => Repeat::Again,
             _ => Repeat::Behind,
         };
-        // A search keeps the positions of all groups for each state of the expression.
+        // A search stores the positions of all groups for each automaton state, so divide the limit by the group count.
         let groups = 1 + pattern.matches('(').count();
         let pattern = RegexBuilder::new(pattern)
             .size_limit(share * pattern.len() / groups)
@@ -280,7 +280,7 @@ impl Rule {
             let Some(whole) = groups.get(0) else { break };
             let (start, end) = (from + whole.start(), from + whole.end());
             let new = expand(with, &groups, client);
-            // An empty match would be found at the same place for ever.
+            // Skip one character after an empty match, which would otherwise match at the same position forever.
             let advance = if whole.is_empty() {
                 name[end..].chars().next().map_or(1, char::len_utf8)
             } else {
@@ -303,7 +303,7 @@ impl Rule {
     }
 }
 
-/// The words of a line. A backslash before whitespace or `#` makes it a part of the word, and `#` begins a comment.
+/// Splits a line into words. A backslash escapes whitespace and `#`; an unescaped `#` starts a comment.
 fn words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut is_escaped = false;
@@ -317,7 +317,7 @@ fn words(line: &str) -> Vec<String> {
                 }
             }
             space if space.is_whitespace() => {
-                // Neither an expression nor a replacement needs the backslash any more.
+                // Drop the escaping backslash: neither the pattern nor the replacement needs it.
                 word.pop();
                 word.push(space);
             }
@@ -329,7 +329,8 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// Fills in a replacement: `\0` to `\9`, `\i` and `\x` for the client's address, and `\U`, `\L`, `\E` for letter case.
+/// Expands a replacement: `\0` to `\9` for groups, `\i` and `\x` for the client's address, `\U`, `\L` and `\E` for
+/// letter case.
 fn expand(with: &str, groups: &Captures<'_>, client: IpAddr) -> String {
     enum Case {
         Kept,
@@ -339,7 +340,7 @@ fn expand(with: &str, groups: &Captures<'_>, client: IpAddr) -> String {
     let mut case = Case::Kept;
     let mut out = String::new();
     let mut push = |text: &str, case: &Case| match case {
-        // The caller refuses such a name. Each `\0` could add kilobytes more.
+        // Stop growing: the caller rejects an overlong name anyway, and each `\0` could add kilobytes.
         _ if out.len() > NAME_BYTES_MAX => {}
         Case::Kept => out.push_str(text),
         Case::Upper => out.push_str(&text.to_uppercase()),
@@ -393,7 +394,7 @@ mod tests {
         assert_eq!(map.apply(asked, &is_file), expected.map(str::to_owned), "{name}");
     }
 
-    /// What the manual page of tftpd-hpa describes, an operation each.
+    /// Checks each operation against its description in the tftpd-hpa manual page.
     #[test]
     fn operations_do_what_the_manual_says() {
         check("rg \\\\ / # as Windows writes it", "\\Boot\\BCD", Ok("/Boot/BCD"));

@@ -1,4 +1,4 @@
-//! What a server grants of the options of a request (RFC 2347, 2348, 2349, 7440).
+//! TFTP option negotiation on the server side (RFC 2347, 2348, 2349, 7440).
 
 use super::{RequestOption, encode_oack};
 
@@ -8,39 +8,38 @@ const BLOCK_SIZE_DEFAULT: u16 = 512;
 const BLOCK_SIZE_MIN: u16 = 8;
 /// The largest `blksize` (RFC 2348).
 const BLOCK_SIZE_MAX: u16 = 65_464;
-/// A window must be a small part of the 16-bit block numbers, or an ACK could mean two blocks.
+/// The largest `windowsize`. A window must be small relative to the 16-bit block numbers, or ACKs become ambiguous.
 const WINDOW_SIZE_MAX: u16 = 8_192;
 
-/// What the server is willing to grant.
+/// The server's limits for option negotiation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The largest block; 8 to 65,464, anything else counts as the nearest of the two.
+    /// The largest block size in bytes, clamped to 8..=65,464.
     pub block_size_max: u16,
-    /// The largest window; 1 to 8,192, anything else counts as the nearest of the two.
+    /// The largest window in blocks, clamped to 1..=8,192.
     pub window_size_max: u16,
-    /// Bytes of the file as it appears on the wire (after netascii), for `tsize`; of a write
-    /// request, what the client said.
+    /// The value for `tsize`: the file's size on the wire (after netascii conversion), or the size that an uploading
+    /// client declared.
     pub file_len: u64,
 }
 
-/// The terms of a transfer.
+/// The negotiated options of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Negotiated {
     /// Bytes of each block but the last.
     pub block_size: u16,
-    /// Blocks that may be under way.
+    /// Number of blocks that may be in flight.
     pub window_size: u16,
-    /// The retransmission interval that the client asked for, in seconds.
+    /// The retransmission timeout that the client requested, in seconds.
     pub timeout: Option<u8>,
-    /// The whole OACK packet, or `None` when nothing was granted: then the first answer is DATA 1, or ACK 0.
+    /// The encoded OACK, or `None` if no option was granted. The first response is then DATA 1, or ACK 0 for an upload.
     pub oack: Option<Vec<u8>>,
 }
 
-/// Decides which options of a request are granted.
+/// Decides which options of a request to grant.
 ///
-/// Unknown options and options with an invalid value are left out of the OACK, never an error: RFC 2347
-/// leaves that to the option, and a client that asked for nonsense still gets its file by the defaults.
-/// Nothing enters the OACK that was not asked for.
+/// Unknown and invalid options are omitted from the OACK instead of causing an error, as RFC 2347 allows, so such a
+/// client still gets its file with the defaults. The OACK never contains an option that the client did not request.
 pub fn negotiate(options: &[RequestOption], limits: &Limits) -> Negotiated {
     let mut negotiated = Negotiated {
         block_size: BLOCK_SIZE_DEFAULT,
@@ -68,13 +67,12 @@ pub fn negotiate(options: &[RequestOption], limits: &Limits) -> Negotiated {
                     size.to_string()
                 })
             }
-            // RFC 2349: the reply must equal the request, so its very digits are repeated.
+            // RFC 2349: the reply must equal the request, so echo the value verbatim.
             "timeout" => number(&option.value).and_then(|seconds| {
                 negotiated.timeout = Some(u8::try_from(seconds).ok().filter(|&seconds| seconds > 0)?);
                 Some(option.value.clone())
             }),
-            // RFC 2349: 0 in the request, the size in the reply. A size of 0 is left out:
-            // curl takes it for an error.
+            // RFC 2349: the request has 0 and the reply has the size. Omit a size of 0, which curl treats as an error.
             "tsize" => number(&option.value)
                 .filter(|_| limits.file_len > 0)
                 .map(|_| limits.file_len.to_string()),
@@ -93,21 +91,20 @@ pub fn negotiate(options: &[RequestOption], limits: &Limits) -> Negotiated {
     negotiated
 }
 
-/// The `tsize` of a write request (RFC 2349): the size of the file as sent; 0 when the client
-/// does not know or say it.
+/// The file size that a write request declares in `tsize` (RFC 2349), or 0 if it declares none.
 pub fn transfer_size(options: &[RequestOption]) -> u64 {
     let named = |option: &&RequestOption| option.name.eq_ignore_ascii_case("tsize");
     let option = options.iter().find(named);
     option.and_then(|option| number(&option.value)).unwrap_or(0)
 }
 
-/// The requested number, cut to `max`. `None` when it is below `min` or is not a number.
+/// Parses `value` and caps it at `max`. Returns `None` if it is below `min` or not a number.
 fn capped(value: &str, min: u16, max: u16) -> Option<u16> {
     let wish = number(value).filter(|&wish| wish >= u64::from(min))?;
     Some(u16::try_from(wish).unwrap_or(u16::MAX).min(max.max(min)))
 }
 
-/// Decimal digits only; what is beyond the range counts as the largest number.
+/// Parses a string of decimal digits, saturating at `u64::MAX`.
 fn number(value: &str) -> Option<u64> {
     if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

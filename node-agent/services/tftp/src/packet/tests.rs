@@ -18,7 +18,7 @@ fn read(path: &str, mode: Mode, options: Vec<RequestOption>) -> Packet<'static> 
     })
 }
 
-/// The packets drawn in the RFCs, byte by byte; each reads and writes as drawn.
+/// The example packets of the RFCs decode and encode byte for byte.
 #[test]
 fn packets_are_those_of_the_rfcs() {
     let table: Vec<(&[u8], Packet<'_>)> = vec![
@@ -193,7 +193,7 @@ fn pairs(pairs: &[(&str, &str)]) -> Vec<RequestOption> {
     pairs.iter().map(|(name, value)| option(name, value)).collect()
 }
 
-/// What is asked, what the OACK grants (nothing: no OACK), block size, window size, timeout.
+/// Each row has the requested options, the granted options (empty: no OACK), block size, window size and timeout.
 #[test]
 fn options_are_granted_capped_or_left_out() {
     type Row<'a> = (
@@ -336,9 +336,9 @@ proptest! {
             (*high, *low) = (0, opcode);
         }
         match Packet::decode(&bytes) {
-            // A message may be cut when it is written.
+            // Encoding may truncate the error message.
             Ok(Packet::Error { .. }) => {}
-            // What was read can be written and read again, whatever the padding was.
+            // Every decoded packet survives an encode/decode round trip, whatever its padding was.
             Ok(packet) => prop_assert!(survives(&packet)),
             Err(error) => { let _ = error.error_code(); }
         }

@@ -1,8 +1,7 @@
-//! The group's files over HTTP and HTTPS, at every member: connections and bytes. What requests mean is in
-//! [`crate::http`].
+//! The HTTP and HTTPS server, which runs on every member. This module does the I/O; [`crate::http`] has the protocol
+//! semantics.
 //!
-//! Not hyper, because Linux can send a file without copying it into this process first, and hyper has no way to ask
-//! for that.
+//! It does not use hyper, because hyper cannot send files with zero-copy `sendfile`.
 
 mod directory;
 mod upload;
@@ -39,25 +38,26 @@ use crate::path::FilePath;
 use crate::state::{ContentHash, FileVersion, TftpState};
 use upload::UploadSlots;
 
-/// How long the head of a request may take, and the pause between two requests on one connection.
+/// Timeout for receiving a request head, which includes the idle time between two requests on a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A client that takes nothing for so long is gone.
+/// The connection is closed when the client accepts no data for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes a second that the client of a rendered template or a listing must take, after [`WRITE_TIMEOUT`]: a slow WAN link.
+/// Minimum download rate in bytes per second for a rendered template or a listing, on top of [`WRITE_TIMEOUT`]. It
+/// allows for a slow WAN link.
 const FROM_MEMORY_RATE_MIN: u64 = 16 << 10;
-/// Bytes of a file that stay in memory for a client whose socket is full.
+/// Maximum bytes of a file that are buffered for a client whose socket is full.
 const WAITING_BYTES_MAX: usize = 32 << 10;
-/// How long what a refused client still sends is read, so that it gets the answer.
+/// How long to keep reading from a connection that is being closed, so that the client receives the response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long running answers may take when the service ends: the longest `drainSeconds`, after which the member ends them in
-/// any case. Boot firmware does not ask again for the rest of a file.
+/// How long running responses may continue at shutdown. It equals the maximum `drainSeconds`, after which the member
+/// exits anyway. Boot firmware does not resume an interrupted download.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The most that the kernel is asked to send at once: it may have to read that much from the disk meanwhile.
+/// Maximum bytes per `sendfile` call, which may block while the kernel reads them from disk.
 const SEND_BYTES_MAX: u64 = 1 << 20;
-/// The kernel takes no more for a connection while so much waits there unsent (`tcp_notsent_lowat` in ip-sysctl.rst). Without a
-/// limit it queues megabytes for each slow client, and does the sending while it handles acknowledgements.
+/// Limit on the unsent bytes that the kernel queues per connection (`tcp_notsent_lowat` in ip-sysctl.rst). Without it,
+/// the kernel queues megabytes for each slow client and sends them while it processes ACKs.
 const UNSENT_BYTES_MAX: u32 = 16 << 10;
 
 /// Configuration of the HTTP port.
@@ -65,37 +65,33 @@ const UNSENT_BYTES_MAX: u32 = 16 << 10;
 pub struct HttpOptions {
     /// The TCP address that every member serves.
     pub listen: SocketAddr,
-    /// A socket bound to it already, which all members on a machine share.
+    /// A listener that is already bound to `listen`, shared by all members on the machine.
     pub socket: Option<std::net::TcpListener>,
-    /// The certificate chain and its private key, PEM; without them clients speak plain HTTP.
+    /// PEM files of the certificate chain and its private key; `None` for plain HTTP.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// Whether the address of a directory answers with a list of its files.
+    /// Whether to serve directory listings.
     pub lists_directories: bool,
-    /// Connections that are open at a time; at least 1.
+    /// Maximum number of concurrent connections; at least 1.
     pub connections_max: usize,
 }
 
-/// The files over HTTP.
+/// Serves the group's files over HTTP or HTTPS.
 pub struct HttpServer {
-    /// The port.
     options: HttpOptions,
-    /// The rules for names.
     naming: Arc<Naming>,
-    /// The group's files.
     files: Files,
-    /// What the member knows of them.
     replica: Replica<TftpState>,
-    /// Set on a cache: says why a file is not here that its group has.
+    /// Set on an edge cache, to explain cache misses to clients.
     absent: Option<ExplainCacheMiss>,
     /// Which files clients may upload.
     uploads: Uploads,
-    /// Where requests are counted.
     metrics: Metrics,
     uploading: UploadSlots,
 }
 
 impl HttpServer {
-    /// The files of `options`, which also say what clients may do with them, on the port of `http`.
+    /// Creates a server on the port in `http`. It serves the same files, under the same rules, as the TFTP server with
+    /// these `options`.
     #[must_use]
     pub fn new(http: HttpOptions, options: &Options, replica: Replica<TftpState>) -> Self {
         Self {
@@ -110,10 +106,10 @@ impl HttpServer {
         }
     }
 
-    /// Serves clients until it is told to stop.
+    /// Serves clients until shutdown is requested, then drains the open connections.
     ///
     /// # Errors
-    /// When the certificate cannot be used at the start.
+    /// When the TLS certificate cannot be loaded at startup.
     pub async fn serve(self, until: Shutdown) -> Result<(), ServeError> {
         let tls = self.options.tls.as_ref();
         let certificate = tls.map(|(chain, key)| Certificate::open(chain, key, &["http/1.1"]));
@@ -153,7 +149,7 @@ impl HttpServer {
         Ok(())
     }
 
-    /// Decides on a request, and finds the bytes that are to be sent.
+    /// Handles any request but `PUT`. Returns the response and the source of its body.
     async fn respond(&self, request: &Request, client: IpAddr) -> (HttpResponse, Option<BodySource>) {
         if request.method == Method::Other {
             return (HttpResponse::not_allowed(!self.uploads.rules.is_empty()), None);
@@ -163,7 +159,8 @@ impl HttpServer {
             client,
             writes: false,
         };
-        // A member that was just started would deny files that clients have seen.
+        // Wait for the log to be applied. A member that has just started would otherwise report existing files as
+        // missing.
         self.replica.caught_up().await;
         let resolve = |state: &TftpState| self.naming.resolve(state, asked, &mut |_| {});
         let path = match self.replica.local(resolve) {
@@ -204,7 +201,7 @@ impl HttpServer {
         }
     }
 
-    /// The answer where no file has this name: perhaps a directory has it.
+    /// Builds the response for a name that matches no file: a directory listing, a cache miss, or 404.
     fn missing(
         &self,
         request: &Request,
@@ -229,14 +226,14 @@ impl HttpServer {
     }
 }
 
-/// Where the bytes of an answer come from.
+/// Where the body of a response comes from.
 enum BodySource {
     File(OpenFile),
-    /// They were made for this client.
+    /// A rendered template or a directory listing.
     Memory(Bytes),
 }
 
-/// A file that is made anew for each request, as clients know it.
+/// Builds the metadata of a rendered template, from which its `ETag` and `Last-Modified` are derived.
 fn version_of(bytes: &Bytes) -> FileVersion {
     let now = now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     FileVersion {
@@ -273,9 +270,9 @@ struct ConnectionHandler {
     until: Shutdown,
 }
 
-/// A connection that may let the kernel send files by itself.
+/// A client connection, plain or TLS.
 trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send {
-    /// The socket, if what is written to it arrives as it is.
+    /// The underlying socket, if it is unencrypted and can therefore be used with `sendfile`.
     fn socket(&self) -> Option<&TcpStream>;
 }
 
@@ -298,7 +295,7 @@ impl Serve for ConnectionHandler {
         };
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         stream.set_nodelay(true).ok();
-        // The kernel counts unacknowledged bytes and closed windows alike (tcp(7), TCP_USER_TIMEOUT).
+        // This timeout covers both unacknowledged data and a closed receive window (tcp(7), TCP_USER_TIMEOUT).
         socket2::SockRef::from(&stream)
             .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
             .ok();
@@ -323,7 +320,7 @@ impl Serve for ConnectionHandler {
 }
 
 impl ConnectionHandler {
-    /// Answers the requests of a connection, one after the other.
+    /// Serves the requests of one connection in order.
     async fn serve_requests(
         &self,
         mut connection: impl HttpStream,
@@ -415,7 +412,7 @@ impl ConnectionHandler {
     }
 }
 
-/// Reads until the head of a request is there. `Partial` means that the client has closed the connection.
+/// Reads until a request head is complete. Returns `Partial` if the client closed the connection first.
 async fn next(connection: &mut impl HttpStream, bytes: &mut BytesMut) -> io::Result<Parsed> {
     loop {
         let parsed = if bytes.is_empty() {
@@ -429,13 +426,14 @@ async fn next(connection: &mut impl HttpStream, bytes: &mut BytesMut) -> io::Res
     }
 }
 
-/// Sends a response that holds memory until it is sent. A client that trickles it is cut off, so that others get that memory.
+/// Sends a response whose body is in memory. The timeout disconnects very slow clients, so that they cannot hold the
+/// memory budget.
 async fn send_from_memory(connection: &mut impl HttpStream, head: &[u8], body: &[u8]) -> io::Result<()> {
     let time = WRITE_TIMEOUT + Duration::from_secs(body.len() as u64 / FROM_MEMORY_RATE_MIN);
     timeout(time, connection.write_all_buf(&mut Buf::chain(head, body))).await?
 }
 
-/// Sends a part of a file behind the head of its answer.
+/// Sends the response head, followed by `range` of the file.
 async fn send_file(
     connection: &mut impl HttpStream,
     head: Vec<u8>,
@@ -447,7 +445,7 @@ async fn send_file(
         end,
     } = range;
     let mut waiting = head;
-    // Small files travel in one packet with their heads, from memory.
+    // Small files are sent from memory, in the same write as the response head.
     let opened = if end - offset > CHUNK_BYTES && connection.socket().is_some() {
         Some(file.file().map_err(io::Error::other)?)
     } else {
@@ -470,7 +468,7 @@ async fn send_file(
         offset += chunk.len() as u64;
         let mut unsent = Buf::chain(waiting.as_slice(), chunk);
         connection.write_all_buf(&mut unsent).now_or_never().transpose()?;
-        // A slow client must not keep a whole chunk of the cache alive: copy a little, and load the rest again later.
+        // A slow client must not keep a whole cache chunk alive. Copy a small part, and load the rest again later.
         let (head, chunk) = unsent.into_inner();
         let kept = chunk.len().min(WAITING_BYTES_MAX);
         offset -= (chunk.len() - kept) as u64;
@@ -479,7 +477,7 @@ async fn send_file(
         waiting = Vec::new();
         connection.write_all(&copy).await?;
     }
-    // An empty file has a head all the same.
+    // For an empty file, the head has not been sent yet.
     connection.write_all(&waiting).await
 }
 
@@ -501,8 +499,8 @@ async fn sendfile_range(socket: &TcpStream, file: &File, range: Range<u64>) -> i
     Ok(())
 }
 
-/// Closes a connection whose client may still be sending. Otherwise the kernel would tell it that the connection broke,
-/// and it might never see the answer (RFC 9112 §9.6).
+/// Closes a connection whose client may still be sending. An immediate close would make the kernel send a reset, and
+/// the client might never see the response (RFC 9112 §9.6).
 async fn close_lingering(mut connection: impl HttpStream) -> io::Result<()> {
     connection.shutdown().await?;
     let mut rest = [0; 4096];

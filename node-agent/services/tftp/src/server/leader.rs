@@ -1,4 +1,4 @@
-//! The leader's loop: wait for one event, hand it to its session, carry out what the session asks for.
+//! The leader's event loop: wait for an event, pass it to its session, and execute the session's outputs.
 
 mod blocks;
 mod egress;
@@ -37,26 +37,26 @@ use egress::Egress;
 use requests::PendingOpen;
 use uploads::{IncomingUploads, UploadEvent};
 
-/// For how long datagrams are taken in before timers and finished work get their turn.
+/// How long the loop receives datagrams before it lets timers and finished jobs run.
 const TURN_MAX: Duration = Duration::from_micros(500);
-/// When a client has answered within this time, the loop polls as long for its next answer instead of sleeping. The
-/// processor does nothing else for us meanwhile.
+/// If a client responds within this time, the loop busy-polls for as long again instead of sleeping. The member runs
+/// nothing else on that CPU meanwhile.
 const POLL_MAX: Duration = Duration::from_micros(150);
-/// How often the other members are told how far the clients are. A new leader is behind by this much, and by
-/// what the network takes.
+/// How often the leader publishes client positions to the other members. A new leader's positions are stale by this
+/// much, plus the network latency.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
-/// How much less often for each client that has read on. The more there are, the slower each one reads, so a new leader is
-/// behind by no more blocks.
+/// The publishing interval per client that has advanced, under load. With more clients each one reads more slowly, so
+/// the positions are no more blocks behind.
 const PUBLISH_INTERVAL_PER_CLIENT: Duration = Duration::from_micros(20);
-/// The others are told this often in any case.
+/// Upper bound of the publishing interval.
 const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(50);
-/// How long ended sessions wait to be recorded again after that failed.
+/// Delay before a failed proposal to close sessions is retried.
 const CLOSE_RETRY: Duration = Duration::from_secs(1);
-/// A timer that fires this late was delayed like everything else. The socket is then read first, since
-/// answers that make the timer needless may wait there.
+/// A timer that fires this late indicates that the whole process was delayed. The socket is then read first, because
+/// queued ACKs may make the retransmission unnecessary.
 const LATE: Duration = Duration::from_millis(20);
 
-/// The result of a job that ran beside the leader's loop.
+/// The result of a background job of the leader's loop.
 enum Done {
     Opened {
         key: SessionKey,
@@ -85,30 +85,30 @@ enum Event {
     Relayed(Relayed),
 }
 
-/// The server while this member leads.
+/// The state of the TFTP server while this member is the leader.
 pub(crate) struct Leader {
     context: Arc<Context>,
     egress: Egress,
     term: u64,
-    /// All times of this leader (`Duration`) are counted from here.
+    /// All timestamps of this leader are `Duration`s since this instant.
     epoch: Instant,
     sessions: BTreeMap<SessionKey, Session>,
     keys: BTreeMap<SessionId, SessionKey>,
     opening: BTreeMap<SessionKey, PendingOpen>,
-    /// Each session is in here at least once, at its deadline or earlier.
+    /// Timer heap. Each session has at least one entry, at or before its deadline.
     timers: BinaryHeap<Reverse<(Duration, SessionId)>>,
     jobs: FuturesUnordered<BoxFuture<'static, Done>>,
     closing: Vec<SessionId>,
     close_runs: bool,
-    /// Ended sessions are not recorded before this time: the last attempt failed.
+    /// The earliest time for the next proposal to close sessions, after one has failed.
     close_at: Duration,
     checkpoints: BTreeMap<SessionId, u64>,
     checkpoint_runs: bool,
     unpublished: Vec<SessionKey>,
     published_at: Duration,
-    /// When the last datagrams had been answered.
+    /// When the last batch of datagrams was fully handled.
     handled_at: Duration,
-    /// See [`POLL_MAX`].
+    /// The loop busy-polls until this time; see [`POLL_MAX`].
     polls_until: Duration,
     packets: Packets,
     incoming: IncomingUploads,
@@ -144,7 +144,7 @@ impl Leader {
         self.epoch.elapsed()
     }
 
-    /// Serves until this member no longer leads, or stops.
+    /// Serves clients until this member loses leadership or shuts down.
     pub(crate) async fn run(
         mut self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -157,7 +157,7 @@ impl Leader {
         self.take_over(&mut batch);
         let timer = tokio::time::sleep_until(self.epoch);
         tokio::pin!(timer);
-        // Made once, outside the loop: each `requested()` takes a lock, and the loop runs for each packet.
+        // Create this future outside the loop: `requested()` takes a lock, and the loop runs for every packet.
         let stop = until.requested();
         tokio::pin!(stop);
         loop {
@@ -184,10 +184,10 @@ impl Leader {
                         Event::Stop
                     }
                 },
-                // Other tasks and the timers have had their turn then.
+                // Yield before busy-polling, so that other tasks and the timers can run.
                 () = tokio::task::yield_now(), if polls => Event::Readable,
             };
-            // Before anything is read or sent: a process that was paused finds out here that it was deposed.
+            // Check before any I/O: a process that was paused learns here that it has lost leadership.
             let leads = *leadership.borrow() == Leadership::Leader { term: self.term };
             if !leads || !self.egress.is_lease_valid() {
                 break;
@@ -213,7 +213,7 @@ impl Leader {
         self.publish_final_positions(until.is_requested() || !leads_on);
     }
 
-    /// Adds a session and carries out its first outputs.
+    /// Adds a session and executes its first outputs.
     fn admit(&mut self, key: SessionKey, session: Session) {
         self.enter(key, session);
         self.drain_outputs(key);
@@ -227,13 +227,12 @@ impl Leader {
         self.context.options.metrics.sessions(self.sessions.len());
     }
 
-    /// Takes datagrams in and answers them. When they follow each other quickly, it polls for the
-    /// next one for a moment instead of sleeping: waking up takes longer than a client on a fast
-    /// network takes to answer.
+    /// Receives and handles datagrams. When they arrive in quick succession, it busy-polls briefly for the next one,
+    /// because waking up from sleep takes longer than a round trip on a fast network.
     fn receive(&mut self, batch: &mut Batch) {
         let began = self.now();
         let mut now = began;
-        // The lease is checked each time because polling takes a while; `run` says what it is for.
+        // Check the lease in every iteration, because leadership can be lost while polling.
         while now < began + TURN_MAX && self.egress.is_lease_valid() {
             if let Err(error) = self.egress.socket.try_receive(batch) {
                 return warn!(%error, "receiving failed");
@@ -256,8 +255,7 @@ impl Leader {
                 std::thread::yield_now();
             }
             now = self.now();
-            // Checkpoints are proposed before polling goes on: the client waits for them, and
-            // a new leader needs them.
+            // Stop polling to propose pending checkpoints: the client is waiting for them, and a new leader needs them.
             let waits = !self.checkpoints.is_empty() && !self.checkpoint_runs;
             if waits || (self.egress.socket.is_drained() && now >= self.polls_until) {
                 return;
@@ -265,7 +263,7 @@ impl Leader {
         }
     }
 
-    /// Handles datagrams that another member received and passed on.
+    /// Handles datagrams that another member received and relayed.
     fn take_relayed(&mut self, relayed: &Relayed) {
         if relayed.back.is_closed() {
             return;
@@ -300,15 +298,14 @@ impl Leader {
             Ok(Packet::Error { code, .. }) => Input::PeerError { code },
             Ok(Packet::Data { block, payload }) => return self.handle_block(key, block, payload),
             Ok(Packet::Request(request)) => return self.handle_request(key, request),
-            // Nobody sends an OACK to a server; to answer would invite loops.
+            // Clients never send an OACK, and responding to one could cause a packet loop.
             Ok(Packet::Oack(_)) => return,
             Err(error) => {
-                // Only what looks like a request is answered: an ERROR must never get
-                // an answer (RFC 1350 §7).
+                // Respond only to malformed requests. An ERROR must never get a response (RFC 1350 §7).
                 if let Some(code) = error.error_code()
                     && open::may_respond(&key)
                 {
-                    // What follows the opcode begins with the name.
+                    // The file name follows the two-byte opcode.
                     let name = String::from_utf8_lossy(datagram.bytes.get(2..).unwrap_or_default());
                     let name = name.split('\0').next().unwrap_or_default();
                     self.refuse(key, name, &Refusal::new(code, error.to_string(), "malformed"));
@@ -316,8 +313,8 @@ impl Leader {
                 return;
             }
         };
-        // An unknown client is not told "unknown transfer": right after a change of leader, or on a packet
-        // that was long under way, the ERROR would end a transfer that is well.
+        // Do not send "unknown transfer ID" to an unknown client. Right after a failover, or in response to a delayed
+        // packet, that ERROR would abort a healthy transfer.
         self.egress.routes.note_own_port(key);
         if !self.handle_input(key, input)
             && let Some(session) =
@@ -329,7 +326,7 @@ impl Leader {
         }
     }
 
-    /// Hands a client's packet to its session. Returns whether there is one.
+    /// Passes a client's packet to its session. Returns false if there is no such session.
     fn handle_input(&mut self, key: SessionKey, input: Input) -> bool {
         let now = self.now();
         let Some(session) = self.sessions.get_mut(&key) else {
@@ -347,7 +344,7 @@ impl Leader {
             Done::Opened { key, opened, since } => self.finish_opening(key, opened, since),
             Done::Checkpointed(positions, result) => {
                 self.checkpoint_runs = false;
-                // After a failure, the transfers themselves ask for their checkpoints again.
+                // After a failure, the transfers request their checkpoints again on their own.
                 if result.is_ok() {
                     for (id, block) in positions {
                         self.handle(id, Input::CheckpointCommitted(block));
@@ -378,7 +375,7 @@ impl Leader {
         }
     }
 
-    /// Carries out all outputs of a session, then sets its timer.
+    /// Executes all pending outputs of a session, then schedules its timer.
     fn drain_outputs(&mut self, key: SessionKey) {
         while let Some(session) = self
             .sessions
@@ -390,7 +387,7 @@ impl Leader {
             };
             let sends = matches!(output, Output::SendOack | Output::SendData { .. });
             if sends && session.transfer.is_client_silent() && !self.egress.socket.has_room() {
-                // Not sent now: the transfer's timer asks for it again.
+                // Drop the packet. The transfer's timer will retransmit it.
                 continue;
             }
             match output {
@@ -409,16 +406,16 @@ impl Leader {
         let Some(session) = self.sessions.get_mut(&key) else {
             return;
         };
-        // A silent client's position is told again: the repetition tells a new leader that the
-        // client stands still there.
+        // Publish an unresponsive client's position again. The duplicate shows a new leader that the client is stalled
+        // there.
         let is_stalled = session.transfer.is_client_silent() && !session.transfer.is_unheard();
         let should_publish = session.acked() != session.published || is_stalled;
         if session.acked().is_some() && should_publish && !session.unpublished {
             session.unpublished = true;
             self.unpublished.push(key);
             if session.acked() == Some(0) {
-                // Whether the OACK was acknowledged is the one position that a new leader
-                // cannot find out by trying.
+                // Publish immediately: whether the OACK was acknowledged is the one thing that a new leader cannot
+                // probe for.
                 self.published_at = Duration::ZERO;
             }
         }

@@ -7,19 +7,19 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// Bytes of all such responses together: four of the largest.
+/// Total budget in bytes: enough for four responses of the maximum size.
 const BYTES_MAX: usize = 64 << 20;
-/// Responses up to this size do not count, so slow clients of large ones keep no phone from its configuration. The limits
-/// on connections and requests bound them.
+/// Responses up to this size are not counted, so that slow downloads of large ones cannot block a phone's small
+/// configuration file. The limits on connections and requests bound their total.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
-/// How long a rendered file waits for room. Meanwhile its worker takes no other job.
+/// How long a rendered file waits for budget. Its worker takes no other job meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Counts the bytes of responses until their clients have them.
+/// Accounts for responses in memory until they have been sent.
 #[derive(Debug)]
 pub(super) struct ResponseMemory(Arc<Semaphore>);
 
-/// Bytes that count against the budget.
+/// A response body that counts against the budget until it is dropped.
 struct Counted {
     bytes: Vec<u8>,
     _room: OwnedSemaphorePermit,

@@ -1,4 +1,4 @@
-//! What the service counts, in Prometheus' terms.
+//! The Prometheus metrics of the TFTP service.
 
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
@@ -44,10 +44,10 @@ const UPLOADS: [&str; 7] = [
     "too_slow",
 ];
 
-/// The values of the label `status` that people look for; others appear when they are first sent.
+/// The values of the label `status` that are exported from the start. Others appear when first used.
 const HTTP_STATUSES: [&str; 9] = ["200", "201", "204", "206", "304", "403", "404", "503", "507"];
 
-/// The service's counters. Clones share them.
+/// The service's metrics. Clones share them.
 #[derive(Clone)]
 pub struct Metrics {
     requests: IntCounterVec,
@@ -68,10 +68,10 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers the counters.
+    /// Creates the metrics and registers them.
     ///
     /// # Errors
-    /// When they are registered already.
+    /// When they are already registered.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
         let counter = |name: &str, help: &str| IntCounter::new(format!("quorate_tftp_{name}"), help);
         let by = |name: &str, help: &str, label: &str| {
@@ -114,8 +114,8 @@ impl Metrics {
             open_seconds: Histogram::with_opts(open_seconds)?,
             position_table: PositionTable::default(),
         };
-        // Each counter begins at 0. If it appeared with its first event, Prometheus'
-        // `increase` would miss that event.
+        // Export each counter from 0. If it only appeared with its first event, Prometheus' `increase` would miss that
+        // event.
         for (counter, labels) in [
             (&metrics.requests, &REQUESTS[..]),
             (&metrics.transfers, &ENDS),
@@ -200,18 +200,18 @@ impl Metrics {
         self.open_seconds.observe(seconds);
     }
 
-    /// The board of positions that belongs to these counters' service.
+    /// The table of client positions. It is kept here so that the status page can read it.
     pub(crate) fn position_table(&self) -> PositionTable {
         self.position_table.clone()
     }
 
-    /// The last block that the client of a session is known to have.
+    /// The last block that a session's client is known to have acknowledged.
     pub(crate) fn position(&self, id: SessionId) -> u64 {
         self.position_table.get(id).map_or(0, |position| position.acked)
     }
 }
 
-/// The value of the label `end`.
+/// The value of the label `end` for a finished download.
 pub(crate) fn end_name(end: End) -> &'static str {
     match end {
         End::Complete => "complete",

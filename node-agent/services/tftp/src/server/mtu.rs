@@ -1,4 +1,4 @@
-//! How large a block may be to travel in one packet.
+//! Limits the block size to the path MTU.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -9,11 +9,11 @@ use super::Options;
 
 /// Headers of IPv4 (RFC 791 §3.1, without options), UDP (RFC 768) and DATA (RFC 1350 §5).
 const IPV4_HEADERS: u32 = 20 + 8 + 4;
-/// The same with that of IPv6 (RFC 8200 §3, without extensions).
+/// Headers of IPv6 (RFC 8200 §3, without extension headers), UDP and DATA.
 const IPV6_HEADERS: u32 = 40 + 8 + 4;
 
-/// The largest block that reaches `client` in one packet, as far as this machine knows the way; any size if blocks may be
-/// fragmented. Firmware that puts fragments together wrongly is common, and each lost fragment costs a whole block.
+/// The largest block that reaches `client` unfragmented, according to the kernel's path MTU. Unlimited if the options
+/// allow fragments. Firmware often reassembles fragments incorrectly, and one lost fragment costs a whole block.
 pub(super) fn unfragmented_block_max(options: &Options, client: SocketAddr) -> u16 {
     if options.fragments {
         return u16::MAX;
@@ -27,11 +27,11 @@ pub(super) fn unfragmented_block_max(options: &Options, client: SocketAddr) -> u
         };
         bytes.saturating_sub(headers)
     });
-    // Without a way to the client, nothing is sent anyway.
+    // Without a route to the client nothing can be sent anyway, so any limit will do.
     largest.map_or(u16::MAX, |bytes| u16::try_from(bytes).unwrap_or(u16::MAX))
 }
 
-/// The MTU of the way to a client. Asking for it sends nothing.
+/// Queries the kernel for the path MTU to `client`. No packet is sent.
 fn path_mtu(client: SocketAddr) -> io::Result<u32> {
     let unspecified = match client {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

@@ -1,4 +1,4 @@
-//! Which file a request gets: the rules for names, applied to the group's files.
+//! Resolves requested names to the group's files, using the map file and the name rules.
 
 mod access;
 
@@ -20,26 +20,26 @@ use crate::packet::REQUEST_BYTES_MAX;
 use crate::path::FilePath;
 use crate::state::TftpState;
 
-/// How the names that clients ask for become names of files.
+/// Maps the names that clients request to files.
 #[derive(Debug, Default)]
 pub struct Naming {
-    /// The rules of a file as tftpd-hpa has it. They come before the others, and see names as clients sent them.
+    /// The tftpd-hpa map file. It applies before the name rules, and sees names exactly as clients send them.
     pub map_file: Option<Reloadable<MapFile>>,
-    /// The rules.
+    /// The name rules.
     pub names: Names,
-    /// Whether a name that no file has also leads to a file whose name differs in letter case only. Of several, the first
-    /// in alphabetical order counts.
+    /// Whether to fall back to a case-insensitive match when no file has the exact name. If several files match, the
+    /// alphabetically first one wins.
     pub ignores_case: bool,
     /// Prefixes of the files that no client may read.
     write_only: Vec<String>,
-    /// Fills in the templates that the rules lead to.
+    /// Renders the templates that the rules select.
     pub(super) templates: TemplatePool,
-    /// The budget of rendered templates and listings.
+    /// The memory budget of rendered templates and listings.
     pub(super) memory: ResponseMemory,
 }
 
 impl Naming {
-    /// These rules.
+    /// Creates a resolver without write-only prefixes that renders templates in threads.
     #[must_use]
     pub fn new(map_file: Option<Reloadable<MapFile>>, names: Names, ignores_case: bool) -> Self {
         Self {
@@ -52,16 +52,16 @@ impl Naming {
         }
     }
 
-    /// Renders templates in child processes, with limits on their memory and CPU time. `command` starts a binary that calls
-    /// [`render_templates`](crate::render_templates). Without this they are rendered in threads, where a template with a
-    /// value that contains itself ends the whole process.
+    /// Renders templates in child processes, with limits on their memory and CPU time. `command` must start a binary
+    /// that calls [`render_templates`](crate::render_templates). By default templates are rendered in threads, where
+    /// one with a self-referential value crashes the whole process.
     #[must_use]
     pub fn with_template_workers(mut self, command: fn() -> std::process::Command) -> Self {
         self.templates.command = Some(command);
         self
     }
 
-    /// The file for a client whose name led to the template `path` on these terms.
+    /// Renders the template `path` for `client`, with the tables and capture groups in `terms`.
     pub(super) async fn render(
         &self,
         files: &Files,
@@ -78,7 +78,7 @@ impl Naming {
             .await
     }
 
-    /// Finds the file that a client asks for; `note` is told each step in words.
+    /// Resolves a request to a file. `note` receives a human-readable trace of each step.
     pub fn resolve(
         &self,
         state: &TftpState,
@@ -86,7 +86,7 @@ impl Naming {
         note: &mut dyn FnMut(fmt::Arguments<'_>),
     ) -> Resolution {
         let asked = NameRequest {
-            // A socket of both families names IPv4 clients in IPv6 form.
+            // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
             client: asked.client.to_canonical(),
             ..asked
         };
@@ -97,7 +97,7 @@ impl Naming {
         let is_folded = Cell::new(false);
         let write_only = RefCell::new(None);
         let find = |path: &FilePath| {
-            // Before the lookup, so that the response does not tell whether the file exists.
+            // Check before the lookup, so that the response does not reveal whether the file exists.
             if self.is_write_only(path) {
                 write_only.replace(Some(path.clone()));
                 return None;
@@ -118,7 +118,8 @@ impl Naming {
             Resolution::File(file, terms) if is_folded.get() => (file, terms),
             named => return named,
         };
-        // Patterns mind letter case. Another spelling must not get a file that is refused, or the source of a template.
+        // Patterns are case-sensitive. Apply the rules to the file's real spelling too, so that a different case cannot
+        // bypass a denial or expose a template's source.
         let name = &spelled_like(asked.name, &file);
         if name != asked.name {
             note(format_args!("the rules for `{}` count, too", name.escape_debug()));
@@ -158,8 +159,9 @@ impl Naming {
         }
     }
 
-    /// The name under which an upload is stored, which is the first that the rules lead to, and their limits. `None` if they
-    /// refuse it, or lead it to a template: one client's file must not replace what all are made from.
+    /// Resolves the name under which an upload is stored (the rules' first candidate), with the rules' settings.
+    /// Returns `None` if the rules deny the name or rewrite it to a template: one client's upload must not replace the
+    /// template for all.
     pub(crate) fn of_upload(
         &self,
         uploads: &Uploads,
@@ -184,7 +186,7 @@ impl Naming {
                 None
             }
             Resolution::File(path, terms) => Some((path.as_str().to_owned(), terms)),
-            // What is wrong with the name is told by who checks it next.
+            // The name is invalid. The caller validates it next and reports the reason.
             Resolution::Missing(_) if FilePath::try_new(&name).is_err() => {
                 Some((name, RuleSettings::default()))
             }
@@ -192,7 +194,7 @@ impl Naming {
         }
     }
 
-    /// The file that has this name, in another letter case if that is ignored.
+    /// Looks up the file `path`, case-insensitively if `ignores_case` is set.
     pub(crate) fn find(&self, state: &TftpState, path: &FilePath) -> Option<FilePath> {
         if state.lookup(path).is_some() {
             return Some(path.clone());
@@ -204,8 +206,8 @@ impl Naming {
     }
 }
 
-/// `name` with each word in the letter case that it has in `file`. Rules may have added or removed other words, mostly at the
-/// beginning, so words are paired from the end.
+/// Respells each word of `name` in the letter case that it has in `file`. Rules may have added or removed words,
+/// usually at the start, so words are paired from the end.
 fn spelled_like(name: &str, file: &FilePath) -> String {
     let is_gap = |character: char| character.is_ascii() && !character.is_ascii_alphanumeric();
     let mut unpaired: Vec<&str> = file.as_str().split(is_gap).collect();

@@ -1,5 +1,5 @@
-//! From a read request to a replicated session: looks the file up, makes sure that its content is here,
-//! agrees on the options, and lets a quorum record it. Nothing is sent before.
+//! Opens a download: resolves the file, fetches its content if needed, negotiates the options, and commits the session.
+//! No packet is sent before that.
 
 use std::sync::Arc;
 
@@ -17,45 +17,43 @@ use crate::server::socket::is_broadcast_or_multicast;
 use crate::server::{Context, Options};
 use crate::state::{Command, NewSession, Outcome, SessionId, SessionKey, TransferMode};
 
-/// Ports whose services answer whatever comes: a forged request from them would start an endless
-/// exchange (CVE-2024-2169). They are echo, qotd, chargen, DNS, TFTP itself and NTP. Port 0 is here
-/// because nobody can be answered there.
+/// Source ports whose requests are ignored. Their services (echo, qotd, chargen, DNS, TFTP, NTP) respond to anything,
+/// so a forged request would start a packet loop (CVE-2024-2169). Port 0 cannot receive a response.
 const LOOP_PORTS: [u16; 7] = [0, 7, 17, 19, 53, 69, 123];
-/// How often a request begins anew because its file was replaced while it was being opened.
+/// Maximum number of attempts to open a file that keeps being replaced meanwhile.
 const REOPEN_MAX: usize = 3;
 
-/// What a read request asks for.
+/// A read request after name resolution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReadRequest {
     pub(crate) path: FilePath,
     pub(crate) mode: TransferMode,
-    /// What the rules for names let the client have.
+    /// The settings of the matching name rules.
     pub(crate) terms: RuleSettings,
 }
 
-/// What came of a request.
+/// The outcome of opening a session.
 pub(crate) enum Opened {
-    /// A quorum knows the session.
+    /// The session is committed.
     Session {
         id: SessionId,
-        /// What was agreed with the client.
+        /// The negotiated parameters of the session.
         fixed: NewSession,
     },
-    /// There are too many sessions, of this client or in all. To be answered with the ERROR
-    /// unless some can give way.
+    /// A session limit is reached. The caller evicts idle sessions or sends `refusal`.
     Full {
-        /// Whether this client's address has too many sessions, and not the group.
+        /// Whether the per-client limit was reached, as opposed to the group's.
         of_client: bool,
-        /// The answer when no session can give way.
+        /// The ERROR to send if no session can be evicted.
         refusal: Refusal,
     },
-    /// To be answered with an ERROR.
+    /// The request is refused with this ERROR.
     Refused(Refusal),
-    /// Not to be answered: this member no longer leads, or does not know the outcome. The client asks again.
+    /// Send nothing, so that the client retries: this member lost leadership, or the outcome is unknown.
     Nothing,
 }
 
-/// An ERROR to send, and its `result` in the metrics.
+/// An ERROR to send, with the value of the `result` label under which it is counted.
 pub(crate) struct Refusal {
     pub(crate) code: ErrorCode,
     pub(crate) message: String,
@@ -72,13 +70,13 @@ impl Refusal {
     }
 }
 
-/// Whether a request of `key` may be answered at all.
+/// Whether the server may respond to a request between these addresses at all.
 pub(crate) fn may_respond(key: &SessionKey) -> bool {
     // RFC 1123 §4.2.3.5: a request to a broadcast address is silently ignored.
     !is_broadcast_or_multicast(key.local().ip()) && !LOOP_PORTS.contains(&key.peer().port())
 }
 
-/// Finds out which file a read request is for.
+/// Validates a read request and resolves its name to a file.
 pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Result<ReadRequest, Refusal> {
     let mode = match &request.mode {
         Mode::Octet => TransferMode::Octet,
@@ -104,7 +102,7 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
             Err(Refusal::new(ErrorCode::AccessViolation, message, "refused"))
         }
         Resolution::Missing(Some(path)) => Err(missing(context, &path)),
-        // A name that no file can have here is treated as that of a missing file.
+        // An invalid file name is reported like a missing file.
         Resolution::Missing(None) => Err(not_found()),
     }
 }
@@ -113,7 +111,7 @@ fn not_found() -> Refusal {
     Refusal::new(ErrorCode::FileNotFound, "file not found", "not_found")
 }
 
-/// The answer where no file has this name.
+/// The ERROR for a missing file. On an edge cache it explains the cache miss.
 fn missing(context: &Context, path: &FilePath) -> Refusal {
     let absent = context.options.absent.as_ref();
     match absent.and_then(|absent| absent(path)) {
@@ -122,7 +120,7 @@ fn missing(context: &Context, path: &FilePath) -> Refusal {
     }
 }
 
-/// Opens the session that `request` asks for, once those that give way to it are closed.
+/// Closes the `evicted` sessions, then opens the session for `request`.
 pub(crate) async fn open(
     context: Arc<Context>,
     key: SessionKey,
@@ -166,10 +164,10 @@ pub(crate) async fn open(
             Ok(Outcome::Opened { id }) => return Opened::Session { id, fixed },
             Ok(Outcome::TooManySessions) => return full("on this server", false),
             Ok(Outcome::TooManySessionsOfClient) => return full("of this client", true),
-            // The file was replaced or removed meanwhile: look again.
+            // The file was replaced or removed meanwhile, so look it up again.
             Ok(_) => {}
-            // Answered instead of ignored: nothing will change until somebody acts, and the client's user is
-            // the first to notice.
+            // Send an ERROR instead of dropping the request: retries cannot succeed until an administrator frees space,
+            // and the client's user is the first to notice.
             Err(error @ ProposeError::StorageFull) => {
                 warn!(peer = %key.peer(), %error, "request refused");
                 let message = "the server's disk is full: free some space there";
@@ -181,7 +179,8 @@ pub(crate) async fn open(
             }
         }
     }
-    // The file was replaced each time. "Not found" would send a boot loader on to its next name; after silence it asks again.
+    // The file was replaced on every attempt. Drop the request so that the client retries; "not found" would make a
+    // boot loader move on to its next file name.
     Opened::Nothing
 }
 
@@ -210,7 +209,7 @@ pub(crate) fn sizes_max(options: &Options, key: SessionKey, terms: &RuleSettings
     )
 }
 
-/// The request without the options that rules ignore.
+/// Returns a copy of the request without the options that the name rules ignore.
 pub(crate) fn without_ignored_options(request: &Request, terms: &RuleSettings) -> Request {
     let (mut filtered, ignored) = (request.clone(), &terms.ignored_options);
     filtered
@@ -219,9 +218,8 @@ pub(crate) fn without_ignored_options(request: &Request, terms: &RuleSettings) -
     filtered
 }
 
-/// Whether `request` would get the same OACK as the session, so that it is a repetition of the session's
-/// request. Boot ROMs ask for the size first and for the file then, from the same port, and refuse options
-/// that they did not ask for.
+/// Whether `request` would get the same OACK as the session, and is therefore a retransmission. Boot ROMs request the
+/// size first and then the file, from the same port, and reject options that they did not request.
 pub(crate) fn is_agreed(
     options: &Options,
     request: &Request,
@@ -232,7 +230,7 @@ pub(crate) fn is_agreed(
     agreed.oack.unwrap_or_default() == fixed.oack
 }
 
-/// Looks the file up, makes sure that its content is here, and negotiates the options.
+/// Looks up the file, renders it if it is a template, fetches its content if needed, and negotiates the options.
 async fn agree(
     context: &Context,
     key: SessionKey,
@@ -286,7 +284,7 @@ async fn agree(
     Ok((session, rendered))
 }
 
-/// Makes the file for this client, if the rules for names say that it is a template.
+/// Renders the file for this client and stores the result on a quorum, if the name rules mark it as a template.
 async fn render_file(
     context: &Context,
     key: SessionKey,

@@ -1,8 +1,8 @@
-//! How far the clients are: streamed from the leader to the other members, outside the log.
+//! Client positions, which the leader streams to the other members outside the Raft log.
 //!
-//! A checkpoint in the log says within 32,767 blocks where a client is; this board says it within
-//! milliseconds, so that a new leader sends just what the old one had outstanding. It is best effort: a
-//! position that is a little old costs a short walk (see [`crate::transfer`]), a lost one a longer walk.
+//! A checkpoint in the log locates a client to within 32,767 blocks. This table is only milliseconds behind, so a new
+//! leader resends little more than what the old one had in flight. It is best effort: a slightly stale position costs a
+//! short walk (see [`crate::transfer`]), and a lost one a longer walk.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,20 +14,18 @@ use tokio::time::Instant;
 
 use crate::state::SessionId;
 
-/// The first byte of a message.
+/// The version byte that starts each message.
 const MESSAGE_VERSION: u8 = 1;
-/// Entries that the board keeps beyond twice the running sessions before it forgets those that ended.
+/// Ended sessions are pruned once the table exceeds twice the number of running sessions by this many entries.
 const SLACK: usize = 1024;
-/// Blocks that a client is assumed to read between two messages until its pace is known: that of a lockstep
-/// client over loopback.
+/// Blocks per message interval assumed for a client until its rate is measured: that of a lockstep client on loopback.
 const FIRST_PACE: u64 = 32;
-/// Limit of the pace. With a faster one, the new leader would hear the client before it
-/// has tried so many blocks.
+/// Upper bound of the assumed blocks per interval. A faster client responds to a new leader before the walk gets that
+/// far.
 const PACE_MAX: u64 = 128;
-/// Limit of the messages that a dying leader on a busy machine did not send any more.
+/// Maximum number of messages that a failing leader on a busy machine is assumed not to have sent.
 const MESSAGES_LOST: u64 = 4;
-/// Blocks that a client can be ahead of a message at any pace: one was just acknowledged, and
-/// the next one is under way.
+/// Blocks by which any client can be ahead of its published position: one just acknowledged, and the next in flight.
 pub(crate) const AHEAD_MIN: u64 = 3;
 
 /// A message of the leader to the other members.
@@ -35,18 +33,18 @@ pub(crate) const AHEAD_MIN: u64 = 3;
 struct Message {
     /// The last acknowledged block of each session, counted without rolling over.
     acked: Vec<(SessionId, u64)>,
-    /// The leader has stopped sending: these, and those told before, are its last positions.
+    /// Whether the leader has stopped sending, so that these positions and the earlier ones are final.
     is_final: bool,
 }
 
-/// Where a session's client was when last heard of.
+/// The last known position of a session's client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClientPosition {
-    /// The last block that it acknowledged.
+    /// The last block that the client acknowledged.
     pub(crate) acked: u64,
-    /// When this member learned of it.
+    /// When this member learned of that ACK.
     pub(crate) since: Instant,
-    /// Blocks that it reads between two messages; 0 when the leader said that it stands still.
+    /// Blocks that the client reads between two messages; 0 if the leader reported it as stalled.
     pace: u64,
 }
 
@@ -61,9 +59,9 @@ impl ClientPosition {
 
     fn update(&mut self, acked: u64, now: Instant) {
         match acked.checked_sub(self.acked) {
-            // An old message.
+            // The message is older than the known position.
             None => {}
-            // A position is told again when the client did not answer in time.
+            // The leader publishes the same position again when the client has timed out.
             Some(0) => self.pace = 0,
             Some(read) => {
                 let pace = read.max(self.pace / 2).min(PACE_MAX);
@@ -76,23 +74,22 @@ impl ClientPosition {
         }
     }
 
-    /// Blocks beyond this position that the client may have received from the leader that told it, before
-    /// that leader died.
+    /// How many blocks beyond this position the client may have received before the leader failed.
     pub(crate) fn ahead(&self) -> u64 {
         AHEAD_MIN + MESSAGES_LOST * self.pace
     }
 }
 
-/// The newest positions that this member knows.
+/// The latest client positions that this member knows. Clones share the table.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PositionTable(Arc<Mutex<Positions>>);
 
 #[derive(Debug, Default)]
 struct Positions {
     by_session: BTreeMap<SessionId, ClientPosition>,
-    /// The highest term of all messages so far.
+    /// The highest term seen in any message.
     term: u64,
-    /// The term whose leader said its last words.
+    /// The term whose leader published its final positions.
     exact_term: Option<u64>,
 }
 
@@ -101,12 +98,12 @@ impl PositionTable {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes one session's position, on the leader.
+    /// Records one session's position on the leader itself.
     pub(crate) fn note(&self, id: SessionId, acked: u64) {
         self.lock().update(id, acked, Instant::now());
     }
 
-    /// Notes what a leader told; what an older leader tells late is ignored.
+    /// Applies a message from a leader. Late messages from an earlier term are ignored.
     pub(crate) fn update(&self, told: &Told) {
         let Some((&MESSAGE_VERSION, body)) = told.message.split_first() else {
             return;
@@ -126,22 +123,23 @@ impl PositionTable {
         if message.is_final {
             positions.exact_term = Some(told.term);
         } else if positions.exact_term == Some(told.term) {
-            // The leader served on after its last words.
+            // The leader has resumed serving, so its positions are no longer final.
             positions.exact_term = None;
         }
     }
 
-    /// Where the session's client was when last heard of.
+    /// The last known position of a session's client.
     pub(crate) fn get(&self, id: SessionId) -> Option<ClientPosition> {
         self.lock().by_session.get(&id).copied()
     }
 
-    /// Whether the positions are exact for the leader of `term`: its predecessor said its last words.
+    /// Whether the positions are exact for the leader of `term`, because the leader of the previous term published
+    /// final ones.
     pub(crate) fn is_exact_for(&self, term: u64) -> bool {
         self.lock().exact_term.is_some_and(|exact| exact + 1 == term)
     }
 
-    /// Forgets sessions that ended, once there are many.
+    /// Prunes the sessions for which `lives` is false, once enough of them have accumulated.
     pub(crate) fn forget_unless(&self, running: usize, lives: impl Fn(SessionId) -> bool) {
         let mut positions = self.lock();
         if positions.by_session.len() > 2 * running + SLACK {
@@ -159,7 +157,7 @@ impl Positions {
     }
 }
 
-/// A message with these positions.
+/// Encodes a message with these positions.
 pub(crate) fn message(acked: Vec<(SessionId, u64)>, is_final: bool) -> Bytes {
     postcard::to_extend(&Message { acked, is_final }, vec![MESSAGE_VERSION])
         .expect("numbers in memory always serialise")
@@ -201,7 +199,7 @@ mod tests {
             position.update(message * 2, after(message * 2));
         }
         assert_eq!(position.ahead(), AHEAD_MIN + MESSAGES_LOST * 2);
-        // An old message changes nothing, a repeated one says that the client is silent.
+        // An old message changes nothing. A duplicate position means that the client is stalled.
         position.update(7, after(50));
         assert_eq!((position.acked, position.since), (38, after(38)));
         position.update(38, after(240));

@@ -1,4 +1,4 @@
-//! One running transfer on the leader: the pure machine, and what it takes to send its blocks.
+//! One running download on the leader: the pure state machine, plus the state needed to send its blocks.
 
 use std::time::Duration;
 
@@ -7,40 +7,40 @@ use crate::packet::Packet;
 use crate::state::{NewSession, SessionId, SessionRecord, TransferMode};
 use crate::transfer::{DownloadParams, Input, Limits, Position, ResumeState, Transfer};
 
-/// A running transfer.
+/// A running download.
 pub(crate) struct Session {
     pub(crate) id: SessionId,
     pub(crate) fixed: NewSession,
     pub(crate) transfer: Transfer,
     pub(crate) blob: BlobKey,
-    /// When the timer of this session is set to fire; the machine's own deadline may have moved since.
+    /// When this session's timer is set to fire. The state machine's deadline may have changed since.
     pub(crate) scheduled: Duration,
-    /// Whether the other members are to be told its position.
+    /// Whether the session's position is queued for publishing to the other members.
     pub(crate) unpublished: bool,
-    /// The position that the other members were told last.
+    /// The position that was last published.
     pub(crate) published: Option<u64>,
-    /// Blocks that wait for content to come from the disk: the first one, and how many.
+    /// Blocks that are waiting for content from disk: the first block and the count.
     pub(crate) waiting: Option<(u64, u16)>,
-    /// Whether content is on its way from the disk for `waiting`.
+    /// Whether a chunk is being loaded for `waiting`.
     pub(crate) loading: bool,
-    /// The last chunk of content that was asked for ahead of time.
+    /// The index of the last chunk requested by read-ahead.
     pub(crate) ahead: u64,
-    /// When this leader took the transfer on.
+    /// When this leader opened or resumed the download.
     pub(crate) since: Duration,
-    /// Whether its client was heard at this leader's own port.
+    /// Whether a packet of the client has arrived directly at this leader's port.
     pub(crate) is_routed_here: bool,
     /// Blocks sent by this leader.
     pub(crate) sent: u64,
-    /// Set while a transfer that was taken over has not begun here; see [`Session::wake`].
+    /// Set while a resumed download has not started on this leader; see [`Session::wake`].
     dormant: Option<Dormant>,
 }
 
-/// What is known of a transfer that was taken over.
+/// The state of a resumed download that has not started sending yet.
 #[derive(Clone, Copy)]
 struct Dormant {
     known: ResumeState,
     limits: Limits,
-    /// When it begins even if its client says nothing.
+    /// When the download starts even without a packet from its client.
     until: Duration,
 }
 
@@ -51,14 +51,14 @@ impl Dormant {
 }
 
 impl Session {
-    /// A session that was just opened.
+    /// Creates the session for a newly opened download.
     pub(crate) fn open(id: SessionId, fixed: NewSession, limits: Limits, now: Duration) -> Self {
         let transfer = Transfer::open(terms(&fixed), limits, now);
         Self::new(id, fixed, transfer, now)
     }
 
-    /// A session that another leader opened. Nothing is sent before `until`, or before its
-    /// client has sent something.
+    /// Resumes a session that a previous leader opened. Nothing is sent until `until`, or until the client sends a
+    /// packet.
     pub(crate) fn resume(
         record: &SessionRecord,
         known: ResumeState,
@@ -68,13 +68,13 @@ impl Session {
     ) -> Self {
         let transfer = Transfer::resume(terms(&record.fixed), limits, known, now);
         let mut session = Self::new(record.id, record.fixed.clone(), transfer, now);
-        // The other members know this position as well, and need not be told.
+        // The other members already know this position, so it need not be published.
         session.published = session.acked();
         session.dormant = Some(Dormant { known, limits, until });
         session
     }
 
-    /// For how long nothing has come from the client.
+    /// Time since the client's last packet.
     pub(crate) fn silent_for(&self, now: Duration) -> Duration {
         match &self.dormant {
             Some(dormant) => dormant.known.silent_for + now.saturating_sub(self.since),
@@ -82,17 +82,17 @@ impl Session {
         }
     }
 
-    /// Whether nothing is sent yet.
+    /// Whether the download was resumed but has not started sending.
     pub(crate) fn is_dormant(&self) -> bool {
         self.dormant.is_some()
     }
 
-    /// Whether nothing may be sent before the client has sent something.
+    /// Whether the client must send a packet before the server may send any.
     pub(crate) fn awaits_client(&self) -> bool {
         self.dormant.is_some_and(|dormant| dormant.until == Duration::MAX)
     }
 
-    /// Begins a transfer that was taken over, because its client has sent something or its turn has come.
+    /// Starts a dormant download, because its client has sent a packet or its start time has come.
     pub(crate) fn wake(&mut self, now: Duration) {
         if let Some(Dormant {
             mut known, limits, ..
@@ -103,8 +103,7 @@ impl Session {
         }
     }
 
-    /// Handles a timer that is due. Returns whether the session has to end, because its client
-    /// was silent for too long.
+    /// Handles an expired timer. Returns true if the session must end because its client has been idle for too long.
     #[must_use]
     pub(crate) fn fire(&mut self, now: Duration) -> bool {
         match &self.dormant {
@@ -117,7 +116,7 @@ impl Session {
         false
     }
 
-    /// When [`Session::fire`] has something to do.
+    /// When [`Session::fire`] must be called next.
     pub(crate) fn deadline(&self) -> Duration {
         match &self.dormant {
             Some(dormant) => dormant.until.min(dormant.forgotten_at(self.since)),
@@ -157,17 +156,17 @@ impl Session {
         }
     }
 
-    /// Whether this leader knows more of the client's position than it was told itself.
+    /// Whether this leader knows the client's position better than it did when it resumed the download.
     pub(crate) fn has_newer_position(&self) -> bool {
         !self.transfer.is_unheard() || self.is_position_exact()
     }
 
-    /// Whether the client has nothing beyond its position but what this leader sent.
+    /// Whether every block that the client may have beyond its position was sent by this leader.
     pub(crate) fn is_position_exact(&self) -> bool {
         self.transfer.is_position_exact()
     }
 
-    /// The bytes of block `block` in the file: offset and length.
+    /// The offset and length of `block` in the file.
     pub(crate) fn extent(&self, block: u64) -> (u64, usize) {
         let size = u64::from(self.fixed.block_size);
         let offset = (block - 1) * size;
@@ -187,13 +186,12 @@ fn terms(fixed: &NewSession) -> DownloadParams {
     }
 }
 
-/// Whether the OACK goes to a client like atftp, which gives up on a second one. It can be told by what it
-/// does not ask for: firmware, boot loaders, curl and busybox all ask for `tsize`. Those must not wait for a
-/// repeated OACK, since some never repeat anything themselves; whoever else asks for no `tsize` repeats its
-/// packets as RFC 1350 §2 says.
+/// Whether the OACK is for a client like atftp, which aborts on a second OACK. Such clients are recognized by not
+/// requesting `tsize`. Firmware, boot loaders, curl and busybox all request it, and need the OACK retransmitted because
+/// some of them never retransmit. Clients that omit `tsize` do retransmit, as RFC 1350 §2 requires.
 ///
-/// Known gap: atftp that was told to ask for `tsize` gives up if its leader dies after it has read the ACK of
-/// the OACK, but before it has told another member. The new leader then sends the OACK again.
+/// Known gap: atftp configured to request `tsize` aborts if the leader fails after receiving the ACK of the OACK but
+/// before publishing it. The new leader then sends the OACK again.
 fn is_like_atftp(oack: &[u8]) -> bool {
     matches!(Packet::decode(oack), Ok(Packet::Oack(options))
         if options.iter().all(|option| !option.name.eq_ignore_ascii_case("tsize")))

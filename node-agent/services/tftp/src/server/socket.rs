@@ -1,4 +1,4 @@
-//! The one UDP socket that all transfers share: batched receives, segmented sends, replies from the address
+//! The UDP socket that all transfers share: batched receives, segmented sends (GSO), and responses from the address
 //! that the client sent to.
 
 use std::io::{self, IoSliceMut};
@@ -17,15 +17,15 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Bytes of one receive buffer where clients send requests (at most 1,024 bytes) and ACKs; the rest is room
-/// for several datagrams that the kernel hands over as one.
+/// Size of a receive buffer when uploads are disabled. Requests have at most 1,024 bytes; the rest is room for
+/// datagrams that the kernel coalesces (GRO).
 const SMALL_BYTES: usize = 4096;
-/// Bytes of one receive buffer where clients upload files: the most that the kernel hands over at once.
+/// Size of a receive buffer when uploads are enabled: the most that the kernel delivers at once.
 const LARGE_BYTES: usize = 65_535;
-/// Bytes that the kernel may queue for the socket in each direction. Received datagrams are those of some
-/// thousand clients that ask at once, and of the gap between two leaders. All clients share the send buffer.
+/// Size of the kernel's send and receive buffers. The receive buffer must hold simultaneous requests of a few thousand
+/// clients, and everything that arrives during a failover. All clients share the send buffer.
 const KERNEL_QUEUE_BYTES: usize = 4 << 20;
-/// Clients repeat themselves after 5 s at most.
+/// Datagrams that were queued for longer are stale, because clients retransmit within 5 s.
 const WAITS_MAX: Duration = Duration::from_secs(5);
 /// The largest UDP payload (RFC 768 over IPv4), so the most that one segmented send can carry.
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_507;
@@ -33,7 +33,7 @@ pub(crate) const DATAGRAM_BYTES_MAX: usize = 65_507;
 /// Opens the listening socket.
 ///
 /// # Errors
-/// When the address cannot be bound: it is taken, or not one of this machine.
+/// When the address is in use or does not belong to this machine.
 pub fn bind(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
@@ -43,35 +43,35 @@ pub fn bind(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     // Best effort: the kernel caps it at net.core.rmem_max.
     let _ = socket.set_recv_buffer_size(KERNEL_QUEUE_BYTES);
     socket.bind(&address.into())?;
-    // Datagrams are stamped from now on, also while nobody reads them: what waited for long is dropped.
+    // Enable receive timestamps now, even if the socket is not read yet, so that stale datagrams can be dropped later.
     UdpSocketState::new((&socket).into())?;
     Ok(socket.into())
 }
 
-/// A datagram that came in.
+/// A received datagram.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Datagram<'a> {
     pub(crate) peer: SocketAddr,
-    /// The address that it was sent to, with the port; unspecified where that address moves between members.
+    /// The destination address and port. The address is unspecified behind a Kubernetes Service.
     pub(crate) local: SocketAddr,
     pub(crate) bytes: &'a [u8],
-    /// For how long it waited in the kernel's queue until somebody read it.
+    /// How long the datagram was queued in the kernel before it was read.
     pub(crate) waited: Duration,
 }
 
 impl Datagram<'_> {
-    /// Whether it waited for so long that it says nothing any more. Nearly all clients have repeated themselves by then, or
-    /// are gone. A member keeps its port while others lead, and firmware uses the same ports at each boot: an old ACK would
-    /// be taken for one of the download that its machine has begun since.
+    /// Whether the datagram was queued for so long that it must be ignored; its client has retransmitted or is gone by
+    /// now. A follower keeps its port open, and firmware reuses the same ports on every boot, so an old ACK could be
+    /// mistaken for one of a newer download.
     pub(crate) fn is_late(&self) -> bool {
         self.waited > WAITS_MAX
     }
 }
 
-/// The socket while this member leads.
+/// The non-blocking UDP socket for client traffic.
 pub(crate) struct ServerSocket {
-    /// Registered for readability only: on loopback each packet sent makes the socket writable anew, and that
-    /// would wake the loop once more for each block.
+    /// Registered for readability only. On loopback every send makes the socket writable again, which would wake the
+    /// loop once more per block.
     socket: AsyncFd<std::net::UdpSocket>,
     state: UdpSocketState,
     bound: SocketAddr,
@@ -86,14 +86,14 @@ pub(crate) struct Batch {
     buffers: Vec<Vec<u8>>,
     metas: [RecvMeta; BATCH_SIZE],
     filled: usize,
-    /// When the last receive was, since the Unix epoch: the same clock by which the kernel stamps datagrams.
+    /// The time of the last receive since the Unix epoch, on the clock that the kernel uses for datagram timestamps.
     received_at: Duration,
-    /// Whether clients send to an address that moves between members; see `Options::address_moves`.
+    /// Whether clients reach this member through NAT; see `Options::address_moves`.
     address_moves: bool,
 }
 
 impl Batch {
-    /// `takes_files` makes room for the blocks of uploaded files.
+    /// Allocates the buffers. With `takes_files` they are large enough for upload blocks.
     pub(crate) fn new(address_moves: bool, takes_files: bool) -> Self {
         let bytes = if takes_files { LARGE_BYTES } else { SMALL_BYTES };
         Self {
@@ -105,8 +105,8 @@ impl Batch {
         }
     }
 
-    /// The datagrams of the last receive. One that was cut off because it was too long for its buffer is
-    /// still seen, and is no valid packet.
+    /// Iterates over the datagrams of the last receive. A datagram that was truncated to its buffer is included, and is
+    /// not a valid packet.
     pub(crate) fn datagrams(&self, bound: SocketAddr) -> impl Iterator<Item = Datagram<'_>> {
         let received = self.metas.iter().zip(&self.buffers).take(self.filled);
         received.flat_map(move |(meta, buffer)| {
@@ -132,7 +132,7 @@ impl Batch {
     }
 }
 
-/// Whether packets to this address reach many hosts.
+/// Whether `address` is the broadcast address or a multicast address.
 pub(crate) fn is_broadcast_or_multicast(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(ip) => ip.is_broadcast() || ip.is_multicast(),
@@ -140,8 +140,8 @@ pub(crate) fn is_broadcast_or_multicast(address: IpAddr) -> bool {
     }
 }
 
-/// The unspecified address with the port of `bound`. It stands for the address that a client sent to where
-/// that moves between members, so that it is the same on all of them.
+/// The unspecified address with the port of `bound`. Behind a Service it replaces the destination address, so that a
+/// session has the same key on every member.
 pub(crate) fn unspecified(bound: SocketAddr) -> SocketAddr {
     let address: IpAddr = match bound {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -151,14 +151,14 @@ pub(crate) fn unspecified(bound: SocketAddr) -> SocketAddr {
 }
 
 impl ServerSocket {
-    /// `sources` are this member's own addresses, at most one IPv4 and one IPv6 address. Packets leave from
-    /// them when the address that the client sent to is unspecified. Without one, the kernel chooses.
+    /// Wraps a bound socket. `sources` are this member's own addresses, at most one IPv4 and one IPv6. They are used as
+    /// source addresses when a session's local address is unspecified. Without one, the kernel chooses.
     pub(crate) fn new(socket: std::net::UdpSocket, sources: Vec<IpAddr>) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         let address = socket.local_addr()?;
         socket.set_nonblocking(true)?;
         allow_fragments(&socket, address)?;
-        // Also for a socket that was passed to this process. Beyond net.core.wmem_max it takes CAP_NET_ADMIN.
+        // Set this here, to cover inherited sockets too. Exceeding net.core.wmem_max requires CAP_NET_ADMIN.
         if set_socket_send_buffer_size_force(&socket, KERNEL_QUEUE_BYTES).is_err() {
             SockRef::from(&socket).set_send_buffer_size(KERNEL_QUEUE_BYTES)?;
         }
@@ -177,27 +177,27 @@ impl ServerSocket {
         })
     }
 
-    /// The address it is bound to, perhaps the unspecified one.
+    /// The address that the socket is bound to, which may be the unspecified address.
     pub(crate) fn bound(&self) -> SocketAddr {
         self.bound
     }
 
-    /// Waits until there may be something to receive.
+    /// Waits until the socket may have datagrams to receive.
     pub(crate) async fn readable(&mut self) -> io::Result<()> {
         if self.drained {
-            // Cleared before the queue is drained, so that whatever comes after wakes us again.
+            // Clear readiness before draining the queue, so that any later datagram wakes us again.
             self.socket.readable().await?.clear_ready();
             self.drained = false;
         }
         Ok(())
     }
 
-    /// Whether the last receive took everything that was there.
+    /// Whether the last receive emptied the kernel's queue.
     pub(crate) fn is_drained(&self) -> bool {
         self.drained
     }
 
-    /// Receives what is there, perhaps nothing, without waiting.
+    /// Receives the queued datagrams, if any, without blocking.
     pub(crate) fn try_receive(&mut self, batch: &mut Batch) -> io::Result<()> {
         batch.filled = 0;
         let mut slices: [IoSliceMut<'_>; BATCH_SIZE] = {
@@ -211,8 +211,7 @@ impl ServerSocket {
             Ok(filled) => {
                 batch.filled = filled;
                 batch.received_at = wall_clock();
-                // Where there is room left, the kernel had no more: it need not be asked
-                // once more for each block.
+                // A partly filled batch means that the queue is empty, which saves one system call per block.
                 self.drained = filled < BATCH_SIZE;
                 Ok(())
             }
@@ -220,7 +219,7 @@ impl ServerSocket {
                 self.drained = true;
                 Ok(())
             }
-            // An ICMP error of an earlier send (a client that is gone): about one peer, not about the socket.
+            // An ICMP error caused by an earlier send to a client that is gone. The socket itself is fine.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 self.drained = false;
                 Ok(())
@@ -242,8 +241,8 @@ impl ServerSocket {
             .find(|source| source.is_ipv4() == is_v4)
     }
 
-    /// Sends packets of `segment` bytes each (the last may be shorter), without waiting: what does not fit
-    /// into the kernel's queue is lost, as on any network, and sent again by the transfer's timer.
+    /// Sends packets of `segment` bytes each (the last may be shorter) without blocking. Packets that do not fit into
+    /// the send buffer are dropped, and the transfer's timer retransmits them.
     pub(crate) fn send(&self, peer: SocketAddr, local: SocketAddr, contents: &[u8], segment: usize) {
         let src_ip = Some(local.ip())
             .filter(|ip| !ip.is_unspecified())
@@ -269,18 +268,17 @@ impl ServerSocket {
         }
     }
 
-    /// Whether less than half of the send buffer is taken. All clients share it, and the kernel keeps
-    /// packets there for seconds while it looks for a machine that was switched off. So packets to
-    /// clients that are probably switched off are sent only while there is room, and the other half is
-    /// left to clients that answer.
+    /// Whether the send buffer is less than half full. All clients share it, and packets to a switched-off host stay
+    /// there for seconds while the kernel tries to resolve its address. Packets to unresponsive clients are therefore
+    /// sent only while this is true, which reserves the other half for responsive ones.
     pub(crate) fn has_room(&self) -> bool {
         let now = Timespec {
             tv_sec: 0,
             tv_nsec: 0,
         };
         let mut polled = [PollFd::new(self.socket.get_ref(), PollFlags::OUT)];
-        // Linux calls a UDP socket writable below one half (sock_writeable). An
-        // interrupted call says nothing.
+        // Linux reports a UDP socket as writable below half full (sock_writeable). If `poll` is interrupted, assume
+        // room.
         poll(&mut polled, Some(&now)).is_err() || polled[0].revents().contains(PollFlags::OUT)
     }
 }
@@ -291,10 +289,10 @@ fn wall_clock() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Lets IP cut packets that are larger than the path's MTU. quinn-udp forbids it, as QUIC wants it; a TFTP
-/// client that asks for such blocks expects it (RFC 2348 warns of it and allows it).
+/// Allows IP fragmentation of packets above the path MTU. quinn-udp disables it for QUIC, but a TFTP client that
+/// requests large blocks expects it (RFC 2348 allows it, with a warning).
 fn allow_fragments(socket: &std::net::UdpSocket, address: SocketAddr) -> io::Result<()> {
-    // Also on a socket of IPv6: it serves IPv4 clients as well.
+    // Set the IPv4 option on IPv6 sockets too, because they also serve IPv4 clients.
     set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::DONT)?;
     if address.is_ipv6() {
         set_ipv6_mtu_discover(socket, Ipv6PathMtuDiscovery::DONT)?;
@@ -303,9 +301,8 @@ fn allow_fragments(socket: &std::net::UdpSocket, address: SocketAddr) -> io::Res
     Ok(())
 }
 
-/// Whether the error says that the kernel sends these packets only one by one. Segmentation offload
-/// takes no packets that IP would have to fragment (EMSGSIZE, EINVAL before Linux 6.14), and none
-/// that IPsec encrypts (EIO).
+/// Whether the error means that these packets must be sent one by one. Segmentation offload rejects packets that need
+/// fragmentation (EMSGSIZE, or EINVAL before Linux 6.14) and packets that IPsec encrypts (EIO).
 fn is_gso_unsupported(error: &io::Error) -> bool {
     matches!(
         Errno::from_io_error(error),
@@ -370,7 +367,7 @@ mod tests {
     #[tokio::test]
     async fn packets_beyond_the_mtu_leave_a_socket_for_both_families() {
         let any = ServerSocket::new(bind("[::]:0".parse().unwrap()).unwrap(), Vec::new()).unwrap();
-        // With its headers it is larger than the 65,536 bytes that loopback takes.
+        // With its headers, this packet exceeds the loopback MTU of 65,536 bytes.
         let packet = vec![7; DATAGRAM_BYTES_MAX];
         let client = std::net::UdpSocket::bind("[::1]:0").unwrap();
         let server = SocketAddr::from((Ipv6Addr::LOCALHOST, any.bound().port()));
@@ -384,7 +381,7 @@ mod tests {
     #[tokio::test]
     async fn where_the_address_moves_packets_leave_from_the_members_own() {
         let own: Vec<IpAddr> = vec!["::1".parse().unwrap(), "127.0.0.3".parse().unwrap()];
-        // The kernel would answer from the client's own address, which is the nearest.
+        // By default the kernel would choose the closest source address, which is the client's own.
         for (listen, client, expected) in [
             ("0.0.0.0:0", "127.0.0.1:0", "127.0.0.3"),
             ("[::]:0", "[::1]:0", "::1"),

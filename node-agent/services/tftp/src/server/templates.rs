@@ -1,4 +1,4 @@
-//! Renders templates for single clients: opens a template and its tables, and hands them to a worker.
+//! Renders templates for individual clients: opens a template and its tables, and passes them to a worker.
 
 mod render;
 mod worker;
@@ -24,32 +24,33 @@ use render::Job;
 pub use render::render_templates;
 use worker::Worker;
 
-/// The largest template or table, in bytes: a table of ten thousand phones.
+/// Maximum size of a template or table in bytes: enough for a table of ten thousand phones.
 const SOURCE_BYTES_MAX: u64 = 4 << 20;
-/// Templates that are rendered at the same time; further ones wait. Each worker has its own copy of the parsed tables.
+/// Maximum number of concurrent renderings; further requests wait. Each worker has its own copy of the parsed tables.
 const WORKERS_MAX: usize = 2;
-/// How long a request waits for a worker. Clients have given up by then.
+/// How long a request waits for a worker. Clients give up before that.
 const WORKER_WAIT_MAX: Duration = Duration::from_secs(60);
-/// A worker without a job for so long is stopped, which frees its memory.
+/// A worker that has been idle for this long is stopped to free its memory.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Why a client gets no file from a template.
+/// Why a template could not be rendered for a client.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RenderError {
-    /// All workers, or the memory for responses, are taken.
+    /// All workers are busy, or the memory budget for responses is exhausted.
     #[error("the server is busy with the templates of other clients: try again later")]
     Busy,
-    /// The reason, for the template's author.
+    /// Rendering failed. The message is meant for the template's author.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Renders the templates. After a power failure all phones ask at once, so they share the parsed tables and take turns.
+/// The pool of template workers. After a power failure all phones request their files at once, so requests queue for a
+/// few workers that cache the parsed tables.
 #[derive(Debug)]
 pub(crate) struct TemplatePool {
-    /// Returns the command of a worker process. Without it, workers are threads.
+    /// Builds the command that starts a worker process. If `None`, workers are threads.
     pub(super) command: Option<fn() -> Command>,
-    /// The one that was used last is at the back.
+    /// Idle workers, each with the time of its last job; the most recently used is last.
     idle: Mutex<Vec<(Worker, Instant)>>,
     permits: Semaphore,
 }
@@ -65,8 +66,7 @@ impl Default for TemplatePool {
 }
 
 impl TemplatePool {
-    /// The file for a client whose name led to the template `path` on these terms. It counts against `memory` until it is
-    /// dropped.
+    /// Renders the template `path` for `client`. The result counts against `memory` until it is dropped.
     pub(super) async fn render_for_client(
         &self,
         (files, memory): (&Files, &ResponseMemory),
@@ -74,7 +74,7 @@ impl TemplatePool {
         terms: &RuleSettings,
         client: IpAddr,
     ) -> Result<Bytes, RenderError> {
-        // Before the turn, because opening may wait for another member.
+        // Open the files before taking a worker, because opening may have to fetch content from another member.
         let template = open(files, path).await?;
         let (mut tables, mut named) = (Vec::new(), Vec::new());
         for path in terms.tables.iter().flatten() {
@@ -92,7 +92,7 @@ impl TemplatePool {
             return Err(RenderError::Busy);
         };
         let bytes = self.render(&job, &template, &tables).await;
-        // Still within the turn, so that few files are in memory without being counted.
+        // Keep the permit until the result is accounted for, which bounds the number of unaccounted files in memory.
         let held = memory.hold(bytes.map_err(RenderError::Failed)?).await;
         held.ok_or(RenderError::Busy)
     }
@@ -115,7 +115,8 @@ impl TemplatePool {
                 }
                 Err(error) => {
                     let failure = worker.failure(error).await;
-                    // A used worker may have been killed while idle, or be full of what earlier templates leaked.
+                    // Retry once with a fresh worker. A reused one may have been killed while idle, or have leaked
+                    // memory.
                     if is_new || failure.is_timeout() {
                         return Err(failed(failure.to_string()));
                     }
@@ -126,7 +127,7 @@ impl TemplatePool {
 
     fn start_worker(&self) -> io::Result<Worker> {
         match Worker::start(self.command) {
-            // In a chroot without /proc, for example. Templates that work are worth more than the protection from others.
+            // This happens in a chroot without /proc, for example. Working templates matter more than isolation.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 warn!(%error, "the worker's binary is missing: templates are rendered without limits on memory and CPU time");
                 Worker::start(None)

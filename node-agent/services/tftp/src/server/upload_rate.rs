@@ -1,29 +1,29 @@
-//! Tells whether an upload is too slow to keep its place while other clients wait for one. Pure.
+//! Decides whether an upload is slow enough to be evicted while other clients wait for a slot. Pure.
 
 use std::time::Duration;
 
-/// Bytes a second that keep a place: a serial line of 9,600 baud manages this.
+/// Minimum upload rate in bytes per second. Even a 9,600 baud serial line exceeds it.
 const RATE_MIN: u64 = 512;
 /// How far an upload may fall behind that rate. TFTP clients retry a lost block after 5 s.
 const LAG_MAX: Duration = Duration::from_secs(8);
 
-/// What the client of such an upload is told.
+/// The error message for the client of an evicted upload.
 pub(super) const TOO_SLOW: &str = "the upload is too slow, and other clients wait: try again later";
 
-/// How far an upload is behind [`RATE_MIN`]. Speed earns no credit for later.
+/// Tracks how far an upload has fallen behind [`RATE_MIN`]. Fast periods earn no credit for later.
 #[derive(Debug, Default)]
 pub(super) struct UploadRate {
     lag: Duration,
 }
 
 impl UploadRate {
-    /// Notes that `bytes` have arrived after the server has waited so long for them.
+    /// Records that `bytes` arrived after the server had `waited` for them.
     pub(super) fn record(&mut self, waited: Duration, bytes: u64) {
         let earned = Duration::from_micros(bytes.saturating_mul(1_000_000) / RATE_MIN);
         self.lag = (self.lag + waited).saturating_sub(earned);
     }
 
-    /// Whether the upload is too slow, if nothing more has arrived for `silence`.
+    /// Whether the upload is too slow, given that nothing has arrived for `idle`.
     pub(super) fn is_too_slow(&self, idle: Duration) -> bool {
         self.lag + idle > LAG_MAX
     }

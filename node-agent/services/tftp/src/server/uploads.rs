@@ -1,4 +1,4 @@
-//! Which uploads are taken, and on what terms. Pure.
+//! Upload rules: which uploads are accepted, and with which options. Pure.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,48 +10,48 @@ use crate::packet::{self, ErrorCode, Mode, Request};
 use crate::path::FilePath;
 use crate::upload::UploadParams;
 
-/// Limit of blocks between two ACKs, whatever the option says. With the largest blocks that is 2 MiB, and an
-/// upload can have twice as much in memory.
+/// Maximum upload window in blocks, regardless of the configured limit. With the largest blocks that is 2 MiB, and an
+/// upload can buffer twice as much.
 const WINDOW_SIZE_MAX: u16 = 32;
 
 /// Which files clients may upload.
 #[derive(Debug, Clone, Default)]
 pub struct Uploads {
-    /// Who may write which files. Without any rule, all uploads are refused.
+    /// The upload rules. Without any, all uploads are refused.
     pub rules: Vec<UploadRule>,
-    /// The largest file, in bytes as sent.
+    /// Maximum size of an uploaded file, in bytes as sent.
     pub bytes_max: u64,
 }
 
-/// Who may write which files. Of several that fit a name, the longest prefix counts.
+/// Allows uploads under a prefix. If several rules match a name, the longest prefix wins.
 #[derive(Debug, Clone)]
 pub struct UploadRule {
-    /// How the names begin; empty for all names.
+    /// The path prefix that the rule covers; empty for all paths.
     pub prefix: String,
-    /// Whether files may be replaced.
+    /// Whether existing files may be overwritten.
     pub overwrite: bool,
-    /// The clients' networks; empty for all.
+    /// The client networks that may upload; empty for all clients.
     pub from: Vec<IpNet>,
-    /// Whether only the leader has an upload until it is complete, so that it is lost with its leader.
+    /// Whether to skip replication until the upload is complete. Such an upload is lost if the leader fails.
     pub leader_only: bool,
 }
 
-/// A write request that may be carried out.
+/// A write request that the rules allow.
 pub(crate) struct WriteRequest {
     pub(crate) path: FilePath,
     pub(crate) netascii: bool,
     pub(crate) overwrite: bool,
     pub(crate) leader_only: bool,
-    /// The file's size, if the client says it (RFC 2349) and it is the size of what will be stored.
+    /// The size that the client declared (RFC 2349). `None` for netascii, where the stored size differs.
     pub(crate) declared: Option<u64>,
     pub(crate) terms: UploadParams,
-    /// The OACK; empty when there is none.
+    /// The encoded OACK packet; empty if no options were negotiated.
     pub(crate) oack: Vec<u8>,
 }
 
 impl Uploads {
     pub(super) fn rule(&self, path: &FilePath, client: IpAddr) -> Option<&UploadRule> {
-        // A socket of both families names IPv4 clients in IPv6 form.
+        // A dual-stack socket reports IPv4 clients as IPv4-mapped IPv6 addresses.
         let client = client.to_canonical();
         let fitting = self.rules.iter().filter(|rule| {
             let from_there =
@@ -61,10 +61,10 @@ impl Uploads {
         fitting.max_by_key(|rule| rule.prefix.len())
     }
 
-    /// Checks whether `client` may upload a file `name` at all, and returns the rule that says so.
+    /// Checks whether `client` may upload `name`, and returns the path with the matching rule.
     ///
     /// # Errors
-    /// When it may not, in words for the client.
+    /// The message for the client, when the name is invalid or no rule allows the upload.
     pub(crate) fn permit(&self, name: &str, client: IpAddr) -> Result<(FilePath, &UploadRule), String> {
         let path = FilePath::try_new(name).map_err(|error| error.to_string())?;
         match self.rule(&path, client) {
@@ -73,7 +73,7 @@ impl Uploads {
         }
     }
 
-    /// Checks a write request of `client` for the file `name`, as far as that needs no look at the files.
+    /// Validates a write request of `client` for `name` and negotiates its options. Does not check the existing files.
     pub(crate) fn check(
         &self,
         request: &Request,
@@ -83,7 +83,7 @@ impl Uploads {
     ) -> Result<WriteRequest, Refusal> {
         let refused = |code, message: &str, result| Err(Refusal::new(code, message, result));
         if self.rules.is_empty() {
-            // U-Boot starts anew, for ever, after any code but 1 and 2.
+            // Use code 2, because U-Boot retries forever after any code but 1 and 2.
             let message = "this server takes no uploads";
             return refused(ErrorCode::AccessViolation, message, "write_refused");
         }
@@ -208,7 +208,7 @@ mod tests {
             refused(ask("backup/a", "10.1.2.3", &[("tsize", "1001")])),
             ErrorCode::DiskFull
         );
-        // A client that sends from a pipe does not know the size, and says 0.
+        // A client that uploads from a pipe does not know the size, and sends 0.
         let wanted = ask("backup/a", "10.1.2.3", &[("tsize", "0")]).ok().unwrap();
         assert_eq!(wanted.declared, None);
     }

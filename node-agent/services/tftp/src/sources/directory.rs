@@ -1,4 +1,4 @@
-//! A directory as a source: a mounted ConfigMap, a volume.
+//! A directory as a file source, such as a mounted ConfigMap or volume.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,45 +22,46 @@ use crate::files::{Import, ImportedFile, Skipped, import};
 use crate::path::FilePath;
 use crate::state::ContentHash;
 
-/// A directory, and the files that the last look found in it.
+/// A source directory and the result of its last scan.
 pub(super) struct Directory {
     directory: PathBuf,
     prefix: String,
     found: Arc<BTreeMap<FilePath, ScannedFile>>,
-    /// Device and inode of the directory when it last held anything. An unmounted file system leaves an empty
-    /// directory with another inode behind; a directory that somebody empties keeps its own.
+    /// The directory's identity when it was last non-empty. An unmounted file system leaves an empty directory with a
+    /// different inode, whereas a directory that was emptied keeps its inode.
     filled: Option<FileId>,
-    /// How long the last look took.
+    /// Duration of the last scan.
     scan_took: Duration,
-    /// Files that the last look left out. The log names them again only when they change.
+    /// The entries that the last scan skipped. They are logged again only when this list changes.
     skipped: Vec<Skipped>,
-    /// What tells of changes, and the directory that it was begun for. None if the kernel does not tell of all.
+    /// The inotify watch, and the identity of the directory that it was started for. The watch is `None` where inotify
+    /// is unavailable or unreliable.
     watch: Option<(Option<DirectoryWatch>, Option<FileId>)>,
 }
 
 struct ScannedFile {
     source: PathBuf,
     stamp: FileStamp,
-    /// Known once two looks in a row found the same stamp: before that, somebody may still be writing.
+    /// The hash, computed once two consecutive scans find the same stamp. Until then the file may still be being
+    /// written.
     content: Option<ContentHash>,
 }
 
-/// Changes whenever the bytes of the file do.
+/// File metadata that changes whenever the file's content does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FileStamp {
     id: FileId,
     size: u64,
     modified: (i64, i64),
-    /// The time of the last change of any kind (`ctime`). Programs that copy files can set `modified`, but
-    /// not this.
+    /// The inode change time (`ctime`). Tools that copy files can set `modified`, but not this.
     changed: (i64, i64),
 }
 
-/// Device and inode: they identify a file or directory whatever its name is.
+/// Device and inode number, which identify a file or directory independently of its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileId(u64, u64);
 
-/// What one look found.
+/// The result of one scan.
 #[derive(Default)]
 struct Scan {
     found: BTreeMap<FilePath, ScannedFile>,
@@ -83,8 +84,7 @@ impl Directory {
         }
     }
 
-    /// Resolves when something may have changed since the last look: when the kernel says so, and after a while in any
-    /// case.
+    /// Waits until the directory may have changed since the last scan: on an inotify event, or after a timeout.
     pub(super) async fn changed(&self) {
         match &self.watch {
             Some((Some(watch), watched)) => {
@@ -100,8 +100,7 @@ impl Directory {
         }
     }
 
-    /// Resolves when another directory is at this path, as when a file system is mounted there: the kernel does not tell of
-    /// that.
+    /// Waits until a different directory is at this path, for example after a mount. inotify does not report that.
     async fn directory_replaced(&self, watched: Option<FileId>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -129,7 +128,7 @@ impl Directory {
         }
     }
 
-    /// Sees to it that changes from now on are told, also when another directory has taken the place of the former.
+    /// Starts watching the directory, unless a working watch exists. Restarts the watch if the directory was replaced.
     async fn ensure_watch(&mut self) {
         let id = FileId::of(&self.directory).ok();
         if let Some((watch, watched)) = &self.watch
@@ -138,7 +137,7 @@ impl Directory {
         {
             return;
         }
-        // The old watch must not count towards the kernel's limit.
+        // Drop the old watch first, so that it does not count towards the kernel's limit.
         self.watch = None;
         let directory = self.directory.clone();
         let started = tokio::task::spawn_blocking(move || DirectoryWatch::start(&directory)).await;
@@ -153,7 +152,7 @@ impl Directory {
         self.watch = Some((watch, id));
     }
 
-    /// Lists the files of the directory, and reads the bytes of new and changed files only.
+    /// Scans the directory. Only new and changed files are read and hashed.
     pub(super) async fn scan(&mut self) -> SourceListing {
         self.ensure_watch().await;
         let began = Instant::now();
@@ -217,7 +216,7 @@ impl Directory {
         self.skipped.clone_from(&scan.skipped);
     }
 
-    /// Opens a file that the last look found.
+    /// Opens a file that the last scan found.
     pub(super) async fn open(&self, path: &FilePath) -> anyhow::Result<SourceFile> {
         let found = self
             .found
@@ -237,7 +236,7 @@ impl Directory {
     }
 }
 
-/// Finds the files, and computes the hashes of those that changed and are the same in two looks. Blocks.
+/// Lists the files, and hashes the changed ones whose stamp is the same as in the previous scan. Blocks.
 fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>) -> anyhow::Result<Scan> {
     let id = || FileId::of(directory).with_context(|| format!("looking at {}", directory.display()));
     let before = id()?;
@@ -255,7 +254,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
     let named = |name: &str| FilePath::try_new(&format!("{prefix}/{name}"));
     let mut scan = Scan {
         skipped,
-        // What has no valid name cannot be a file of the group.
+        // An entry without a valid name cannot have been imported, so it need not be reported as unread.
         unread: unread.iter().filter_map(|name| named(name).ok()).collect(),
         id: Some(before),
         is_empty,
@@ -273,7 +272,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
             Ok(found) => {
                 scan.found.insert(path, found);
             }
-            // A file may be removed between two system calls. It then counts as removed before the look.
+            // The file was removed during the scan. Treat it as already gone.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 scan.skip(source, error.to_string());
@@ -336,7 +335,8 @@ fn digest(directory: &Path, source: &Path) -> io::Result<ContentHash> {
     }
 }
 
-/// Opens a file that was found in a directory, unless it has become a link that leads outside.
+/// Opens a scanned file, unless a symbolic link has appeared on its path since; such a link could lead outside
+/// `directory`.
 fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
     let root = std::fs::canonicalize(directory)?;
     let inside = source
@@ -344,7 +344,7 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
         .map_err(|_| io::Error::other("it is not in its source's directory any more"))?;
     let directory = rustix::fs::openat(CWD, &root, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    // The look found no link on the way to the file, so a link that is there was put there since.
+    // The scan resolved all links in this path, so any link found now was created afterwards.
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
     let file = File::from(rustix::fs::openat2(
         directory,
@@ -359,25 +359,25 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// How often a directory is looked at whose changes the kernel does not tell.
+/// How often a directory is scanned when inotify cannot be used.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Such looks take at most one part in so many of the time, however many files there are.
+/// Polling scans take at most 1/20 of the time, however many files there are.
 const SCAN_TIME_DIVISOR: u32 = 20;
 
-/// Comparing the stamps of a watched directory's files takes at most one part in so many of the time.
+/// Comparing the stamps of a watched directory's files takes at most 1/200 of the time.
 const COMPARE_TIME_DIVISOR: u32 = 200;
 
-/// How often a directory is looked at whose changes the kernel tells: something else may be mounted below it.
+/// How often a watched directory is scanned anyway, because inotify does not report mounts below it.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Changes come in bursts, such as those of a program that unpacks an archive.
+/// Delay between a change and the scan. Changes come in bursts, for example while an archive is unpacked.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// Bytes that are read at once.
+/// Size of the read buffer.
 const READ_BYTES: usize = 256 << 10;
 
-/// How many of the files that were left out are named in the log.
+/// Maximum number of skipped entries that are logged by name.
 const SKIPPED_SHOWN_MAX: usize = 20;
 
 #[cfg(test)]
@@ -389,8 +389,7 @@ mod tests {
 
     use super::*;
 
-    /// Looks twice, since the first look gives no hashes. Returns the names that were found, and the bytes of
-    /// each file.
+    /// Scans twice, because the first scan computes no hashes. Returns the name and content of each file.
     async fn scan(directory: &mut Directory) -> Vec<(String, String)> {
         directory.scan().await;
         let listing = directory.scan().await;
@@ -416,7 +415,7 @@ mod tests {
             .collect()
     }
 
-    /// Brings a ConfigMap's next version, as the kubelet does.
+    /// Installs the next version of a ConfigMap the way the kubelet does.
     fn swap(root: &Path, version: &str, files: &[(&str, &str)]) {
         let made = root.join(format!("..{version}"));
         fs::create_dir(&made).unwrap();
@@ -480,7 +479,7 @@ mod tests {
         symlink(outside.path().join("secret"), root.path().join("leak")).unwrap();
         let mut directory = Directory::new(root.path(), "");
         assert_eq!(scan(&mut directory).await, pairs(&[("a", "a")]));
-        // Nor is a link followed that is made between the look and the reading.
+        // A link that is created between the scan and the read is not followed either.
         fs::remove_file(root.path().join("a")).unwrap();
         symlink(outside.path().join("secret"), root.path().join("a")).unwrap();
         assert!(directory.open(&FilePath::try_new("a").unwrap()).await.is_err());
@@ -520,11 +519,11 @@ mod tests {
         assert_eq!(directory.scan().await.uncertainty, None);
         fs::remove_file(served.join("a")).unwrap();
         assert_eq!(directory.scan().await.uncertainty, None, "somebody emptied it");
-        // Another, empty directory is in its place, as when a file system is unmounted.
+        // A different, empty directory now has this path, as after an unmount.
         fs::rename(&served, root.path().join("before")).unwrap();
         fs::create_dir(&served).unwrap();
         assert!(directory.scan().await.uncertainty.is_some());
-        // A member that has just begun to lead does not know what was there.
+        // A new leader has no earlier scan to compare with.
         assert!(Directory::new(&served, "").scan().await.uncertainty.is_some());
         // The kubelet mounts an empty ConfigMap like any other.
         swap(&served, "1", &[]);
@@ -542,7 +541,7 @@ mod tests {
         };
         let write = |text: &str| {
             let before = file.exists().then(changed);
-            // The clock of a file system may stand still for some milliseconds.
+            // File system timestamps may have a resolution of several milliseconds.
             while before == file.exists().then(changed) {
                 fs::write(&file, text).unwrap();
                 let opened = File::options().write(true).open(&file).unwrap();

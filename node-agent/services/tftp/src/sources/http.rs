@@ -1,4 +1,4 @@
-//! One file over HTTP or HTTPS as a source.
+//! A single file downloaded over HTTP or HTTPS, as a file source.
 
 use std::path::Path;
 
@@ -38,12 +38,12 @@ pub(super) struct Download {
     bytes_max: u64,
 }
 
-/// Where the file is.
+/// The server side of a download: URL, credentials and client.
 #[derive(Clone)]
 struct Remote {
-    /// Without credentials.
+    /// The URL without credentials.
     url: Url,
-    /// The credentials that the configured URL had.
+    /// The `Authorization` header built from the credentials in the configured URL.
     authorization: Option<HeaderValue>,
     client: Client,
 }
@@ -74,7 +74,7 @@ impl Download {
         })
     }
 
-    /// The one file, with the hash from the configuration. Asks no server.
+    /// Lists the one file, with the configured hash. Sends no request.
     pub(super) fn listing(&self) -> SourceListing {
         SourceListing {
             files: [(self.path.clone(), Some(self.content))].into(),
@@ -82,8 +82,8 @@ impl Download {
         }
     }
 
-    /// Downloads the file, and resumes when the connection breaks. More than `bytes_max` bytes are an error. The
-    /// caller checks the hash, and retries if the first request fails.
+    /// Downloads the file, resuming if the connection breaks. More than `bytes_max` bytes are an error. The caller
+    /// checks the hash, and retries if the first request fails.
     pub(super) async fn open(&self) -> anyhow::Result<SourceFile> {
         let what = format!("downloading {}", userinfo::shown(&self.remote.url));
         let first = self.first_response().await.with_context(|| what.clone())?;
@@ -122,12 +122,12 @@ impl Download {
 }
 
 impl Remote {
-    /// Requests the file once, and follows redirects. Each call begins at the configured URL, because a signed URL to
-    /// which a server redirects expires.
+    /// Requests the file once, following redirects. Each call starts at the configured URL, because a redirect may lead
+    /// to a signed URL that expires.
     async fn get(self, headers: HeaderMap) -> Result<Response<Body>, Failure> {
         let mut url = self.url.clone();
         for _ in 0..=REDIRECTS_MAX {
-            // A server that the configured one redirects to must not learn the password.
+            // Never send the password to a different origin after a redirect.
             let configured = self
                 .authorization
                 .clone()

@@ -1,4 +1,4 @@
-//! Hears of changes in a directory from the kernel, where it tells of them.
+//! Watches a directory for changes with inotify, on file systems where that is reliable.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use notify::{Config, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
 
-/// File systems that only this machine changes, so that the kernel knows of all changes (statfs(2)): ext2 to ext4, XFS,
-/// Btrfs, ZFS, F2FS, tmpfs, and overlays of them.
+/// Magic numbers (statfs(2)) of local file systems, on which inotify sees all changes: ext2 to ext4, XFS, Btrfs, ZFS,
+/// F2FS, tmpfs and overlayfs.
 const LOCAL: [i64; 7] = [
     0xef53,
     0x5846_5342,
@@ -28,10 +28,10 @@ pub(super) struct DirectoryWatch {
 }
 
 impl DirectoryWatch {
-    /// Begins to watch. Blocks while the directories below are listed.
+    /// Starts watching. Blocks while the subdirectories are listed.
     ///
     /// # Errors
-    /// When the kernel does not tell of all changes there, or watches too much already.
+    /// When the file system is not local, or the kernel's limit on watches is reached.
     pub(super) fn start(directory: &Path) -> anyhow::Result<Self> {
         let kind = rustix::fs::statfs(directory)
             .context("asking for the type of the file system")?
@@ -43,10 +43,10 @@ impl DirectoryWatch {
             if ends_watch(&event, &root) {
                 end.store(true, Ordering::Release);
             }
-            // Whatever it was, an error included: a look finds out.
+            // Any event or error triggers a scan, which finds out what changed.
             wake.notify_one();
         };
-        // Without events for reading, which the looks themselves would cause.
+        // Exclude read events, which the scans themselves would cause.
         let kinds = EventKindMask::CORE | EventKindMask::ACCESS_CLOSE;
         let config = Config::default()
             .with_event_kinds(kinds)
@@ -65,14 +65,15 @@ impl DirectoryWatch {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// Resolves when something has changed since the last call.
+    /// Waits until something has changed since the last call.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
 }
 
-/// A folder has no watch if it was made while the kernel's queue overflowed, or when the limit of watches is reached.
-/// A removed directory loses its watch, and a new one in its place may have the same inode.
+/// Whether the watch must be recreated after this event. A subdirectory is unwatched if it was created while the event
+/// queue overflowed, or after the limit on watches was reached. A removed root loses its watch, and its replacement may
+/// have the same inode.
 fn ends_watch(event: &notify::Result<notify::Event>, root: &Path) -> bool {
     let Ok(event) = event else { return true };
     event.need_rescan() || event.kind.is_remove() && event.paths.iter().any(|path| path == root)

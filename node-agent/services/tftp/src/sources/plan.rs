@@ -1,18 +1,18 @@
-//! Decides which files to put and to remove so that the group has what a source has. Pure.
+//! Decides which files to put and remove so that the group matches a source. Pure.
 
 use std::collections::BTreeMap;
 
 use crate::path::FilePath;
 use crate::state::ContentHash;
 
-/// What a look at a source found.
+/// The files that a scan of a source found.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct SourceListing {
     /// Each file with its hash, or `None` while the hash is not known.
     pub files: BTreeMap<FilePath, Option<ContentHash>>,
-    /// Names that could not be read: files, and directories with everything below them.
+    /// Paths that could not be read. A directory's path covers everything below it.
     pub unread: Vec<FilePath>,
-    /// Why something could not be read.
+    /// Why the source, or a part of it, could not be read.
     pub trouble: Option<String>,
     /// Why files may be missing from `files` although the source still has them, for example because its file
     /// system is not mounted. No file is removed then.
@@ -23,16 +23,16 @@ pub(super) struct SourceListing {
 pub(super) struct Plan {
     pub put: Vec<(FilePath, ContentHash)>,
     pub remove: Vec<FilePath>,
-    /// Files of the source that are left out, because somebody else put files of the same names.
+    /// Files of the source that are skipped because a client or another source owns a file of the same name.
     pub conflicts: Vec<FilePath>,
-    /// How many of the source's files stay because it is not known whether the source still has them.
+    /// Number of imported files that are kept because it is unknown whether the source still has them.
     pub unverified: usize,
     /// Whether the hash of some file is not known yet.
     pub waits: bool,
 }
 
-/// Decides what to do. `own` has the group's files that came from the source; `is_of_another` tells which
-/// names are taken by files that did not.
+/// Plans one sync. `own` has the group's files that came from this source, and `has_other_owner` returns whether a path
+/// is taken by any other file.
 pub(super) fn plan(
     listing: &SourceListing,
     own: &BTreeMap<FilePath, ContentHash>,
@@ -60,7 +60,7 @@ pub(super) fn plan(
     plan
 }
 
-/// Whether a file is `place`, or below it.
+/// Whether `path` equals `parent` or lies below it.
 fn is_within(path: &FilePath, parent: &FilePath) -> bool {
     let rest = path.as_str().strip_prefix(parent.as_str());
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

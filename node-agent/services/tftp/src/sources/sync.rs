@@ -1,5 +1,4 @@
-//! Keeps the group's files the same as those of one source, but for files that cannot be read or that
-//! somebody else put.
+//! Syncs the group's files with one source. Files that cannot be read, or that the source does not own, are left alone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,27 +15,27 @@ use crate::files::{ExpectedContent, Files, PutError, RemoveError};
 use crate::path::FilePath;
 use crate::state::{ContentHash, TftpState};
 
-/// The bytes of a file of a source, and the file's size where it is known.
+/// An opened file of a source: its data, and its size if known.
 pub(super) struct SourceFile {
     pub(super) bytes: BoxStream<'static, anyhow::Result<Bytes>>,
     pub(super) size: Option<u64>,
 }
 
-/// Follows one source: puts its files into the group, and removes files that it has no more.
+/// Syncs one source: imports its new and changed files, and removes those that it no longer has.
 pub(super) struct SourceSync {
     pub(super) name: String,
     pub(super) files: Files,
     pub(super) replica: Replica<TftpState>,
     same: IntGaugeVec,
-    /// Files that could not be taken, and are tried again.
+    /// Files whose import failed and will be retried.
     failures: BTreeMap<FilePath, Failure>,
-    /// The last warning about files that somebody else put. The log has it again only when it changes.
+    /// The last warning about name conflicts. It is logged again only when it changes.
     conflict_warning: String,
-    /// [`TftpState::files_changed`] at the last look.
+    /// [`TftpState::files_changed`] at the last scan.
     seen: u64,
 }
 
-/// A file that could not be taken.
+/// The retry state of a file whose import failed.
 struct Failure {
     content: ContentHash,
     reason: String,
@@ -44,13 +43,13 @@ struct Failure {
     again_at: Instant,
 }
 
-/// The result of one look at a source.
+/// The outcome of one sync pass.
 pub(super) enum SyncOutcome {
-    /// All that can be taken is taken.
+    /// Everything that can be imported has been imported.
     Done,
-    /// Some files still change.
+    /// Some files are still changing.
     Unsettled,
-    /// The group takes no files at the moment, for example while its first members join.
+    /// The group cannot store files at the moment, for example while its first members join.
     Unavailable,
 }
 
@@ -67,8 +66,7 @@ impl SourceSync {
         }
     }
 
-    /// Brings the group's files closer to the source's. A file that cannot be taken does not hold up the
-    /// others.
+    /// Scans the source and applies the differences to the group. A file that fails does not block the others.
     pub(super) async fn scan(&mut self, source: &mut Source) -> SyncOutcome {
         let listing = source.scan().await;
         self.seen = self.replica.local(TftpState::files_changed);
@@ -119,8 +117,8 @@ impl SourceSync {
         }
     }
 
-    /// Resolves when there may be something to do although the source is the same: the group's files have changed since the
-    /// last look, or a file that could not be taken is to be tried again.
+    /// Waits until a sync is needed although the source is unchanged: the group's files have changed since the last
+    /// scan, or a failed import is due for a retry.
     pub(super) async fn wait_for_work(&self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -132,14 +130,14 @@ impl SourceSync {
         }
     }
 
-    /// Removes the source from this member's metrics and health: another member leads, and follows it.
+    /// Clears the source's metric and health report on this member, after it has lost leadership.
     pub(super) fn reset(&mut self) {
         self.failures.clear();
         self.same.remove_label_values(&[&self.name]).ok();
         self.replica.health().well(self.health_key());
     }
 
-    /// Names the source in the member's health.
+    /// The key of this source in the member's health report.
     fn health_key(&self) -> String {
         format!("source {}", self.name)
     }
@@ -167,7 +165,7 @@ impl SourceSync {
                 tracing::info!(source = self.name, %path, size = version.size, "file taken from its source");
                 Ok(())
             }
-            // Somebody else put a file of that name meanwhile. The next look reports it.
+            // A client or another source has just put a file of that name. The next scan reports the conflict.
             Err(PutError::OfAnother) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -191,7 +189,7 @@ impl SourceSync {
         self.failures.insert(path, failure);
     }
 
-    /// What a person should know about the source, as one sentence; `None` when there is nothing to tell.
+    /// Describes the source's current problem for the health report; `None` if it is healthy.
     fn trouble(&self, listing: &SourceListing, unverified: usize) -> Option<String> {
         let lasting = self
             .failures
@@ -238,7 +236,7 @@ impl SourceSync {
     }
 }
 
-/// Whether the group could take no file at all at the moment, so that the error says nothing about this one.
+/// Whether the error concerns the whole group, such as a lost quorum, and not this particular file.
 fn is_group_unavailable(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<PutError>() {
         Some(PutError::NoQuorum { .. }) => true,
@@ -247,10 +245,10 @@ fn is_group_unavailable(error: &anyhow::Error) -> bool {
     }
 }
 
-/// Failures of one file in a row before the member's health reports them. A single one is normal: a file
+/// Consecutive failures of one file before the source is reported as unhealthy. A single failure is normal: a file
 /// changes while it is read, or a server restarts.
 const UNHEALTHY_AFTER: u32 = 2;
 
-/// The pause after a file could not be taken, which doubles with each further time, and its bound.
+/// Initial and maximum backoff after a failed import. The backoff doubles with each failure.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(300);

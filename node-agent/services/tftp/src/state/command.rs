@@ -1,20 +1,20 @@
-//! The commands that the log holds, and their outcomes. Pure.
+//! The commands in the Raft log, and their outcomes. Pure.
 
 use serde::{Deserialize, Serialize};
 
 use super::{ContentHash, NewSession, SessionId};
 use crate::path::FilePath;
 
-/// One log entry. A stored format: variants and fields are only appended.
+/// A command in the Raft log. The encoding is stored on disk, so only append variants and fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates or replaces files: all of them, or none. A quorum must hold their content already.
+    /// Creates or replaces files atomically. A quorum must already have their content.
     Put {
-        /// The files; of two with the same path the last one counts.
+        /// The files to store. If two have the same path, the last one wins.
         files: Vec<NewFile>,
-        /// Limit of files in the group.
+        /// Maximum number of files in the group.
         files_max: u32,
-        /// Limit of the bytes of all content.
+        /// Maximum total size of all content, in bytes.
         content_bytes_max: u64,
     },
     /// Removes a file.
@@ -22,27 +22,26 @@ pub enum Command {
         /// The file's path.
         path: FilePath,
     },
-    /// Opens a session. It replaces an older one between the same two addresses: that
-    /// client has started again.
+    /// Opens a session. An existing session between the same addresses is replaced, because its client has restarted.
     Open {
-        /// What stays the same for the whole session.
+        /// The fixed parameters of the session.
         session: NewSession,
-        /// Limit of running sessions in the group.
+        /// Maximum number of running sessions in the group.
         sessions_max: u32,
-        /// Limit of running sessions of one client address.
+        /// Maximum number of running sessions per client IP address.
         sessions_per_client_max: u32,
     },
-    /// Records how far clients have come. Positions only grow; sessions that are gone are skipped.
+    /// Records the progress of downloads. Positions never decrease, and unknown sessions are ignored.
     Checkpoint {
         /// Each session's last acknowledged block, counted without rolling over.
         positions: Vec<(SessionId, u64)>,
     },
-    /// Ends sessions. Those that are gone are skipped.
+    /// Closes sessions. Unknown sessions are ignored.
     Close {
         /// Ids of the sessions to end.
         sessions: Vec<SessionId>,
     },
-    /// Creates or replaces a file that comes from a source, unless somebody else put one of that name.
+    /// Creates or replaces a file on behalf of a source, unless a client or another source owns a file of that name.
     PutFrom {
         /// The source's name.
         source: String,
@@ -69,8 +68,8 @@ pub enum Command {
         /// As in [`Command::Put`].
         content_bytes_max: u64,
     },
-    /// As [`Command::Open`], with content that was made for this client, so that no file has to have it. A quorum must hold
-    /// it already.
+    /// Like [`Command::Open`], for a template rendered for this client, so no file needs to reference the content. A
+    /// quorum must already have it.
     OpenMade {
         /// As in [`Command::Open`].
         session: NewSession,
@@ -83,7 +82,7 @@ pub enum Command {
     },
 }
 
-/// A file to be put.
+/// The metadata of a file to be stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewFile {
     /// The file's path.
@@ -94,44 +93,44 @@ pub struct NewFile {
     pub size: u64,
 }
 
-/// What came of a [`Command`].
+/// The result of applying a [`Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The files are in place.
+    /// The files were stored.
     Put {
         /// The version of these files: the index of the log entry.
         version: u64,
-        /// When they were put, in milliseconds since the Unix epoch.
+        /// When the files were stored, in milliseconds since the Unix epoch.
         modified_unix_ms: u64,
     },
-    /// Nothing was put: there would be too many files.
+    /// Rejected: the limit on the number of files would be exceeded.
     TooManyFiles,
-    /// Nothing was put: the content would not fit.
+    /// Rejected: the limit on the total content size would be exceeded.
     ContentTooLarge {
-        /// Bytes that all content would take.
+        /// The total content size that the put would have resulted in, in bytes.
         bytes: u64,
     },
     /// The file is removed.
     Removed,
     /// There is no such file.
     NotFound,
-    /// The session runs.
+    /// The session was opened.
     Opened {
         /// Id of the new session.
         id: SessionId,
     },
-    /// No session: too many run.
+    /// Rejected: the group's session limit is reached.
     TooManySessions,
-    /// No session: too many run for this client.
+    /// Rejected: this client's session limit is reached.
     TooManySessionsOfClient,
-    /// No session: its content is no longer referenced, because the file was replaced or removed meanwhile.
+    /// Rejected: the session's content is no longer referenced, because the file was replaced or removed meanwhile.
     FileGone,
     /// Positions are recorded.
     Checkpointed,
-    /// The sessions are ended.
+    /// The sessions were closed.
     Closed,
-    /// Nothing was changed: the file is not of this source.
+    /// Rejected: the file does not belong to this source.
     OfAnother,
-    /// Nothing was changed: there is a file of that name.
+    /// Rejected: the file already exists.
     Exists,
 }

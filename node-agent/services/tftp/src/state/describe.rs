@@ -1,4 +1,4 @@
-//! Commands in words, for people who look at the log.
+//! Human-readable descriptions of commands, for inspecting the Raft log.
 
 use replication::Words;
 

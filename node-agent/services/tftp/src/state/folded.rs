@@ -1,4 +1,4 @@
-//! Finds a file whatever the letter case of its name. Pure.
+//! Case-insensitive lookup of files. Pure.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 use super::TftpState;
 use crate::path::FilePath;
 
-/// The names that are not in lower case, each after its lower-case form. Built by the first lookup, so only groups with
-/// `ignoreCase` pay for it, and updated with each change from then on.
+/// Index of the names that are not all lower case, as (lower-case form, name) pairs. It is built on the first lookup,
+/// so only groups with `ignoreCase` pay for it, and is updated on every change from then on.
 #[derive(Debug, Default)]
 pub(super) struct Folded(OnceLock<BTreeSet<(String, String)>>);
 
@@ -33,7 +33,7 @@ fn entry(path: &FilePath) -> Option<(String, String)> {
 }
 
 impl TftpState {
-    /// The alphabetically first file whose name differs from `path` in letter case at most.
+    /// The alphabetically first file whose name equals `path`, ignoring case.
     pub(crate) fn find_ignoring_case(&self, path: &FilePath) -> Option<&FilePath> {
         let names = self
             .folded

@@ -1,15 +1,15 @@
-//! The name of content: its SHA-256. Pure.
+//! Content hashes (SHA-256). Pure.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The SHA-256 of a file's bytes: content is addressed by it, and so it never changes.
+/// The SHA-256 of a file's data. Content is addressed by this hash and is therefore immutable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ContentHash(pub [u8; 32]);
 
-/// Text that is no content hash.
+/// The error for a string that is not a valid content hash.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no SHA-256: 64 lowercase hexadecimal digits are expected")]
 pub struct ParseHashError(String);

@@ -1,4 +1,4 @@
-//! Which source files came from, so that a source can take back what it brought and nothing else. Pure.
+//! Tracks which source each file came from, so that a source replaces and removes only its own files. Pure.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use replication::{LogTime, RestoreError};
 use super::{FileVersion, NewFile, Outcome, TftpState};
 use crate::path::FilePath;
 
-/// The files that came from sources, each with its source's name. What people put is not in here.
+/// Maps each file that came from a source to that source's name. Files that clients have put have no entry.
 #[derive(Debug, Default)]
 pub(super) struct Origins(BTreeMap<FilePath, String>);
 
@@ -17,7 +17,7 @@ impl Origins {
         self.0.remove(path);
     }
 
-    /// The sources as the last part of a snapshot. `None` when no file came from a source.
+    /// Encodes the map as the last part of a snapshot. `None` if no file came from a source.
     pub(super) fn snapshot(&self) -> Option<Vec<u8>> {
         let encoded = || postcard::to_allocvec(&self.0).expect("a map of strings always serialises");
         (!self.0.is_empty()).then(encoded)
@@ -34,7 +34,7 @@ impl Origins {
 }
 
 impl TftpState {
-    /// The source that a file came from; none when somebody put it, or there is no such file.
+    /// The source that a file came from. `None` if a client put the file, or it does not exist.
     #[must_use]
     pub fn origin(&self, path: &FilePath) -> Option<&str> {
         self.origins.0.get(path).map(String::as_str)

@@ -1,4 +1,4 @@
-//! What is recorded of a running transfer. Pure.
+//! The replicated record of a running download. Pure.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
@@ -11,8 +11,8 @@ use crate::path::FilePath;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
-/// The two ends of a transfer: addresses and ports (the ports are the TIDs of RFC 1350 §4). No two sessions
-/// have the same key.
+/// Identifies a transfer by its client and server addresses and ports (the ports are the TIDs of RFC 1350 §4). No two
+/// sessions have the same key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionKey {
     #[serde(with = "address")]
@@ -24,56 +24,56 @@ pub struct SessionKey {
 /// How the file's bytes are sent (RFC 1350 §1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TransferMode {
-    /// Byte for byte as in the file.
+    /// Unchanged binary data.
     Octet,
     /// As network text: LF becomes CR LF, CR becomes CR NUL.
     Netascii,
 }
 
-/// What stays the same for a whole session. It makes DATA n a pure function of n on every member.
+/// The parameters that are fixed for a whole session. With them, every member can build any DATA packet from its block
+/// number alone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSession {
     /// Addresses and ports of the client and of the server.
     pub key: SessionKey,
-    /// The name that was asked for, for people; the bytes are those of `content`.
+    /// The file's path, for logs and the status page. The data is identified by `content`.
     pub path: FilePath,
     /// SHA-256 of the file's bytes. Members keep these bytes as long as the session lives, also
     /// when the file is replaced.
     pub content: ContentHash,
     /// Octet or netascii.
     pub mode: TransferMode,
-    /// Bytes that the client will receive: under netascii the converted length.
+    /// Bytes that the client will receive; for netascii, the converted length.
     pub size: u64,
     /// Bytes of each DATA but the last.
     pub block_size: u16,
     /// DATA packets per ACK.
     pub window_size: u16,
-    /// The retransmission interval that the client asked for (RFC 2349), in milliseconds;
-    /// 0 when it asked for none.
+    /// The retransmission timeout that the client requested (RFC 2349), in milliseconds; 0 if it requested none.
     pub timeout_ms: u32,
-    /// The whole OACK packet (RFC 2347), so that any leader sends the very same bytes. Empty when none is
-    /// sent: then the first answer is DATA 1.
+    /// The encoded OACK packet (RFC 2347), so that every leader sends identical bytes. If empty, the first response is
+    /// DATA 1.
     pub oack: Vec<u8>,
 }
 
-/// A running transfer.
+/// A running download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRecord {
     /// Index of the log entry that opened the session.
     pub id: SessionId,
-    /// When the client was last heard, in milliseconds since the Unix epoch: the time of its request, or of
-    /// the last checkpoint that showed progress.
+    /// When the client was last known to be active, in milliseconds since the Unix epoch: the time of its request, or
+    /// of the last checkpoint that showed progress.
     pub heard_unix_ms: u64,
-    /// The last block that the client is known to have, counted without rolling over. `None`: it has
-    /// acknowledged nothing; `Some(0)`: the OACK.
+    /// The last checkpointed block, counted without rolling over. `None` if the client has acknowledged nothing, and
+    /// `Some(0)` if only the OACK.
     pub acked: Option<u64>,
-    /// What was fixed when it was opened.
+    /// The parameters that were fixed when the session was opened.
     pub fixed: NewSession,
 }
 
 impl SessionKey {
-    /// The session between a client and the address it sent to. An IPv6 flow label says nothing about
-    /// identity and is dropped; the scope of a link-local address is kept.
+    /// Creates the key for a client and the address that it sent to. IPv6 flow labels are dropped, because they do not
+    /// identify the client; the scope of a link-local address is kept.
     #[must_use]
     pub fn new(peer: SocketAddr, local: SocketAddr) -> Self {
         Self {
@@ -82,7 +82,7 @@ impl SessionKey {
         }
     }
 
-    /// The lowest key that a session of this client address can have: the start of a range over them.
+    /// The smallest possible key for this client address, as the start of a range scan over its sessions.
     pub(crate) fn first_of(client: IpAddr) -> Self {
         let least = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         Self {
@@ -97,13 +97,13 @@ impl SessionKey {
         self.peer
     }
 
-    /// The server address that the client sent to. The client takes packets only from there.
+    /// The server address that the client sent to. The client accepts packets only from this address.
     #[must_use]
     pub fn local(&self) -> SocketAddr {
         self.local
     }
 
-    /// The address by which sessions are counted per client.
+    /// The client's IP address, which the per-client session limit applies to.
     #[must_use]
     pub fn client(&self) -> IpAddr {
         self.peer.ip()
@@ -117,7 +117,8 @@ fn without_flow(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Addresses as (ip, port, scope): serde's own compact form drops the scope of a link-local address.
+/// Serializes socket addresses as (ip, port, scope), because serde's compact form drops the scope of a link-local
+/// address.
 mod address {
     use super::*;
 

@@ -189,7 +189,7 @@ fn put_is_all_or_nothing_within_its_limits() {
             put_at(4),
         ],
     );
-    // A lowered limit refuses what adds, not what replaces a file by known content.
+    // A lowered limit rejects puts that add files or content, but not replacing a file with existing content.
     check_outcomes(
         vec![put("a", 1, 60), put("b", 2, 60), put_within("b", 1, 60, 0, 0)],
         &[put_at(1), put_at(2), put_at(3)],
@@ -303,7 +303,7 @@ fn netascii_content_is_listed_while_a_session_needs_it() {
     );
     assert_eq!(state.netascii_contents().collect::<Vec<_>>(), [hash(1)]);
     assert_eq!(state.content_changed(), 2);
-    // An octet session of the same content changes nothing that a keeper of content must do.
+    // An octet session of the same content does not change what members must store.
     state.apply(at(3), open("10.0.0.1:1001", 1));
     assert_eq!(state.content_changed(), 2);
     state.apply(at(4), Command::Close { sessions: vec![ID_2] });
@@ -456,13 +456,13 @@ fn damaged_snapshots_are_refused() {
     for end in 1..good.len() {
         assert!(TftpState::restore(&good[..end]).is_err(), "cut to {end}");
     }
-    // Content that a file names and the list lacks.
+    // A file references content that is missing from the snapshot's content list.
     let mut unlisted = good;
     unlisted[2] ^= 1;
     assert!(refused(&unlisted).contains("not listed"));
 }
 
-/// Equal in what is stored and in all that is derived from it.
+/// Asserts that two states are equal in their stored and their derived fields.
 fn check_same(left: &TftpState, right: &TftpState) {
     assert_eq!(left.files, right.files);
     assert_eq!(left.sessions, right.sessions);
@@ -476,7 +476,7 @@ fn check_same(left: &TftpState, right: &TftpState) {
     assert_eq!(left.snapshot(), right.snapshot());
 }
 
-/// Counts everything that the state counts as it goes.
+/// Recomputes all counters that the state maintains incrementally, and compares them.
 fn check_counts(state: &TftpState) {
     let mut clients = BTreeMap::<_, u32>::new();
     let mut contents = BTreeMap::<_, Content>::new();
@@ -509,7 +509,7 @@ fn snapshot_with_sources_keeps_its_bytes() {
     let restored = TftpState::restore(&bytes).unwrap();
     check_same(&state, &restored);
     assert_eq!(restored.origin(&path("a")), Some("boot"));
-    // Once no file comes from a source, an older program can read it again.
+    // Once no file comes from a source, an older version can read the snapshot again.
     let (state, _) = apply_all(vec![put_from("boot", "a", 0x11, 10), put("a", 0x11, 10)]);
     assert_eq!(state.snapshot()[0], SNAPSHOT_VERSION);
 }

@@ -1,14 +1,14 @@
-//! Measures how deep a template's syntax tree gets, before the engine builds it. Pure.
+//! Bounds the depth of a template's syntax tree before the engine parses it. Pure.
 //!
-//! The engine limits nested blocks and brackets, but not chains: each `elif`, operator, filter, attribute and call is one
-//! more level, through which its parser and compiler recurse.
+//! The engine limits nested blocks and brackets, but not chains. Each `elif`, operator, filter, attribute and call adds
+//! a level through which its parser and compiler recurse.
 
 use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 
 use super::TemplateError;
 
-/// Levels of a syntax tree: one `elif` for each of ten thousand machines.
+/// Maximum depth of the syntax tree: enough for one `elif` for each of ten thousand machines.
 const DEPTH_MAX: usize = 10_000;
 
 /// An upper bound of the depth at the current token.
@@ -26,7 +26,7 @@ struct Depth {
     at_keyword: bool,
 }
 
-/// Refuses a template that is deeper than [`DEPTH_MAX`]. Other mistakes are left to the parser.
+/// Rejects a template that is deeper than [`DEPTH_MAX`]. Syntax errors are left to the parser.
 pub(super) fn check(template: &str, syntax: SyntaxConfig) -> Result<(), TemplateError> {
     let mut depth = Depth::default();
     for (token, span) in tokenize(template, false, syntax).map_while(Result::ok) {

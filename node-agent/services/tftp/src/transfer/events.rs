@@ -1,73 +1,73 @@
-//! What goes into a transfer and what comes out of it.
+//! The inputs, outputs and parameters of a [`Transfer`](super::Transfer).
 
 use std::time::Duration;
 
-/// What was agreed with the client.
+/// The negotiated parameters of a download.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DownloadParams {
-    /// Bytes of the file as sent.
+    /// Size of the file on the wire, in bytes.
     pub length: u64,
     /// Bytes of each block but the last.
     pub block_size: u16,
     /// Blocks that may be sent ahead of the last ACK.
     pub window_size: u16,
-    /// The retransmission interval that the client asked for (RFC 2349). The first retransmission may come
-    /// sooner, all further ones keep the interval.
+    /// The retransmission timeout that the client requested (RFC 2349). The first retransmission may come sooner; later
+    /// ones use this interval.
     pub timeout: Option<Duration>,
     /// Whether the first packet is an OACK.
     pub has_oack: bool,
-    /// Whether the client may take a second OACK for an error. Then the OACK is repeated only when the client
-    /// asks again, or after a long silence.
+    /// Whether the client may abort on a second OACK. The OACK is then retransmitted only when the request arrives
+    /// again, or after a long wait.
     pub one_oack: bool,
 }
 
-/// When a transfer gives its client up.
+/// When a transfer gives up on its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Limit of retransmissions without any progress.
+    /// Maximum number of consecutive retransmissions without progress.
     pub retransmissions_max: u32,
-    /// Limit of the time without any packet of the client, counted across changes of leader.
+    /// Maximum time without a packet from the client, counted across failovers.
     pub idle_max: Duration,
 }
 
-/// How far the client is. Ordered: a later position is greater.
+/// What the client has acknowledged. Later positions compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Position {
-    /// It has not answered.
+    /// The client has acknowledged nothing yet.
     Unheard,
-    /// It has acknowledged all blocks up to this one; 0 is the OACK.
+    /// The client has acknowledged all blocks up to this one; 0 is the OACK.
     Acked(u64),
 }
 
-/// What a new leader knows of a transfer.
+/// What a new leader knows about a download that it resumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResumeState {
-    /// The last position heard of; perhaps old.
+    /// The last known position, which may be stale.
     pub position: Position,
     /// The last checkpoint committed.
     pub checkpoint: Position,
-    /// Whether the position is certainly the last one of the old leader: a planned hand-over.
+    /// Whether `position` is the old leader's final position, as after a planned leadership transfer.
     pub exact: bool,
-    /// Blocks that the client may have received since the position was told. The new leader sends up to that
-    /// many more without being asked.
+    /// Blocks that the client may have received since `position` was published. The new leader probes up to that many
+    /// further blocks.
     pub ahead: u64,
-    /// For how long nothing was heard of the client.
+    /// Time since the client's last known packet.
     pub silent_for: Duration,
 }
 
-/// What happened: see [`Transfer::handle`](super::Transfer::handle).
+/// An event for [`Transfer::handle`](super::Transfer::handle).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Input {
-    /// An ACK with this block number came.
+    /// The client sent an ACK with this block number.
     Ack(u16),
-    /// An ERROR came.
+    /// The client sent an ERROR.
     PeerError {
         /// The code as the client sent it; any number is possible.
         code: u16,
     },
-    /// The same request came again: the client may have missed the first packet.
+    /// The client retransmitted its request, so it may have missed the first packet.
     RepeatedRequest,
-    /// It is [`deadline`](super::Transfer::deadline), or later.
+    /// The [`deadline`](super::Transfer::deadline) has passed.
     Deadline,
     /// A quorum has stored this position (or a later one).
     CheckpointCommitted(u64),
@@ -85,9 +85,9 @@ pub enum Output {
         /// Number of blocks.
         count: u16,
     },
-    /// Let a quorum store this position, then say [`Input::CheckpointCommitted`]. May be asked for again.
+    /// Commit this position, then pass [`Input::CheckpointCommitted`]. The same position may be requested again.
     Checkpoint(u64),
-    /// The transfer is over; forget it.
+    /// The transfer has ended and can be dropped.
     Closed(End),
 }
 
@@ -96,31 +96,32 @@ pub enum Output {
 pub enum End {
     /// The last block was acknowledged.
     Complete,
-    /// The client has what it wanted: the size (UEFI's ERROR 8 after the OACK), or enough (GRUB's ERROR 0).
+    /// The client stopped on purpose: it needed only the size (UEFI's ERROR 8 after the OACK), or part of the file
+    /// (GRUB's ERROR 0).
     ClientFinishedEarly {
         /// The code as the client sent it; any number is possible.
         code: u16,
     },
-    /// The client gave up.
+    /// The client aborted with an ERROR.
     ClientError {
         /// The code as the client sent it; any number is possible.
         code: u16,
     },
-    /// The client did not answer.
+    /// The retransmission limit was reached.
     GaveUp {
-        /// Retransmissions that got no answer.
+        /// Number of retransmissions that got no response.
         retransmissions: u32,
     },
-    /// Nothing came from the client for too long.
+    /// The idle timeout expired.
     Idle,
 }
 
-/// What may be under way to the client.
+/// The packets that are in flight to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outstanding {
     /// The OACK.
     Oack,
-    /// These blocks; `count` may be 0 while a checkpoint is awaited.
+    /// A range of blocks. `count` may be 0 while the transfer waits for a checkpoint.
     Blocks {
         /// Number of the first block, counted from 1 without rolling over.
         first: u64,

@@ -1,19 +1,20 @@
-//! What a transfer does when something was lost: gaps and time-outs.
+//! Loss recovery of a download: gaps and timeouts.
 
 use std::time::Duration;
 
 use super::takeover::Walk;
 use super::{AMBIGUITY_MAX, End, Position, Transfer};
 
-/// Retransmissions to a peer that never answered: its address may be forged (RFC 8085 §3.1, amplification).
+/// Maximum retransmissions to a peer that has never responded. Its address may be forged (RFC 8085 §3.1,
+/// amplification).
 const FIRST_RETRANSMISSIONS_MAX: u32 = 3;
-/// How often all that a silent client can be waiting for is sent again. After that it
-/// gets the next block only.
+/// How often the whole window or walk is retransmitted to an unresponsive client. After that it gets only the next
+/// block.
 const FULL_RETRANSMISSIONS: u32 = 2;
-/// The shortest wait before an OACK is repeated unasked to a client that may not bear it: atftp repeats its
-/// own packet after 5 s, or after the time-out (RFC 2349) that it asked for.
+/// Minimum wait before an unsolicited OACK retransmission to a client that may abort on it. atftp retransmits its own
+/// packet after 5 s, or after the timeout (RFC 2349) that it requested.
 const ONE_OACK_WAIT: Duration = Duration::from_secs(5);
-/// Added to [`ONE_OACK_PATIENCE`], since such a client's packet may be late.
+/// Added to [`ONE_OACK_WAIT`], because the client's retransmission may be delayed.
 const ONE_OACK_MARGIN: Duration = Duration::from_secs(1);
 
 impl Transfer {
@@ -27,11 +28,10 @@ impl Transfer {
         }
     }
 
-    /// Whether a repeated ACK says that the first block of the window was lost: the one
-    /// gap that shows no progress.
+    /// Whether a duplicate ACK means that the first block of the window was lost, the only loss that shows no progress.
     ///
-    /// It counts once per window, and only when it can be an answer to the window: one that the link merely
-    /// repeated follows its original sooner.
+    /// It counts once per window, and only if it arrives late enough to be a response to the window. A duplicate
+    /// created by the network arrives sooner.
     pub(super) fn is_gap_at_window_start(&self, now: Duration) -> bool {
         let is_response = self
             .timer
@@ -45,7 +45,7 @@ impl Transfer {
             && self.gap != Some(self.acked())
     }
 
-    /// The block after the last ACK was lost: the window starts there again, more slowly.
+    /// Restarts the window after the last ACK, whose next block was lost, and halves the burst size.
     pub(super) fn handle_gap(&mut self) {
         self.gap = Some(self.acked());
         self.restart_at(self.acked());
@@ -53,7 +53,7 @@ impl Transfer {
         self.bursts_since_ack = 0;
     }
 
-    /// How long to wait for an answer to the OACK.
+    /// How long to wait for the ACK of the OACK.
     pub(super) fn first_timeout(&self) -> Duration {
         if self.terms.one_oack {
             let patience = self.terms.timeout.unwrap_or_default().max(ONE_OACK_WAIT);
@@ -62,7 +62,7 @@ impl Transfer {
         self.timer.timeout()
     }
 
-    /// Retransmissions without an answer before the server falls silent.
+    /// Maximum number of retransmissions without a response.
     pub(super) fn retransmissions_max(&self) -> u32 {
         match self.position {
             Position::Unheard => self.limits.retransmissions_max.min(FIRST_RETRANSMISSIONS_MAX),
@@ -70,17 +70,17 @@ impl Transfer {
         }
     }
 
-    /// No answer came in time.
+    /// Handles the expiry of the retransmission timer.
     pub(super) fn handle_timeout(&mut self, now: Duration) {
         let waits_for_oack = self.position == Position::Unheard && self.terms.has_oack;
         if !waits_for_oack && self.sent == self.acked() && self.walk.is_none() {
-            // Nothing is under way: only a commit is missing, and the client is not to blame.
+            // No packet is in flight. The transfer is waiting for a commit, so this does not count against the client.
             return self.checkpoint(now);
         }
         if self.retransmissions >= self.retransmissions_max() {
             if self.is_unheard {
-                // The client may be further than this leader knows, and ignore all that it was sent. Nothing
-                // more is sent until it speaks.
+                // The client may be further ahead than this leader knows, and ignore everything sent so far. Stop
+                // sending until it sends a packet.
                 self.retransmit_at = Duration::MAX;
                 return;
             }
@@ -100,17 +100,17 @@ impl Transfer {
         }
     }
 
-    /// Sends again from the last ACK: one window when that is all the client can have, else a round of the
-    /// walk; and the next block only, when the client has been silent for long.
+    /// Retransmits from the last ACK: one window if the client cannot be further ahead, otherwise one pass of the walk.
+    /// A client that has been unresponsive for long gets only the next block.
     ///
-    /// Right after progress one plain window comes first: most likely that was lost, and not the ACKs
-    /// of all that a walk sent.
+    /// The first timeout after progress sends a plain window, because losing that window is more likely than losing
+    /// every ACK of a walk.
     pub(super) fn send_again(&mut self, now: Duration) {
         let plain_first = self.retransmissions == 1 && self.walk.is_none() && !self.is_unheard;
         self.walk = None;
         self.restart_at(self.acked());
         let next = self.acked() + 1;
-        // What a new leader sends first counts as a repetition of what the old one has sent.
+        // A new leader's first send counts as a retransmission of what the old leader sent.
         let sent_again = self.retransmissions + u32::from(self.is_unheard);
         if sent_again > FULL_RETRANSMISSIONS && next <= self.window_end() {
             self.push_data(next, 1, now);

@@ -1,32 +1,32 @@
-//! When to retransmit: round trips measured and smoothed as RFC 6298 does (RFC 1123 §4.2.3.2 asks for it).
+//! The adaptive retransmission timeout of RFC 6298, which RFC 1123 §4.2.3.2 requires for TFTP.
 
 use std::time::Duration;
 
-/// The time-out before the first measurement (RFC 6298 §2).
+/// The timeout before the first measurement (RFC 6298 §2).
 const INITIAL: Duration = Duration::from_secs(1);
-/// Shorter than RFC 6298's 1 s, as Linux does for TCP: a lost packet on a LAN should cost no more than people
-/// notice, and longer than any sane client takes to write a block.
+/// The minimum timeout: 200 ms as in Linux TCP, instead of RFC 6298's 1 s. A loss on a LAN is then barely noticeable,
+/// and any reasonable client still has time to write a block.
 const MIN: Duration = Duration::from_millis(200);
-/// Below the give-up time of the least patient client (UEFI: 4 s × 6), so that it hears us before it leaves.
+/// The maximum timeout. It is below the time after which the least patient client gives up (UEFI: 4 s × 6).
 const MAX: Duration = Duration::from_secs(8);
 
-/// The retransmission time-out and what it is computed from.
+/// The retransmission timeout and the round-trip estimates that it is computed from.
 #[derive(Debug, Clone)]
 pub(super) struct RetransmitTimer {
     smoothed: Option<Duration>,
     variation: Duration,
     timeout: Duration,
-    /// The interval that the client asked for (RFC 2349).
+    /// The timeout that the client requested (RFC 2349).
     agreed: Option<Duration>,
     max: Duration,
 }
 
 impl RetransmitTimer {
-    /// `agreed` is the interval of RFC 2349, if the client asked for one.
+    /// Creates a timer. `agreed` is the timeout that the client requested (RFC 2349), if any.
     ///
-    /// The first retransmission follows the measured round trip all the same: nearly always a packet was
-    /// lost, and curl (which asks for 6 s) and U-Boot (5 s) would stand still for so long after each. All
-    /// further ones keep the interval.
+    /// The first retransmission still follows the measured round trip. A timeout nearly always means a lost packet, and
+    /// curl (which requests 6 s) and U-Boot (5 s) would otherwise stall that long after each loss. Later
+    /// retransmissions use the requested timeout.
     pub(super) fn new(agreed: Option<Duration>) -> Self {
         let max = agreed.unwrap_or(MAX).max(MIN);
         Self {
@@ -38,12 +38,12 @@ impl RetransmitTimer {
         }
     }
 
-    /// Starts with a shorter time-out than [`INITIAL`].
+    /// Lowers the current timeout to at most `timeout`.
     pub(super) fn hurry(&mut self, timeout: Duration) {
         self.timeout = self.timeout.min(timeout);
     }
 
-    /// How long to wait for an answer now.
+    /// The current retransmission timeout.
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -53,7 +53,8 @@ impl RetransmitTimer {
         self.smoothed
     }
 
-    /// A round trip of a block that was sent once (Karn: others are ambiguous). RFC 6298 §2.2 and §2.3.
+    /// Adds a round-trip sample (RFC 6298 §2.2 and §2.3). Samples of retransmitted blocks are ambiguous and must not be
+    /// passed (Karn's algorithm).
     pub(super) fn measured(&mut self, sample: Duration) {
         let smoothed = match self.smoothed {
             None => {
@@ -69,8 +70,8 @@ impl RetransmitTimer {
         self.timeout = (smoothed + self.variation * 4).clamp(MIN, self.max);
     }
 
-    /// No answer came: waits for the interval that was agreed on, or else twice as long as before (RFC 6298
-    /// §5.5), until the next measurement.
+    /// Backs off after a timeout, until the next sample: to the requested timeout if there is one, otherwise by
+    /// doubling (RFC 6298 §5.5).
     pub(super) fn back_off(&mut self) {
         self.timeout = self.agreed.unwrap_or(self.timeout * 2).min(self.max);
     }

@@ -1,25 +1,24 @@
-//! What a new leader does until it has heard the client. See "A new leader" at the head of `transfer.rs`.
+//! Resumes a download after a failover. See "A new leader" in the module documentation of `transfer.rs`.
 
 use std::time::Duration;
 
 use super::{DownloadParams, End, Limits, Output, Position, ResumeState, Transfer};
 
-/// The first time-out of a resumed transfer: the client has waited long enough already.
+/// The first timeout of a resumed transfer. It is short because the client has already waited for the failover.
 const RESUMED_TIMEOUT: Duration = Duration::from_millis(250);
-/// What a change of leader takes at most: a client that was silent for no longer may
-/// have waited for a leader.
+/// The assumed maximum duration of a failover. That much idle time is not counted against the client.
 const TAKEOVER_MAX: Duration = Duration::from_secs(2);
-/// An ACK that is repeated so long after the last block is a client's own repetition, and not its
-/// answer to an older block.
+/// A duplicate ACK that arrives this long after the last block is the client's own retransmission, not a response to an
+/// older block.
 const RESPONSE_TIME_MAX: Duration = Duration::from_millis(200);
-/// Between two steps of the walk: time enough for a lockstep client to read a block and empty its socket.
+/// Delay between two steps of the walk: enough for a lockstep client to read a block and flush its socket.
 pub(super) const WALK_GAP: Duration = Duration::from_millis(1);
-/// Blocks per [`WALK_GAP`] to a client with a window: it expects bursts, so only the rate is bounded.
+/// Blocks per [`WALK_GAP`] for a windowed client. Such a client expects bursts, so only the rate is limited.
 const WALK_WINDOW_BLOCKS: u16 = 8;
-/// How much longer the second walk to a lockstep client is.
+/// Factor by which the second walk for a lockstep client is longer than the first.
 const WALK_GROWTH: u64 = 4;
 
-/// The walk upward from a position that may be old.
+/// The range of candidate blocks that the walk has yet to send, inclusive.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Walk {
     pub(super) next: u64,
@@ -31,7 +30,7 @@ fn is_data(output: &Output) -> bool {
 }
 
 impl Transfer {
-    /// A transfer that another leader began. Sends at once what the client may wait for.
+    /// Resumes a download that a previous leader started, and immediately sends what the client may be waiting for.
     pub fn resume(terms: DownloadParams, limits: Limits, known: ResumeState, now: Duration) -> Self {
         let mut transfer = Self::new(terms, limits, now);
         transfer.committed = known.checkpoint.max(transfer.start());
@@ -69,35 +68,34 @@ impl Transfer {
         transfer
     }
 
-    /// Whether this leader has heard nothing of the client since it took the transfer over.
+    /// Whether the client has sent nothing since this leader resumed the transfer.
     pub fn is_unheard(&self) -> bool {
         self.is_unheard
     }
 
-    /// For how long nothing has come from the client.
+    /// Time since the client's last packet.
     pub fn silent_for(&self, now: Duration) -> Duration {
         (now + self.limits.idle_max).saturating_sub(self.idle_at)
     }
 
-    /// Whether what is sent now may go to a client that is gone: it has not answered the last
-    /// packets, or never this leader.
+    /// Whether the client may be gone: it has not acknowledged the last packets, or has never responded to this leader.
     pub fn is_client_silent(&self) -> bool {
         self.is_unheard || self.retransmissions > 0
     }
 
-    /// Whether the client has nothing beyond its position but what this leader sent: a client that was
-    /// taken over may be further, and answers old blocks all the same, until it has acknowledged all that a
-    /// former leader can have sent.
+    /// Whether every block that the client may have beyond its position was sent by this leader. After a failover the
+    /// client may be further ahead and still acknowledge old blocks, so this holds only once it has acknowledged
+    /// everything that a previous leader can have sent.
     pub fn is_position_exact(&self) -> bool {
         self.acked() >= self.maybe_sent_to
     }
 
-    /// Whether an ACK with this number can be the client's.
+    /// Whether an ACK with this number is plausible for this transfer.
     pub fn can_be_at(&self, number: u16) -> bool {
         !self.closed && self.block_of(number) <= self.ceiling
     }
 
-    /// Notes that the client has sent something.
+    /// Records a packet from the client, which restarts the idle timeout.
     pub(super) fn hear(&mut self, now: Duration) {
         self.idle_at = now + self.limits.idle_max;
         if std::mem::take(&mut self.is_unheard) {
@@ -106,18 +104,18 @@ impl Transfer {
         }
     }
 
-    /// Whether the client can only mean that it waits when it repeats its last ACK: this leader has not heard
-    /// it yet, or the last blocks were sent so long ago that this is no answer to them. Else a repeated ACK
-    /// sends nothing (RFC 1123 §4.2.3.1).
+    /// Whether a duplicate ACK can only mean that the client is waiting: a walk is in progress, or the client was
+    /// unresponsive and the ACK is too late to be a response to the last blocks. Otherwise a duplicate ACK triggers no
+    /// send (RFC 1123 §4.2.3.1).
     pub(super) fn is_waiting_client(&self, now: Duration) -> bool {
         let response_time = self.timer.round_trip().unwrap_or_default() * 2;
         let is_late = now >= self.sent_at + RESPONSE_TIME_MAX.max(response_time);
         self.walk.is_some() || (self.is_client_silent() && is_late)
     }
 
-    /// Counts the retransmissions that former leaders will have made to a client that was silent for so long,
-    /// and lengthens the time-out accordingly. So a silent client gets no more packets because leaders
-    /// change. The next packet is sent in any case.
+    /// Accounts for the retransmissions that previous leaders presumably sent during `silent_for`, and backs off
+    /// accordingly. Failovers thus do not increase the traffic to an unresponsive client. At least one more packet is
+    /// always sent.
     fn count_former_retransmissions(&mut self, silent_for: Duration) {
         let mut rest = silent_for.saturating_sub(TAKEOVER_MAX);
         while rest >= self.timer.timeout() && self.retransmissions + 1 < self.retransmissions_max() {
@@ -127,13 +125,13 @@ impl Transfer {
         }
     }
 
-    /// Whether some DATA was not sent yet. That is so when a client is heard before its new
-    /// leader has begun to send.
+    /// Whether DATA is queued but not yet sent. That happens when a client's packet arrives before the new leader has
+    /// started sending.
     pub(super) fn has_unsent(&self) -> bool {
         self.outputs.iter().any(is_data)
     }
 
-    /// Takes back DATA that was not sent yet: what the client says decides which blocks it needs.
+    /// Cancels queued DATA, because the client's ACK determines which blocks it needs.
     pub(super) fn forget_unsent(&mut self) {
         if self.has_unsent() {
             self.outputs.retain(|output| !is_data(output));
@@ -147,9 +145,8 @@ impl Transfer {
             return self.window_end();
         }
         let window = u64::from(self.terms.window_size);
-        // One more window than the client has acknowledged may have arrived, and its ACK been lost. A
-        // lockstep client answers its last block again. A client with a window may ignore all blocks that it
-        // has, and answer only the next one.
+        // The client may have received one more window whose ACK was lost. A lockstep client acknowledges its last
+        // block again, but a windowed client may ignore all blocks that it has and respond only to the next one.
         let deaf = if window == 1 { 1 } else { 2 * window };
         let growth = if window == 1 && self.walk_pass > 0 {
             WALK_GROWTH
@@ -161,8 +158,8 @@ impl Transfer {
             .min(self.send_limit())
     }
 
-    /// Sends the next candidates of the walk. Where the position is not sure, the first one is sent
-    /// alone: most clients answer it.
+    /// Sends the next candidates of the walk. If the position is uncertain, the first candidate is sent alone, because
+    /// most clients respond to it.
     pub(super) fn step(&mut self, walk: Walk, now: Duration) {
         let most = if self.is_position_exact() {
             self.burst

@@ -1,4 +1,4 @@
-//! Transcripts at given times. The simulation of whole downloads is in `simulation.rs`.
+//! Timed transcripts of single transfers. `simulation.rs` simulates whole downloads.
 
 mod client;
 mod simulation;
@@ -51,14 +51,14 @@ fn drain(transfer: &mut Transfer) -> Vec<Output> {
     std::iter::from_fn(|| transfer.poll_output()).collect()
 }
 
-/// At `millis` comes `input`; `expected` goes out.
+/// Passes `input` at `millis`, and asserts that the outputs are `expected`.
 #[track_caller]
 fn at(transfer: &mut Transfer, millis: u64, input: Input, expected: &[Output]) {
     transfer.handle(input, ms(millis));
     assert_eq!(drain(transfer), expected, "at {millis} ms, after {input:?}");
 }
 
-/// Nothing goes out before `millis`; then the timer runs out, and `expected` goes out.
+/// Asserts that the timer expires at `millis`, not before, and that the outputs are then `expected`.
 #[track_caller]
 fn wait(transfer: &mut Transfer, millis: u64, expected: &[Output]) {
     assert_eq!(transfer.deadline(), ms(millis));
@@ -205,7 +205,7 @@ fn lost_block_is_sent_again_by_the_measured_time_with_back_off() {
         window_size: 1,
         ..windowed(9, 1)
     });
-    // The OACK took 10 ms, so the shortest time-out counts.
+    // The OACK's round trip took 10 ms, so the minimum timeout applies.
     wait(&mut transfer, 210, &[data(1, 1)]);
     wait(&mut transfer, 610, &[data(1, 1)]);
     // Karn: this round trip is ambiguous, so it is not measured and the back-off stays.
@@ -273,7 +273,7 @@ fn ack_inside_the_window_starts_a_new_window_there() {
 fn repeated_ack_after_a_round_trip_starts_the_window_again_once() {
     let mut transfer = running(windowed(99, 8));
     at(&mut transfer, 20, Input::Ack(8), &[data(9, 8)]);
-    // An ACK that comes again so soon was repeated by the link.
+    // A duplicate ACK that arrives this soon was created by the network.
     at(&mut transfer, 21, Input::Ack(8), &[]);
     at(&mut transfer, 30, Input::Ack(8), &[data(9, 4)]);
     at(&mut transfer, 31, Input::Ack(8), &[]);
@@ -377,7 +377,7 @@ fn transfer_stalls_without_a_checkpoint() {
         Input::CheckpointCommitted(8_192),
         &[data(acked + 64, 1)],
     );
-    // Nothing under way and no checkpoint: asked again, the client is not to blame.
+    // Nothing is in flight and the checkpoint is missing: it is requested again, without counting against the client.
     let mut transfer = Transfer::resume(windowed(200_000, 64), LIMITS, known(32_703, 0), ms(0));
     assert_eq!(drain(&mut transfer), [Output::Checkpoint(32_703)]);
     for second in 1..20 {
@@ -391,7 +391,7 @@ fn transfer_stalls_without_a_checkpoint() {
     );
 }
 
-/// The client may have got so many blocks since the position was told.
+/// A resume state whose client may be up to `ahead` blocks beyond the known position.
 fn behind(ahead: u64, known: ResumeState) -> ResumeState {
     ResumeState { ahead, ..known }
 }
@@ -403,7 +403,7 @@ fn new_leader_sends_at_once_and_walks_upward_without_gaps() {
     for step in 1..50 {
         wait(&mut transfer, step, &[data(1001 + step, 1)]);
     }
-    // The client was 20 ahead. What the walk sent meanwhile is under way and not sent again.
+    // The client was 20 blocks ahead. The blocks that the walk has sent beyond that are in flight and not sent again.
     at(&mut transfer, 50, Input::Ack(1020), &[]);
     at(&mut transfer, 51, Input::Ack(1021), &[]);
     at(&mut transfer, 52, Input::Ack(1050), &[data(1051, 1)]);
@@ -442,7 +442,8 @@ fn repeated_ack_of_the_known_position_restarts_plainly_and_the_timer_walks_later
     wait(&mut transfer, 753, &[data(1002, 1)]);
 }
 
-/// What goes out while nothing comes, and how it ends: the last block of each round, and when it ended.
+/// Runs the transfer without any client packet. Returns the last block of each retransmission, and how and when the
+/// transfer ended.
 fn rounds(transfer: &mut Transfer) -> (Vec<u64>, End, Duration) {
     let (mut rounds, mut last) = (vec![], 0);
     loop {
@@ -489,7 +490,7 @@ fn idle_time_counts_across_leaders() {
         rounds(&mut resume(10)),
         (vec![1001; 4], End::Idle, Duration::from_secs(50))
     );
-    // One packet in any case: a boot loader may wait for it.
+    // At least one packet is always sent, because a boot loader may be waiting for it.
     assert_eq!(
         rounds(&mut resume(59)),
         (vec![1001], End::Idle, Duration::from_secs(1))
@@ -511,7 +512,7 @@ fn client_that_speaks_after_long_is_answered_at_once() {
     at(&mut transfer, 55_001, Input::Ack(1000), &[]);
     let checkpoint = [Output::Checkpoint(1007), data(1008, 1)];
     at(&mut transfer, 55_002, Input::Ack(1007), &checkpoint);
-    // The same when it was this leader's client all the time.
+    // The same holds without a failover.
     let mut transfer = running(windowed(9, 4));
     at(&mut transfer, 20, Input::Ack(4), &[data(5, 4)]);
     wait(&mut transfer, 220, &[data(5, 2)]);
@@ -551,15 +552,14 @@ fn resumed_handshake_repeats_the_oack_and_never_sends_data_early() {
     at(&mut transfer, 1, Input::Ack(4), &[]);
     at(&mut transfer, 2, Input::Ack(0), &[Output::Checkpoint(0)]);
     at(&mut transfer, 3, Input::CheckpointCommitted(0), &[data(1, 4)]);
-    // The new leader was told of the ACK, but no quorum has stored it: that comes first, and
-    // the OACK is not repeated.
+    // The ACK was published but not committed. The new leader commits it first, and does not retransmit the OACK.
     let heard = ResumeState {
         position: Position::Acked(0),
         ..unheard
     };
     let mut transfer = Transfer::resume(windowed(99, 4), LIMITS, heard, ms(0));
     assert_eq!(drain(&mut transfer), [Output::Checkpoint(0)]);
-    // A quorum knows: never an OACK, since curl would start again.
+    // The ACK is committed, so no OACK is sent: curl would restart the download.
     let mut transfer = Transfer::resume(windowed(99, 4), LIMITS, known(0, 0), ms(0));
     assert_eq!(drain(&mut transfer), [data(1, 1)]);
     wait(&mut transfer, 1, &[data(2, 4)]);
@@ -672,7 +672,7 @@ fn one_oack(timeout: Option<Duration>) -> DownloadParams {
 fn client_that_bears_one_oack_gets_the_next_when_it_asks_or_is_silent_for_long() {
     let mut transfer = Transfer::open(one_oack(None), LIMITS, ms(0));
     assert_eq!(drain(&mut transfer), [Output::SendOack]);
-    // It missed the OACK, and says so.
+    // The client missed the OACK and retransmits its request.
     at(&mut transfer, 5000, Input::RepeatedRequest, &[Output::SendOack]);
     wait(&mut transfer, 11_000, &[Output::SendOack]);
     at(&mut transfer, 11_001, Input::Ack(0), &[Output::Checkpoint(0)]);
@@ -687,7 +687,7 @@ fn new_leader_waits_for_a_client_that_bears_one_oack() {
     let mut transfer = Transfer::resume(one_oack(None), LIMITS, UNHEARD, ms(0));
     assert_eq!(drain(&mut transfer), []);
     assert_eq!(transfer.deadline(), ms(6000));
-    // The ACK that died with the old leader comes again.
+    // The client retransmits the ACK that was lost with the old leader.
     at(&mut transfer, 4700, Input::Ack(0), &[Output::Checkpoint(0)]);
     at(&mut transfer, 4702, Input::CheckpointCommitted(0), &[data(1, 4)]);
 

@@ -1,4 +1,4 @@
-//! Transcripts at given times, and whole uploads over a lossy link.
+//! Timed transcripts of single uploads, and whole uploads over a lossy link.
 
 use proptest::prelude::*;
 
@@ -37,7 +37,7 @@ fn out(upload: &mut Upload, expected: &[Output]) {
     assert_eq!(outputs, expected);
 }
 
-/// A block comes, is taken, and there is room for the next window at once.
+/// Delivers a block, asserts that it is accepted, and immediately grants room for the next window.
 #[track_caller]
 fn taken(upload: &mut Upload, number: u16, length: usize, now: u64) {
     assert!(upload.data(number, length, ms(now)), "block {number} is taken");
@@ -58,13 +58,13 @@ fn last_block_is_acknowledged_once_the_file_is_stored() {
     acked_with_room(&mut upload, 1, 10);
     taken(&mut upload, 2, 5, 20);
     out(&mut upload, &[Output::Store]);
-    // The client repeats itself while a quorum stores the file: that is no reason to claim it is stored.
+    // The client retransmits while the file is being stored. It must not get the last ACK yet.
     assert!(!upload.data(2, 5, ms(1020)));
     out(&mut upload, &[]);
     assert_eq!(upload.deadline(), Duration::MAX);
     upload.stored(ms(1500));
     out(&mut upload, &[Output::SendAck(2)]);
-    // The last ACK was lost, so the client repeats its last block.
+    // The last ACK was lost, so the client retransmits its last block.
     assert!(!upload.data(2, 5, ms(2020)));
     out(&mut upload, &[Output::SendAck(2)]);
     assert!(upload.lingers());
@@ -92,7 +92,7 @@ fn old_block_is_acknowledged_again_and_not_taken() {
     acked_with_room(&mut upload, 1, 10);
     assert!(!upload.data(1, 512, ms(1010)));
     out(&mut upload, &[Output::SendAck(1)]);
-    // Nobody can be ahead in lockstep.
+    // A lockstep client cannot be ahead.
     assert!(!upload.data(5, 512, ms(1011)));
     out(&mut upload, &[]);
 }
@@ -131,7 +131,7 @@ fn agreed_interval_stays_the_same() {
 fn oack_is_repeated_to_clients_that_ask_again_only() {
     let mut upload = Upload::open(windowed(1), LIMITS, ms(0));
     out(&mut upload, &[Output::SendOack]);
-    // curl may wait for what it shall send, for as long as that takes.
+    // curl may wait arbitrarily long for the data that it is to send.
     assert_eq!(upload.deadline(), LIMITS.idle_max);
     upload.fire(ms(5000));
     out(&mut upload, &[]);
@@ -149,7 +149,7 @@ fn next_leader_says_which_block_comes_next() {
     out(&mut upload, &[Output::SendAck(4)]);
     assert_eq!(upload.deadline(), ms(1050));
     taken(&mut upload, 5, 512, 60);
-    // Nothing is said where the client has to speak first, nor to one that may wait for its OACK still.
+    // Nothing is sent if the client must send first, or may still be waiting for its OACK.
     for mut silent in [resume(2048, false, false), resume(0, false, true)] {
         out(&mut silent, &[]);
         assert_eq!(silent.deadline(), ms(50) + LIMITS.idle_max);
@@ -158,7 +158,7 @@ fn next_leader_says_which_block_comes_next() {
     assert!(waiting.awaits(5) && waiting.awaits(4) && !waiting.awaits(6) && !waiting.awaits(0));
     assert!(!waiting.data(4, 512, ms(60)));
     out(&mut waiting, &[Output::SendAck(4)]);
-    // All had come: only the last ACK is missing.
+    // All blocks had been received, and only the last ACK is missing.
     let mut whole = resume(2050, true, true);
     out(&mut whole, &[Output::Store]);
     whole.stored(ms(70));
@@ -192,7 +192,7 @@ fn no_window_is_asked_for_without_room() {
     taken(&mut upload, 1, 512, 10);
     taken(&mut upload, 2, 512, 10);
     out(&mut upload, &[Output::MakeRoom]);
-    // Neither time nor the client's repetitions bring the ACK about.
+    // Neither timeouts nor the client's retransmissions trigger the ACK.
     assert_eq!(upload.deadline(), ms(10) + LIMITS.idle_max);
     assert!(!upload.data(1, 512, ms(5000)));
     upload.fire(ms(5001));
@@ -238,7 +238,7 @@ struct Client {
     blocks: u64,
     last_length: usize,
     window: u64,
-    /// The last block known to be acknowledged; none before the first answer.
+    /// The last block known to be acknowledged; `None` before the first response.
     acked: Option<u64>,
     is_done: bool,
 }
@@ -269,7 +269,7 @@ impl Client {
     }
 }
 
-/// What the server says in one go, less what the link loses; returns the numbers of the ACKs that arrive.
+/// Drains the server's outputs, and returns the numbers of the ACKs that the link does not drop.
 fn answers(upload: &mut Upload, now: Duration, lost: &mut impl Iterator<Item = bool>) -> Vec<u16> {
     let mut arrived = Vec::new();
     while let Some(output) = upload.poll_output() {
@@ -294,7 +294,7 @@ fn answers(upload: &mut Upload, now: Duration, lost: &mut impl Iterator<Item = b
 }
 
 proptest! {
-    /// Whatever is lost, each byte is taken once and in order, and the client learns that the file is stored.
+    /// Whatever is lost, each byte is accepted once and in order, and the client learns that the file is stored.
     #[test]
     fn lossy_uploads_end_whole(
         blocks in 1_u64..200,
@@ -309,7 +309,7 @@ proptest! {
             ..LIMITS
         };
         let mut upload = Upload::open(terms, limits, ms(0));
-        // Long files roll over; nobody needs to send their first 65,500 blocks for that.
+        // Start near the rollover of the block number, instead of sending 65,500 blocks to get there.
         upload.received = start;
         upload.acked = start;
         let mut client = Client {
@@ -327,7 +327,7 @@ proptest! {
             now += ms(10);
             let mut heard = false;
             if client.acked.is_none() && upload.repeated_request(now) {
-                // Without an answer it asks again, and sends nothing.
+                // Without a response, the client retransmits its request and sends no data.
                 let answers = answers(&mut upload, now, &mut lost);
                 client.acked = answers.first().map(|_| 0);
                 continue;
@@ -345,7 +345,7 @@ proptest! {
                 }
             }
             if !heard {
-                // The client's own time-out: it sends its window again.
+                // The client times out and retransmits its window.
                 now += ms(300);
                 if now >= upload.deadline() {
                     upload.fire(now);

@@ -1,7 +1,7 @@
-//! Caches at one place: each content comes over their line once.
+//! Shares downloads among the edge caches of one site, so that each blob crosses the WAN link once.
 //!
-//! For each content, its hash puts the caches into an order. The first one that is there fetches it from the group. The
-//! others wait for as long as it makes progress, and get the content from it.
+//! Rendezvous hashing ranks the caches for each blob. The first reachable cache fetches it from upstream. The others
+//! wait while that cache makes progress, then copy the blob from it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,28 +11,28 @@ use tokio::time::Instant;
 use crate::files::list::{START, hash};
 use crate::state::ContentHash;
 
-/// How long a cache may take to begin with content that is its turn.
+/// How long to wait for a higher-ranked cache to start fetching a blob.
 const START_MAX: Duration = Duration::from_secs(3);
-/// How long it may make no progress before another one fetches the content, too.
+/// How long that cache's download may stall before this one fetches the blob itself.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// How long a cache is not asked again that did not answer.
+/// How long an unreachable cache is skipped.
 const UNREACHABLE_FOR: Duration = Duration::from_secs(30);
 
-/// The caches at one place.
+/// The edge caches at this site.
 pub(super) struct Neighbours<L> {
-    /// What the others call this cache.
+    /// This cache's address as the other caches know it.
     own: String,
     others: Vec<Neighbour<L>>,
 }
 
-/// Another cache at the same place.
+/// Another edge cache at the same site.
 pub(super) struct Neighbour<L> {
     address: String,
     pub(super) link: L,
     unreachable_until: Mutex<Option<Instant>>,
 }
 
-/// What a fetch has seen of the caches whose turn it is.
+/// Tracks a higher-ranked cache's progress on one blob, to decide how long to wait for it.
 pub(super) struct NeighbourWait {
     bytes: u64,
     since: Instant,
@@ -53,7 +53,7 @@ impl<L> Neighbours<L> {
         }
     }
 
-    /// The other caches that answer, in the order for this content, each with whether it comes before this one.
+    /// Returns the other reachable caches in rank order for `content`, each with whether it ranks before this cache.
     pub(super) fn in_order(&self, content: &ContentHash) -> Vec<(&Neighbour<L>, bool)> {
         let rank = |address: &str| hash(hash(START, address.as_bytes()), &content.0);
         let now = Instant::now();
@@ -81,7 +81,7 @@ impl<L> Neighbour<L> {
         unreachable_until.is_some_and(|until| now < until)
     }
 
-    /// Notes that this cache did not answer.
+    /// Marks this neighbour as unreachable for [`UNREACHABLE_FOR`].
     pub(super) fn mark_unreachable(&self) {
         let mut unreachable_until = self
             .unreachable_until
@@ -96,7 +96,7 @@ impl NeighbourWait {
         Self { bytes: 0, since: now }
     }
 
-    /// Whether to wait on for a cache that has so many bytes of the content now.
+    /// Whether to keep waiting for a neighbour that has fetched `bytes` of the blob so far.
     pub(super) fn should_wait(&mut self, bytes: u64, now: Instant) -> bool {
         if bytes > self.bytes {
             *self = Self { bytes, since: now };

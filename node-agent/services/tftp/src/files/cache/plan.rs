@@ -1,4 +1,4 @@
-//! Decides which files a cache holds, and what to fetch for them. Pure.
+//! Decides which files an edge cache keeps and which content it fetches. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,30 +6,30 @@ use crate::files::list::List;
 use crate::path::FilePath;
 use crate::state::{ContentHash, NewFile};
 
-/// What brings a cache closer to what it should hold.
+/// The changes that bring the cache closer to the upstream file list.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// Files whose content is here. They take the place of what has their names.
+    /// Files to add or replace; their content is already on disk.
     pub(super) enter: Vec<NewFile>,
-    /// Files that the group has no more, or that do not fit any more.
+    /// Files to remove because they were deleted upstream or no longer fit.
     pub(super) remove: Vec<FilePath>,
     /// Content to fetch with its size, the most urgent first.
     pub(super) fetch: Vec<(ContentHash, u64)>,
-    /// Files that do not fit.
+    /// Files that do not fit into the size limit.
     pub(super) left_out: BTreeSet<FilePath>,
 }
 
-/// What decides, besides the files.
+/// The cache's priorities and size limit.
 pub(super) struct CachePolicy<'a> {
-    /// The files of the first prefixes have room first.
+    /// Files under earlier prefixes are given space first.
     pub(super) prefixes: &'a [String],
     pub(super) bytes_max: u64,
-    /// Files that clients have asked for in vain.
+    /// Files that clients have requested but that are not cached yet. They are fetched first.
     pub(super) asked: &'a BTreeSet<FilePath>,
 }
 
-/// Decides what to do. `own` are the files that the cache has, `list` those of the group. A file whose new content is not
-/// here yet stays as it is.
+/// Plans the next changes. `own` has the cached files and `list` the upstream files. A cached file is kept unchanged
+/// until its new content has arrived.
 pub(super) fn plan(
     list: &List,
     own: &BTreeMap<FilePath, ContentHash>,
@@ -72,7 +72,7 @@ pub(super) fn plan(
     plan
 }
 
-/// The place of the first prefix that a name begins with.
+/// The index of the first prefix that matches `path`.
 fn rank(path: &FilePath, prefixes: &[String]) -> usize {
     let found = prefixes
         .iter()

@@ -1,16 +1,16 @@
-//! Bounds how much is fetched in a second.
+//! Limits the download rate of an edge cache.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// Spreads bytes over time.
+/// A rate limiter shared by all downloads.
 #[derive(Debug)]
 pub(super) struct RateLimiter {
-    /// Bytes a second; none: as many as come.
+    /// Bytes per second; `None` for no limit.
     rate_max: Option<u64>,
-    /// When all that was taken so far has had its time.
+    /// When the bytes received so far will have been paid for at the configured rate.
     free_at: Mutex<Instant>,
 }
 
@@ -22,19 +22,19 @@ impl RateLimiter {
         }
     }
 
-    /// Takes bytes that have come, and waits for as long as they may take. Meanwhile the sender waits, too, once what it
-    /// may have under way is full.
+    /// Accounts for received bytes and sleeps long enough to keep the rate. Flow control passes the backpressure on to
+    /// the sender.
     pub(super) async fn take(&self, bytes: usize) {
         if let Some(free_at) = self.plan(bytes, Instant::now()) {
             sleep_until(free_at).await;
         }
     }
 
-    /// When bytes have had their time that have come now.
+    /// Accounts for `bytes` received at `now` and returns when the next read is allowed; `None` without a limit.
     fn plan(&self, bytes: usize, now: Instant) -> Option<Instant> {
         let time = (bytes as u64).saturating_mul(1_000_000) / self.rate_max?.max(1);
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
-        // Time in which nothing came is not made up for.
+        // Idle time earns no credit for a later burst.
         *free_at = (*free_at).max(now) + Duration::from_micros(time);
         Some(*free_at)
     }

@@ -1,8 +1,8 @@
-//! Drafts on the other members: the leader copies them there, and a new leader collects them.
+//! Replication of partial uploads: the leader copies them to the other voters, and a new leader recovers them.
 //!
 //! ```text
-//! request | version u8 = 3 | postcard Ask | to Keep: the bytes |
-//! answer  | postcard Answer |, then to Send the bytes, in messages of any size
+//! request  | version u8 = 3 | postcard UploadRequest | for Append: the data |
+//! response | postcard UploadResponse |, then for Send the data, in messages of any size
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,49 +21,50 @@ use tokio::time::{sleep, timeout};
 use super::{Extent, FilesOf, Group, PartialUpload, PeerCopy, UploadId, UploadSpec, lock};
 use crate::files::peer;
 
-/// The first byte of a request.
+/// The first byte of a request, which distinguishes it from the other peer protocols.
 pub(in crate::files) const REQUEST_VERSION: u8 = 3;
-/// How often a draft is mentioned to the others while nothing comes from its client, so that they keep it; and how often
-/// the leader looks for new voters.
+/// How often the leader refreshes an idle upload on the other members, so that they keep it. It checks for new voters
+/// at the same interval.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause before a member that did not answer is asked again.
+/// Delay before a failed request to a member is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// After so many refusals in a row, uploads go on without this member's copy. A single one can be a connection that broke.
+/// After this many consecutive refusals, the upload continues without that member's copy. A single refusal may be just
+/// a broken connection.
 const REFUSALS_MAX: u32 = 2;
 
-/// A wire format between members of different versions: variants are only appended.
+/// A request about partial uploads. Members of different versions exchange it, so only append variants.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum UploadRequest {
-    /// Add the bytes that follow to your draft.
+    /// Append the data that follows this header to the partial upload.
     Append {
         id: UploadId,
         spec: UploadSpec,
         offset: u64,
         is_whole: bool,
     },
-    /// Say which drafts you have.
+    /// List the member's partial uploads.
     List,
-    /// Send the bytes of a draft from `offset` on.
+    /// Send the data of a partial upload from `offset` on.
     Send { id: UploadId, offset: u64 },
-    /// The upload was given up.
+    /// Discard the partial upload.
     Forget { id: UploadId },
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum UploadResponse {
-    /// So much of the draft is here.
+    /// How much of the upload the member has.
     Here(Extent),
-    /// The drafts that are here.
+    /// The member's uncommitted partial uploads.
     Drafts(Vec<(UploadId, UploadSpec, Extent)>),
-    /// No copy of the draft is or will be here.
+    /// The member cannot store a copy of this upload.
     Unable { reason: String },
 }
 
-/// Why a member did not answer.
+/// Why a request to a member failed.
 enum PeerFailure {
-    /// It cannot be reached.
+    /// The member could not be reached.
     Unreachable,
-    /// It does not know the question, or its answer broke off.
+    /// The member does not support the request, or its response was cut short.
     Refused(String),
 }
 
@@ -81,7 +82,7 @@ fn encode_response(response: &UploadResponse) -> Result<Bytes, AskError> {
 }
 
 impl<G: Group> FilesOf<G> {
-    /// Copies a draft to all other voters, for as long as it is awaited.
+    /// Replicates a partial upload to all other voters until the future is dropped.
     pub(super) async fn replicate_upload(&self, partial: &PartialUpload) -> Infallible {
         let mut asked = BTreeSet::new();
         let mut copying = FuturesUnordered::new();
@@ -108,7 +109,7 @@ impl<G: Group> FilesOf<G> {
     async fn copy_to(&self, peer: NodeId, partial: &PartialUpload) -> Infallible {
         let mut grown = partial.extent.subscribe();
         let mut refusals = 0;
-        // The first message has no bytes: it tells the member of the upload, and learns how much is there.
+        // The first request carries no data. It announces the upload, and the response says how much the member has.
         let mut there = *grown.borrow_and_update();
         loop {
             match self.append_at(peer, partial, there).await {
@@ -134,7 +135,7 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Sends a member what follows `there`, and returns how much it has.
+    /// Sends `peer` the data that follows `there`, and returns how much it has afterwards.
     async fn append_at(
         &self,
         peer: NodeId,
@@ -158,8 +159,8 @@ impl<G: Group> FilesOf<G> {
         }
     }
 
-    /// Returns once a majority has as much of the draft as is here now. Members that refuse copies count only where the
-    /// others are no majority: then no upload could end otherwise.
+    /// Waits until a majority has all data received so far. Members that refuse copies count as having it only when the
+    /// remaining members are not a majority, because otherwise no upload could ever finish.
     pub(in crate::files) async fn wait_for_quorum(&self, partial: &PartialUpload) {
         if partial.spec.leader_only {
             return;
@@ -197,8 +198,8 @@ impl<G: Group> FilesOf<G> {
         futures::future::join_all(requests).await;
     }
 
-    /// Collects the unfinished uploads of former leaders, so that a new leader can go on with them; for each client the
-    /// newest. Returns once it knows all that a majority had.
+    /// Recovers the unfinished uploads of previous leaders, the newest for each client, so that this leader can resume
+    /// them. Returns once it has everything that a majority had.
     pub(crate) async fn recover_uploads(&self) -> Vec<Arc<PartialUpload>> {
         let here: Vec<_> = lock(&self.inner.partials).values().cloned().collect();
         let mut found: BTreeMap<UploadId, (UploadSpec, Extent, Option<NodeId>)> = here
@@ -239,19 +240,19 @@ impl<G: Group> FilesOf<G> {
         fetched.into_iter().flatten().collect()
     }
 
-    /// Asks a member for its list of drafts until it answers.
+    /// Lists the partial uploads of `peer`, retrying while it is unreachable.
     async fn uploads_of(&self, peer: NodeId) -> (NodeId, Vec<(UploadId, UploadSpec, Extent)>) {
         loop {
             match self.request(peer, &UploadRequest::List, &[]).await {
                 Ok((UploadResponse::Drafts(partials), _)) => return (peer, partials),
                 Err(PeerFailure::Unreachable) => sleep(RETRY_AFTER).await,
-                // Its version knows no drafts.
+                // The member runs an older version without partial uploads.
                 Ok(_) | Err(PeerFailure::Refused(_)) => return (peer, Vec::new()),
             }
         }
     }
 
-    /// Adds what another member has more of a draft.
+    /// Fetches from `peer` the data of a partial upload that this member lacks.
     async fn fetch_upload(&self, partial: &PartialUpload, there: Extent, peer: NodeId) -> Result<(), String> {
         let offset = partial.extent().bytes;
         let send = UploadRequest::Send {
@@ -292,7 +293,7 @@ impl<G: Group> FilesOf<G> {
         Ok((response, responses))
     }
 
-    /// Answers a request about drafts, without its first byte.
+    /// Handles a peer's request about partial uploads. The caller has stripped the version byte.
     pub(in crate::files) fn handle_upload_request(&self, request: &[u8]) -> ReplyStream {
         let (message, bytes) = match postcard::take_from_bytes::<UploadRequest>(request) {
             Ok(asked) => asked,
@@ -353,7 +354,8 @@ impl<G: Group> FilesOf<G> {
         UploadResponse::Here(partial.extent())
     }
 
-    /// Waits for uploads of this size that are whole but not yet stored here: one of them may be what is asked for.
+    /// Waits until all complete uploads of this size are stored on disk. One of them may be the requested content,
+    /// which saves a fetch.
     pub(in crate::files) async fn wait_for_uploads(&self, size: u64) {
         let whole = Extent {
             bytes: size,
@@ -378,7 +380,7 @@ impl PartialUpload {
     }
 }
 
-/// The draft's extent, and its bytes from `offset` on.
+/// Builds the response to a `Send` request: the extent of the upload, then its data from `offset` on.
 fn send(partial: Arc<PartialUpload>, offset: u64) -> ReplyStream {
     let extent = partial.extent();
     let head = stream::iter([encode_response(&UploadResponse::Here(extent))]);

@@ -1,4 +1,4 @@
-//! Whoever puts a file may go away at any moment: nothing is left behind, and nobody else waits.
+//! A put may be cancelled at any point without leaving files behind or blocking other puts.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use super::*;
 
-/// Polls a future so many times at most; its output if it has ended by then.
+/// Polls a future at most `times` times, and returns its output if it completed.
 async fn polled<F: Future>(mut future: Pin<&mut F>, times: usize) -> Option<F::Output> {
     let mut left = times;
     poll_fn(|context| {
@@ -56,8 +56,7 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
                 (RECEIVED_MAX, PUTS_MAX)
             );
         }
-        // A thread that was just writing ends by itself, and complete content that nothing refers to is
-        // deleted after its grace.
+        // A blocking write finishes on its own, and unreferenced content is deleted after its grace period.
         let mut later = background::now();
         until_true(|| {
             later += pins::GRACE;
@@ -80,7 +79,7 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
 #[tokio::test]
 async fn stalled_senders_block_no_other_put() {
     let fixture = fixture(1).await;
-    // As many as TFTP clients can be in the middle of an upload.
+    // Start as many stalled puts as there can be concurrent TFTP uploads.
     let silent = (0..PUTS_MAX).map(|number| {
         let nothing = stream::pending::<Result<Bytes, String>>();
         fixture.files[&1].put(path(&number.to_string()), nothing, None)

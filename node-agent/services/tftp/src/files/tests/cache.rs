@@ -1,4 +1,4 @@
-//! Caches: over a line that breaks, each byte comes once.
+//! Edge caches: each byte crosses the WAN link once, even if the link keeps failing.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::*;
 
-/// The line to the first member of a group.
+/// A link to the first member of the upstream group.
 #[derive(Clone)]
 struct TestLink {
     net: Arc<Net>,
@@ -16,7 +16,7 @@ struct TestLink {
 #[derive(Default)]
 struct Seen {
     is_down: watch::Sender<bool>,
-    /// Answers break off after so many messages, unless it is 0.
+    /// Responses are cut off after this many messages; 0 for never.
     breaks_after: AtomicUsize,
     content_bytes: AtomicU64,
 }
@@ -52,7 +52,7 @@ impl FileUpstream for TestLink {
     fn turn(&self) {}
 }
 
-/// The group, the line to it, and the cache's own small group.
+/// Creates an upstream group, a link to it, and the cache's own single-member group.
 async fn connected() -> (Fixture, TestLink, Fixture) {
     let (group, edge) = (fixture(1).await, fixture(1).await);
     let link = TestLink {
@@ -69,12 +69,12 @@ fn all() -> FileCacheOptions {
     }
 }
 
-/// No other cache is near.
+/// The neighbour list of a cache that is alone at its site.
 fn alone() -> (String, Vec<(String, TestLink)>) {
     (String::new(), Vec::new())
 }
 
-/// Runs a cache until something is true.
+/// Runs the cache until the condition is true.
 async fn run_until(cache: &Cache<TestGroup, TestLink>, mut is_true: impl FnMut() -> bool) {
     let waited = async {
         while !is_true() {
@@ -120,7 +120,7 @@ async fn cache_gets_no_file_that_it_must_not_serve() {
         });
         let withholds = Box::new(|_: &FilePath, _| false);
         edge.files[&1].share(Sharing { has_rules, withholds });
-        // With one content, the cache enters all names at once.
+        // All files share one blob, so the cache commits them at once.
         for name in ["refused", "write-only", "open"] {
             group.put(name, b"same").await.unwrap();
         }
@@ -160,7 +160,7 @@ async fn restarted_cache_resumes_and_serves_the_old_file_meanwhile() {
             *is_down |= is_new;
             is_new
         });
-        // What came is on the disk, so that a new cache can go on with it.
+        // The received data is on disk, so a restarted cache can resume the download.
         let kept = edge.files[&1].inner.store.unfinished_bytes(&new.content);
         cache.progress().trouble.is_some() && kept == Some(came() - 3)
     })

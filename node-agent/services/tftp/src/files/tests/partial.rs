@@ -1,4 +1,4 @@
-//! Uploads outlive their leader: what is safe is found by the next one.
+//! Uploads survive a failover: the new leader recovers all acknowledged data.
 
 use std::net::SocketAddr;
 
@@ -24,7 +24,7 @@ fn spec(netascii: bool) -> UploadSpec {
     }
 }
 
-/// Keeps all members' disks while `test` runs.
+/// Runs the background tasks of all members while `test` runs.
 async fn keeping<T>(fixture: &Fixture, test: impl Future<Output = T>) -> T {
     let until = Shutdown::new();
     let kept = fixture.files.values().map(|files| files.run(until.clone()));
@@ -34,7 +34,7 @@ async fn keeping<T>(fixture: &Fixture, test: impl Future<Output = T>) -> T {
     }
 }
 
-/// A leader that gets these bytes, and dies once they are safe.
+/// Simulates a leader that receives these blocks and fails once they may be acknowledged.
 async fn receive(files: &FilesOf<TestGroup>, partial: &PartialUpload, blocks: &[u8]) {
     let safe = async {
         for block in blocks.chunks(1000) {
@@ -54,7 +54,7 @@ async fn next_leader_resumes_an_upload() {
     let bytes = pattern(1_700_500);
     let (first, rest) = bytes.split_at(1_600_000);
     let version = keeping(&fixture, async {
-        // The next leader is away while the upload begins, so that it has to ask the third member.
+        // The next leader is down while the upload starts, so it has to recover the data from the third member.
         fixture.net.fail(1, Fault::Down);
         let old = fixture.files[&2].partial_upload(ID, &spec(false)).unwrap();
         fixture.net.members[&2]
@@ -72,10 +72,10 @@ async fn next_leader_resumes_an_upload() {
         partial.end();
         let put = fixture.files[&1].put_upload(partial, true);
         let version = put.await.unwrap();
-        // The leader after that cannot know whether the client has heard of it.
+        // A later leader cannot know whether the client received the last ACK, and commits the upload again.
         let again = fixture.files[&1].put_upload(partial, true).await.unwrap();
         assert_eq!(again, version);
-        // It does not bring a file back that somebody has removed since.
+        // A resumed upload does not restore a file that was removed in the meantime.
         until_true(|| partial.is_committed()).await;
         fixture.net.apply(&Command::Remove {
             path: path("backup/a"),

@@ -1,4 +1,4 @@
-//! Lists a directory for one client.
+//! Directory listings, filtered by what the requesting client may download.
 
 use std::net::IpAddr;
 
@@ -8,13 +8,14 @@ use crate::names::Resolution;
 use crate::names::map_file::NameRequest;
 use crate::path::FilePath;
 
-/// Files and directories that a listing shows. It also ends after so many files that rules keep from its client.
+/// Maximum number of entries in a listing. A listing is also truncated after this many files hidden by name rules.
 const LISTED_MAX: usize = 10_000;
-/// Bytes of the names in a listing. Escaped, as link and as text, they take up to nine times as much.
+/// Maximum total length of the names in a listing. Escaped as link and as text, they take up to nine times as much.
 const NAME_BYTES_MAX: usize = 1 << 20;
 
 impl HttpServer {
-    /// The response if listings are on and the request is for a directory. `path` is where the rules led its name.
+    /// Builds the response if listings are enabled and the request names a directory. `path` is the name after the name
+    /// rules were applied.
     pub(super) fn list(
         &self,
         request: &Request,
@@ -58,13 +59,14 @@ impl HttpServer {
         })
     }
 
-    /// What is directly in the directory `name`, which ends with a slash unless it is the root, and whether a limit has cut
-    /// the list. `may_have` gets a file and its name below the directory, and says whether the client gets it.
+    /// Lists the direct children of directory `name`, which is empty or ends with a slash. Also returns whether a limit
+    /// truncated the list. `may_have` receives a file's path and its name relative to the directory, and returns
+    /// whether the client may download it.
     fn entries(&self, name: &str, may_have: impl Fn(&FilePath, &str) -> bool) -> (Vec<Entry>, bool) {
         let (mut entries, mut refused, mut bytes) = (Vec::new(), 0, 0);
         let mut after = name.to_owned();
         loop {
-            // The state is locked for one name at a time: the rules for thousands would hold up the log.
+            // Lock the state for one name at a time: evaluating the rules for thousands of names would stall the log.
             let next = self.replica.local(|state| {
                 let next = state.files_after(&after).next();
                 next.map(|(path, file)| (path.clone(), file.size))

@@ -1,4 +1,4 @@
-//! Files that clients send with PUT, to any member.
+//! Uploads by HTTP `PUT`, which any member accepts.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,21 +18,21 @@ use crate::http::{Decoder, Framing, HttpResponse, Request, Status};
 use crate::path::FilePath;
 use crate::server::upload_rate::{TOO_SLOW, UploadRate};
 
-/// Uploads over HTTP that a member takes at the same time; further ones wait.
+/// Maximum number of concurrent HTTP uploads on a member; further uploads wait.
 const UPLOADS_MAX: usize = 16;
-/// How long an upload waits for a place before it gets 503: long enough for a trickling one to lose its place.
+/// How long an upload waits for a slot before it gets 503. It is long enough for a very slow upload to be evicted.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(15);
-/// How often an upload whose client sends nothing checks whether others wait.
+/// How often a stalled upload checks whether other uploads are waiting for its slot.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A client that sends nothing for so long is gone.
+/// An upload is aborted when its client sends nothing for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes that are read at once.
+/// Size of the read buffer.
 const READ_AT_ONCE: usize = 64 << 10;
 
-/// The places of running uploads.
+/// Limits the number of concurrent uploads.
 pub(super) struct UploadSlots {
     free: Semaphore,
-    /// Uploads that wait for a place. Meanwhile, running ones that are too slow are ended.
+    /// Number of uploads waiting for a slot. While any wait, running uploads that are too slow are evicted.
     waiting: AtomicUsize,
 }
 
@@ -46,7 +46,7 @@ impl Default for UploadSlots {
 }
 
 impl UploadSlots {
-    /// Not cancel safe. Only the end of the server cancels a connection.
+    /// Waits for a free slot. Not cancel safe, which is acceptable because connections are only cancelled at shutdown.
     async fn take(&self) -> Option<SemaphorePermit<'_>> {
         if let Ok(slot) = self.free.try_acquire() {
             return Some(slot);
@@ -58,10 +58,10 @@ impl UploadSlots {
     }
 }
 
-/// The body of an upload, on its way in.
+/// Reads the body of an upload from its connection.
 struct UploadBody<'a, L> {
     connection: &'a mut L,
-    /// What has come on the connection and was not taken yet.
+    /// Bytes received on the connection but not yet decoded.
     bytes: &'a mut BytesMut,
     decoder: Decoder,
     received: u64,
@@ -69,12 +69,12 @@ struct UploadBody<'a, L> {
     metrics: &'a Metrics,
     slots: &'a UploadSlots,
     rate: UploadRate,
-    /// Whether it was ended to make place for another upload.
+    /// Whether the upload was evicted to free its slot.
     is_displaced: bool,
 }
 
 impl<L: HttpStream> UploadBody<'_, L> {
-    /// The next part of the body; none at its end.
+    /// Returns the next part of the body, or `None` at its end.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
         loop {
             match self.decoder.take(self.bytes) {
@@ -119,7 +119,7 @@ impl<L: HttpStream> UploadBody<'_, L> {
 }
 
 impl HttpServer {
-    /// Stores the body of a request. Returns the answer, and whether all of the body was read.
+    /// Handles a `PUT` request. Returns the response, and whether the whole request body was read.
     pub(super) async fn take(
         &self,
         connection: &mut impl HttpStream,
@@ -143,7 +143,7 @@ impl HttpServer {
             Framing::Sized(length) => Some(length),
             Framing::Chunked => None,
         };
-        // A member that was just started would take a file for a new one.
+        // Wait for the log to be applied. A member that has just started would otherwise treat an existing file as new.
         self.replica.caught_up().await;
         let found = self.replica.local(|state| self.naming.find(state, &path));
         let is_new = found.as_ref() != Some(&path);
@@ -192,7 +192,8 @@ impl HttpServer {
         Ok((response, incoming.decoder.is_over()))
     }
 
-    /// Under which name the body of a request may be stored, how it ends, and whether it may replace a file.
+    /// Checks an upload against the rules. Returns the target path, the body framing, and whether it may overwrite a
+    /// file.
     fn permit(&self, request: &Request, client: IpAddr) -> Result<(FilePath, Framing, bool), HttpResponse> {
         let forbidden = |text: &str| HttpResponse::text(Status::Forbidden, text);
         if self.absent.is_some() {
@@ -222,10 +223,10 @@ impl HttpServer {
     }
 }
 
-/// The answer to a client whose file was not stored.
+/// Builds the error response for a failed upload.
 fn response_for(declined: &Declined, request: &Request) -> HttpResponse {
     let status = match declined.why {
-        // RFC 9110 §13.1.2: the condition was the client's own.
+        // RFC 9110 §13.1.2: the client's own `If-None-Match` failed, which is 412 and not 409.
         DeclineKind::Exists if request.upload().is_ok_and(|(_, overwrite)| !overwrite) => {
             Status::PreconditionFailed
         }

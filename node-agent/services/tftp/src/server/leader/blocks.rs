@@ -1,4 +1,4 @@
-//! Blocks on their way out: from content in memory to the socket, and from the disk to memory.
+//! Builds and sends DATA packets, and loads the content for them from disk.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use crate::packet::{self, DATA_HEADER_BYTES};
 use crate::server::session::Session;
 use crate::state::{SessionId, SessionKey};
 
-/// DATA packets of one download, end to end, for one send.
+/// Consecutive DATA packets of one download, laid out in one buffer for a segmented send.
 #[derive(Default)]
 pub(super) struct Packets {
     bytes: Vec<u8>,
@@ -20,8 +20,8 @@ pub(super) struct Packets {
 }
 
 impl Packets {
-    /// Makes the packets of these blocks, unless it holds them. Stops at a chunk of content that is not in memory, and returns
-    /// its number.
+    /// Builds the packets for `blocks`, unless the buffer already holds them. Stops at the first chunk that is not
+    /// cached, and returns its index.
     fn fill(&mut self, store: &ContentStore, session: &Session, blocks: Range<u64>) -> Option<u64> {
         if self.session == Some(session.id) && self.blocks == blocks {
             return None;
@@ -47,8 +47,8 @@ impl Packets {
 }
 
 impl Leader {
-    /// Sends blocks, several in one call where the kernel can; stops where content is not
-    /// in memory and fetches it.
+    /// Sends `count` blocks from `first` on, batched with UDP GSO where the kernel supports it. If a chunk is not
+    /// cached, stops there and loads it.
     pub(super) fn send_data(&mut self, key: SessionKey, first: u64, count: u16) {
         let Some(session) = self.sessions.get_mut(&key) else {
             return;
@@ -83,14 +83,15 @@ impl Leader {
             }
         }
         if is_alone {
-            // The next packets are made while the client reads these. With other downloads in between, that would be in vain.
+            // Build the next packets while the client reads these. That is wasted work if other downloads share the
+            // buffer.
             self.packets
                 .fill(store, session, end..end + segments_max.min(count.into()));
         }
         self.load_ahead(key, end - 1);
     }
 
-    /// Fetches a chunk from the disk (or a peer, or by conversion) for the blocks that wait.
+    /// Loads the chunk that a session's pending blocks need: from disk, from a peer, or by netascii conversion.
     fn load(&mut self, key: SessionKey, chunk: u64) {
         let Some(session) = self.sessions.get_mut(&key) else {
             return;
@@ -117,7 +118,7 @@ impl Leader {
         self.jobs.push(job.boxed());
     }
 
-    /// Fetches the next chunk before it is needed.
+    /// Read-ahead: loads the next chunk before it is needed.
     fn load_ahead(&mut self, key: SessionKey, block: u64) {
         let Some(session) = self.sessions.get_mut(&key) else {
             return;
@@ -130,7 +131,7 @@ impl Leader {
         session.ahead = ahead;
         let (blob, store) = (session.blob, self.context.options.store.clone());
         if store.chunk(&blob, ahead).is_none() {
-            // A failure shows again when the chunk is really needed.
+            // Ignore errors here. They are reported when the chunk is actually needed.
             self.jobs.push(
                 async move {
                     store
@@ -155,7 +156,7 @@ impl Leader {
                     self.send_data(key, first, count);
                 }
             }
-            // The transfer's own timer asks again, and its limits end it if the content stays away.
+            // The transfer's timer retries, and its limits end the transfer if the content stays unavailable.
             Err(error) => warn!(peer = %key.peer(), %error, "content could not be read"),
         }
     }

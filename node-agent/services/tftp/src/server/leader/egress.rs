@@ -1,4 +1,4 @@
-//! How packets leave the leader.
+//! The leader's path for outgoing packets.
 
 use replication::Lease;
 
@@ -6,7 +6,7 @@ use crate::server::nat::Routes;
 use crate::server::socket::ServerSocket;
 use crate::state::SessionKey;
 
-/// Sends packets to clients, as long as this member may.
+/// Sends packets to clients, but only while this member holds the leader lease.
 pub(super) struct Egress {
     pub(super) socket: ServerSocket,
     lease: Lease,
@@ -26,8 +26,8 @@ impl Egress {
         self.lease.is_valid()
     }
 
-    /// Sends packets of `segment` bytes each (the last may be shorter). Asks the lease once more: the last
-    /// moment to notice that this process was paused and is deposed.
+    /// Sends packets of `segment` bytes each; the last may be shorter. Checks the lease again, as the last chance to
+    /// notice that this process was paused and has lost leadership.
     pub(super) fn send(&self, key: SessionKey, contents: &[u8], segment: usize) {
         if self.lease.is_valid()
             && let Some(to) = self.routes.send(key, contents, segment)

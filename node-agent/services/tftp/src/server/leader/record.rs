@@ -1,5 +1,5 @@
-//! What the leader tells the other members: checkpoints and ended sessions through the log,
-//! exact positions beside it.
+//! Replicates download progress. Checkpoints and closed sessions go through the Raft log; exact positions are published
+//! outside it.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::server::positions;
 use crate::server::session::Session;
 use crate::state::Command;
 
-/// Limit of positions in one message.
+/// Maximum number of positions in one message.
 const POSITIONS_PER_MESSAGE_MAX: usize = 8192;
 
 impl Leader {
-    /// Proposes what has gathered: one batch of checkpoints and one of closed sessions at a time.
+    /// Proposes the pending checkpoints and closed sessions. At most one batch of each kind is in flight.
     pub(super) fn propose(&mut self) {
         if !self.checkpoint_runs && !self.checkpoints.is_empty() {
             self.checkpoint_runs = true;
@@ -47,7 +47,7 @@ impl Leader {
         }
     }
 
-    /// Tells the other members how far the clients are, not more often than they can use it.
+    /// Publishes the changed client positions to the other members, at a limited rate.
     pub(super) fn tell(&mut self) {
         let now = self.now();
         if self.unpublished.is_empty() || now < self.next_publish_at() {
@@ -72,19 +72,18 @@ impl Leader {
         }
     }
 
-    /// When the other members are to be told how far the clients are.
+    /// The earliest time at which positions may be published again.
     pub(super) fn next_publish_at(&self) -> Duration {
         let clients = u32::try_from(self.unpublished.len()).unwrap_or(u32::MAX);
         let interval = PUBLISH_INTERVAL.max(PUBLISH_INTERVAL_PER_CLIENT.saturating_mul(clients));
         self.published_at + interval.min(PUBLISH_INTERVAL_MAX)
     }
 
-    /// Tells the other members the last positions of the clients. They are marked as
-    /// exact under two conditions:
-    /// - This leader sends nothing after them. If only its lease ran out, it may serve on in the same term.
-    /// - It knew itself where its clients are. One that led for a moment may not have heard them yet.
+    /// Publishes the clients' positions when this leader stops serving. They are marked as exact only if both hold:
+    /// - This leader will send no more packets. If only its lease has expired, it may resume in the same term.
+    /// - This leader knows the exact positions itself. After a very short term it may not have heard from its clients.
     ///
-    /// A successor that took other positions for exact would never find clients that are further.
+    /// A successor that trusted inexact positions would never find the clients that are further ahead.
     pub(super) fn publish_final_positions(&mut self, is_over: bool) {
         self.context.options.metrics.sessions(0);
         let acked: Vec<_> = self
@@ -98,12 +97,11 @@ impl Leader {
             sessions = self.sessions.len(),
             "this member stops serving downloads"
         );
-        // Noted here too, since this member may lead on in the same term when only its lease had run out.
+        // Record the positions locally too: if only the lease has expired, this member may resume in the same term.
         for (id, block) in &acked {
             self.context.position_table.note(*id, *block);
         }
-        // One message, since one of several might be dropped: the last words must not
-        // come without the positions.
+        // Send a single message. With several, the final flag could arrive although some positions were dropped.
         let is_exact = is_over && self.sessions.values().all(Session::is_position_exact);
         self.context.replica.tell(positions::message(acked, is_exact));
     }

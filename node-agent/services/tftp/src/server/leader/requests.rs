@@ -1,4 +1,4 @@
-//! From a client's request to its session, or to an ERROR.
+//! Handles a client's request by opening a session or responding with an ERROR.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -13,26 +13,25 @@ use crate::server::session::Session;
 use crate::state::{SessionId, SessionKey};
 use crate::transfer::{End, Input};
 
-/// Requests that may be on their way to a session at once; further ones are dropped, and
-/// their clients ask again.
+/// Maximum number of sessions being opened at once. Further requests are dropped, and their clients retry.
 const OPENING_MAX: usize = 1024;
-/// Bytes of a name that the log shows of a refused request. Devices' names are shorter.
+/// Maximum bytes of the file name that are logged for a refused request. Real devices request shorter names.
 const NAME_SHOWN_MAX: usize = 200;
 
-/// When there is no place for another session, one can be ended whose client has been silent for longer than
-/// `idle_max` divided by this: 15 s by default. Nearly all clients repeat themselves after 5 s.
+/// When the session limit is reached, a session can be evicted once it has been idle for `idle_max` divided by this
+/// value: 15 s by default. Nearly all live clients retransmit within 5 s.
 const EVICTION_IDLE_DIVISOR: u32 = 8;
-/// Limit of sessions that are ended at once to make place. More than one, because many clients come at the
-/// same time, and each search looks at all sessions.
+/// Maximum number of sessions evicted at once. Eviction is batched because clients arrive in bursts and each search
+/// scans all sessions.
 const EVICTED_MAX: usize = 64;
 
-/// A request that is on its way to a session.
+/// A read request whose session is being opened.
 pub(super) struct PendingOpen {
     request: Request,
     wanted: ReadRequest,
-    /// Whether silent sessions were already ended to make place for it.
+    /// Whether idle sessions have already been evicted for this request.
     has_evicted: bool,
-    /// A later request of the same client, if it asks for something else.
+    /// A later, different request from the same client, which supersedes this one.
     then: Option<Request>,
 }
 
@@ -59,7 +58,7 @@ impl Leader {
             && session.fixed.mode == wanted.mode
             && open::is_agreed(&self.context.options, &request, &wanted.terms, &session.fixed)
         {
-            // The first answer was lost, or is slow.
+            // The client retransmitted its request, because our first response was lost or delayed.
             session.wake(now);
             session.transfer.handle(Input::RepeatedRequest, now);
             return self.drain_outputs(key);
@@ -70,7 +69,7 @@ impl Leader {
         self.open(key, request, wanted, Vec::new());
     }
 
-    /// Begins to open a session. The sessions in `give_way` are closed in the log first, to make place.
+    /// Starts opening a session in the background. The `evicted` sessions are closed in the log first.
     fn open(&mut self, key: SessionKey, request: Request, wanted: ReadRequest, evicted: Vec<SessionId>) {
         let opening = PendingOpen {
             request: request.clone(),
@@ -90,9 +89,8 @@ impl Leader {
         self.jobs.push(job.boxed());
     }
 
-    /// Ends the sessions whose clients have been silent for longest, so that others get their
-    /// places: nearly all of these clients were switched off. Returns the sessions' ids, which are
-    /// still to be closed in the log.
+    /// Evicts the longest-idle sessions to make room; nearly all such clients have been switched off. Returns the
+    /// session IDs, which the caller must still close in the log.
     fn evict_idle(&mut self, key: SessionKey, of_client: bool) -> Vec<SessionId> {
         let now = self.now();
         let idle = self.sessions.iter().filter_map(|(other, session)| {
@@ -113,8 +111,7 @@ impl Leader {
         };
         let request = opening.request;
         if let Some(then) = opening.then {
-            // The client no longer waits for the answer to its first request, and would take
-            // it for one to the second.
+            // The client has abandoned its first request, and would mistake our response for one to the second.
             if let Opened::Session { id, .. } = opened {
                 self.closing.push(id);
             }
@@ -145,11 +142,11 @@ impl Leader {
         }
     }
 
-    /// Answers a request for `file`, as the client wrote it, with an ERROR. The log says so: that line is how
-    /// people find out why a device does not start.
+    /// Responds to a request for `file` with an ERROR, and logs it. Administrators rely on that log line to find out
+    /// why a device does not boot.
     pub(super) fn refuse(&self, key: SessionKey, file: &str, refusal: &Refusal) {
         self.context.options.metrics.request(refusal.result);
-        // As a string value, the name is quoted and escaped in the log.
+        // The name is logged as a string value, so the logger quotes and escapes it.
         let file = &file[..file.floor_char_boundary(NAME_SHOWN_MAX)];
         info!(peer = %key.peer(), file, reason = refusal.message, "request refused");
         self.send_error(key, refusal.code, &refusal.message);
@@ -161,7 +158,7 @@ impl Leader {
     }
 }
 
-/// Those that have been silent for longer than `patience`, the longest first.
+/// Selects the sessions that have been idle for longer than `idle_min`, longest first.
 fn longest_idle(mut idle: Vec<(Duration, SessionKey)>, idle_min: Duration) -> Vec<SessionKey> {
     idle.retain(|(silent_for, _)| *silent_for > idle_min);
     idle.sort_unstable_by_key(|(silent_for, _)| Reverse(*silent_for));

@@ -1,8 +1,8 @@
-//! Taking over the transfers of former leaders. Clients that wait hear the new leader at once, one after the
-//! other. Clients that were switched off cost next to nothing.
+//! Resumes the previous leader's downloads after a failover. Waiting clients get a packet immediately, slightly
+//! staggered, and clients that were switched off cost almost nothing.
 //!
-//! Behind a Service, clients have to speak first. One that never repeats itself (GRUB after an ACK) therefore
-//! needs an address that the nodes do not translate.
+//! Behind a Kubernetes Service the client must send first. A client that never retransmits (GRUB after an ACK)
+//! therefore needs an address without NAT.
 
 use std::time::Duration;
 
@@ -16,17 +16,16 @@ use crate::server::socket::Batch;
 use crate::state::SessionRecord;
 use crate::transfer::{Position, ResumeState};
 
-/// Pause between the first packets to two clients. The first packets of a full table of sessions would not
-/// fit into the send buffer at once.
+/// Delay between the first packets to two clients. With a full session table, they would not all fit into the send
+/// buffer at once.
 const CLIENT_GAP: Duration = Duration::from_micros(20);
-/// How long a client is kept at least whose silence is only guessed, from the last checkpoint in the log.
-/// Nearly all clients repeat themselves after 5 s.
+/// Minimum time for which a session is kept when its idle time is only estimated from the last checkpoint. Nearly all
+/// live clients retransmit within 5 s.
 const RETAINED_MIN: Duration = Duration::from_secs(10);
 
 impl Leader {
-    /// Takes over every live session. What clients sent since the old leader died is read first: an
-    /// ACK that waits there tells best where its client is. Then packets are sent, to the clients
-    /// that were heard last first.
+    /// Resumes every live session. Datagrams that queued up since the old leader failed are read first, because a
+    /// queued ACK gives the client's exact position. Then packets are sent, to the most recently active clients first.
     pub(super) fn take_over(&mut self, batch: &mut Batch) {
         let records: Vec<_> = self
             .context
@@ -47,9 +46,8 @@ impl Leader {
         let now = self.now();
         let mut turn = now;
         for (known, record) in taken {
-            // Behind a Service the client has to speak first. A packet from here would occupy the
-            // entry in the nodes' address translation that is needed to route the client to this
-            // member under its own port.
+            // Behind a Service the client must send first. A packet from us would occupy the node's conntrack entry
+            // that is needed to route the client to this member with its own source port.
             let until = match self.context.options.address_moves {
                 Some(_) => Duration::MAX,
                 None => turn,
@@ -68,7 +66,7 @@ impl Leader {
         }
     }
 
-    /// What this member knows of a transfer, by the log and by what the old leader told.
+    /// Combines a download's last checkpoint with the last position that the old leader published.
     fn known(&self, record: &SessionRecord, exact: bool) -> ResumeState {
         let checkpoint = record.acked.map_or(Position::Unheard, Position::Acked);
         let told = self.context.position_table.get(record.id);

@@ -1,4 +1,4 @@
-//! The leader's timers: when its loop wakes up, and which transfers are due then.
+//! The leader's timers: when the loop must wake up, and which downloads are due.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Leader {
         }
     }
 
-    /// When the loop has to wake up even if no packet comes.
+    /// The time at which the loop must wake up even if no packet arrives.
     pub(super) fn next_wake(&self) -> Duration {
         let timer = self
             .timers

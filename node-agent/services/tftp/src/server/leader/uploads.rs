@@ -1,4 +1,5 @@
-//! Files on their way in: from datagrams to drafts, which the group stores. Uploads of the leader before go on.
+//! Drives TFTP uploads on the leader: appends received blocks to partial uploads, and resumes the previous leader's
+//! uploads after a failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,11 @@ use crate::server::uploads::WriteRequest;
 use crate::state::{FileVersion, SessionKey};
 use crate::upload::{End, Output, Upload, UploadParams};
 
-/// Uploads that receive or store at the same time; a request beyond it is answered with ERROR 0.
+/// Maximum number of uploads being received or stored. Further requests get ERROR 0.
 const UPLOADS_MAX: usize = 16;
-/// Limit of all uploads, including stored ones that only wait for their clients' repetitions.
+/// Maximum number of uploads, including finished ones that linger to acknowledge a retransmitted last block.
 const LINGERING_MAX: usize = 256;
-/// Limit of the blocks that wait until this leader knows the uploads of the one before.
+/// Maximum number of blocks buffered while the previous leader's uploads are being recovered.
 const EARLY_MAX: usize = 64;
 
 /// A running upload.
@@ -41,17 +42,17 @@ struct RunningUpload {
 pub(super) struct IncomingUploads {
     running: BTreeMap<SessionKey, RunningUpload>,
     last_id: u64,
-    /// The last block of each client that is unknown so far; none once the uploads of the leader before are known.
+    /// The latest block of each unknown client, buffered during recovery. `None` once recovery has finished.
     early: Option<BTreeMap<SessionKey, (u16, Vec<u8>)>>,
-    /// The time at which the first upload may be due; none is due earlier.
+    /// A lower bound of the deadlines of all uploads.
     pub(super) deadline: Option<Duration>,
 }
 
-/// What a job reports about an upload.
+/// The result of an upload's background job.
 pub(super) enum UploadEvent {
-    /// There is room for another window.
+    /// The received data may be acknowledged, and there is room for another window.
     Room,
-    /// The put ended.
+    /// Storing the file has succeeded or failed.
     Put(Result<FileVersion, PutError>),
 }
 
@@ -85,10 +86,10 @@ impl Leader {
             && running.partial.spec.oack == wanted.oack
             && running.upload.repeated_request(now)
         {
-            // The first answer was lost.
+            // The client retransmitted its request, because our first response was lost.
             return self.drain_upload_outputs(key);
         }
-        // The client has started again; what it had begun is given up.
+        // The client has restarted, so discard its previous upload.
         self.give_up(key);
         self.displace_slow_upload(now);
         match self.refuses(&wanted) {
@@ -97,7 +98,7 @@ impl Leader {
         }
     }
 
-    /// Ends one upload that trickles, if all places are taken.
+    /// Evicts one upload that is too slow, if all upload slots are in use.
     fn displace_slow_upload(&mut self, now: Duration) {
         let running = self.incoming.running.iter();
         let mut active = running.filter(|(_, running)| !running.upload.lingers());
@@ -190,7 +191,8 @@ impl Leader {
         self.drain_upload_outputs(key);
     }
 
-    /// Looks for the uploads that the leader before had. Until they are known, blocks of unknown clients wait.
+    /// Starts recovering the previous leader's uploads. Blocks from unknown clients are buffered until that has
+    /// finished.
     pub(super) fn start_upload_recovery(&mut self) {
         if self.context.options.uploads.rules.is_empty() {
             return;
@@ -201,13 +203,13 @@ impl Leader {
         self.jobs.push(job.boxed());
     }
 
-    /// Goes on with the uploads of the leader before.
+    /// Resumes the recovered uploads, then handles the buffered blocks.
     pub(super) fn resume_uploads(&mut self, partials: Vec<Arc<PartialUpload>>) {
-        // Behind a Service the client has to speak first, as in a download.
+        // Behind a Kubernetes Service the client must send first, as for downloads.
         let speaks = self.context.options.address_moves.is_none();
         for partial in partials {
             let (spec, extent) = (&partial.spec, partial.extent());
-            // This client has begun another one here.
+            // This client has already started a new upload with this leader.
             if self.incoming.running.contains_key(&spec.key) {
                 continue;
             }
@@ -229,7 +231,7 @@ impl Leader {
         }
     }
 
-    /// Hands a DATA packet to its upload.
+    /// Passes a DATA packet to its upload.
     pub(super) fn handle_block(&mut self, key: SessionKey, number: u16, payload: &[u8]) {
         self.egress.routes.note_own_port(key);
         if self.incoming.running.contains_key(&key) {
@@ -253,11 +255,12 @@ impl Leader {
         {
             return self.take_block(upload, number, payload);
         }
-        // Once the client has repeated itself, it is certain whose block this is.
+        // The block may belong to a resumed upload whose port was remapped. Wait for the retransmission that confirms
+        // it.
         if !awaiting.is_empty() {
             return;
         }
-        // Only uploads send DATA to a server, so this is one that is lost or has ended.
+        // Only uploads send DATA to a server, so this block belongs to an upload that was lost or has ended.
         if !self.context.options.uploads.rules.is_empty() && open::may_respond(&key) {
             let message = "this upload is not known here (any more): send the file again";
             self.send_error(key, ErrorCode::UnknownTransferId, message);
@@ -278,7 +281,7 @@ impl Leader {
         self.drain_upload_outputs(key);
     }
 
-    /// Hands an ERROR packet to its upload. Returns false when this client has no upload.
+    /// Passes an ERROR packet to its upload. Returns false if this client has no upload.
     pub(super) fn handle_upload_error(&mut self, key: SessionKey, code: u16) -> bool {
         let Some(running) = self.incoming.running.get_mut(&key) else {
             return false;
@@ -311,7 +314,8 @@ impl Leader {
                 self.context.options.metrics.uploaded("complete");
                 running.upload.stored(now);
                 if running.partial.spec.netascii {
-                    // Members know other drafts again as files of the log.
+                    // Members detect a committed upload by its hash. Decoding netascii changes the hash, so discard
+                    // explicitly.
                     let partial = running.partial.clone();
                     self.discard_upload(partial);
                 }
@@ -399,7 +403,7 @@ impl Leader {
         self.jobs.push(job.boxed());
     }
 
-    /// Forgets an upload, here and at the other members.
+    /// Removes an upload, and discards its data on all members.
     fn give_up(&mut self, key: SessionKey) -> Option<RunningUpload> {
         let running = self.incoming.running.remove(&key)?;
         self.egress.routes.forget(key);
@@ -421,7 +425,7 @@ impl Leader {
             return;
         };
         let (name, error) = match end {
-            // Counted when it was stored.
+            // Already counted and logged when the file was stored.
             End::Complete => return,
             End::ClientError { .. } => ("client_error", None),
             End::Idle => ("idle", None),

@@ -1,4 +1,4 @@
-//! Who may read which file, beyond a single request: write-only prefixes, the admin port and edge caches.
+//! Read access control beyond single requests: write-only prefixes, the admin port and edge caches.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::path::FilePath;
 use crate::state::TftpState;
 
 impl Naming {
-    /// Hides uploaded files from all clients. `uploads` has the prefix of each upload rule, and whether the rule says that it
-    /// is write-only. A prefix that a rule for names refuses as a whole is write-only too.
+    /// Hides the files under write-only upload prefixes from all clients. `uploads` yields each upload rule's prefix
+    /// and its write-only flag. A prefix that a name rule denies entirely is write-only too.
     #[must_use]
     pub fn with_write_only<'a>(mut self, uploads: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
         for (prefix, is_write_only) in uploads {
@@ -31,13 +31,13 @@ impl Naming {
         })
     }
 
-    /// Whether any client may be kept from any file. If not, all files are [public](Self::is_public).
+    /// Whether any rule can keep a client from a file. If not, all files are [public](Self::is_public).
     #[must_use]
     pub fn has_access_rules(&self) -> bool {
         self.map_file.is_some() || self.names.restrict() || !self.write_only.is_empty()
     }
 
-    /// Whether `client` gets exactly the file `path` when it asks for that name, or learns that there is none.
+    /// Whether a request by `client` for `path` yields exactly that file, unmodified, or a plain "not found".
     #[must_use]
     pub fn is_public(&self, state: &TftpState, path: &FilePath, client: IpAddr) -> bool {
         let leads_to_itself = |name: &str| {
@@ -52,18 +52,19 @@ impl Naming {
                 Resolution::Refused => false,
             }
         };
-        // A map file sees names as they are sent: over HTTP with a slash, over TFTP mostly without.
+        // A map file sees names as sent, so check both forms: HTTP has a leading slash, and TFTP usually has none.
         !self.has_access_rules()
             || leads_to_itself(path.as_str())
                 && (self.map_file.is_none() || leads_to_itself(&format!("/{path}")))
     }
 
-    /// Keeps from edge caches what they must not serve. Call this before `files` answers or follows any other process.
+    /// Withholds from edge caches the files that they must not serve. Call this before `files` serves peers or connects
+    /// to an upstream group.
     pub fn restrict_caches(self: &Arc<Self>, files: &Files) {
         let naming = self.clone();
         files.share(Sharing {
             has_rules: self.has_access_rules(),
-            // A cache with rules refuses files itself, and needs refused tables for its templates.
+            // A cache with its own rules denies files itself, and needs denied tables to render its templates.
             withholds: Box::new(move |path, cache_has_rules| {
                 naming.is_write_only(path) || !cache_has_rules && naming.names.refuse_to_all(path)
             }),

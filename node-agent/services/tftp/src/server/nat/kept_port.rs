@@ -1,4 +1,4 @@
-//! The port of a member while another one leads.
+//! Keeps the client port open while this member is a follower.
 
 use std::io;
 use std::net::UdpSocket;
@@ -15,13 +15,13 @@ use crate::server::Options;
 use crate::server::socket::{ServerSocket, bind};
 use crate::state::TftpState;
 
-/// How long a member waits before it passes datagrams on to the leader again, after that failed.
+/// Delay before relaying to the leader is retried after a failure.
 const RELAY_RETRY: Duration = Duration::from_millis(100);
-/// How long datagrams wait for a leader. A client that got no answer for that long has asked again.
+/// How long datagrams are left queued while there is no leader. After that their clients have retransmitted.
 const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 
-/// The client port where the clients' address moves to the current leader. Every member keeps it open,
-/// because clients are still routed to a former leader for a while.
+/// The client port of a member behind NAT. Every member keeps it open, because clients are still routed to a former
+/// leader for a while.
 pub(in crate::server) struct KeptPort<'a> {
     options: &'a Options,
     moving: &'a MovingAddress,
@@ -31,7 +31,7 @@ pub(in crate::server) struct KeptPort<'a> {
 }
 
 impl<'a> KeptPort<'a> {
-    /// None where the clients' address does not move: there only the leader opens the port.
+    /// Returns `None` without NAT, where only the leader opens the port.
     pub(in crate::server) fn new(options: &'a Options, port: &Port) -> Option<Self> {
         Some(Self {
             options,
@@ -42,12 +42,12 @@ impl<'a> KeptPort<'a> {
         })
     }
 
-    /// Notices pauses of this process. Has to run all the time; never returns.
+    /// Returns the future that detects pauses of this process. It must be polled continuously and never completes.
     pub(in crate::server) fn notice_pauses(&self) -> impl Future<Output = ()> + Send + use<> {
         self.pauses.clone().run()
     }
 
-    /// Returns a handle on the port, which is bound first if it is not open.
+    /// Returns a handle to the socket, binding it first if needed.
     pub(in crate::server) fn socket(&mut self) -> io::Result<UdpSocket> {
         let socket = match self.socket.take() {
             Some(socket) => socket,
@@ -56,8 +56,7 @@ impl<'a> KeptPort<'a> {
         self.socket.insert(socket).try_clone()
     }
 
-    /// Passes datagrams on to `leader` while another member leads. Returns when the caller has to look who
-    /// leads and call it again.
+    /// Relays datagrams to `leader`. Returns after a failure; the caller should then check who leads and call it again.
     pub(in crate::server) async fn follow(&mut self, replica: &Replica<TftpState>, leader: Option<NodeId>) {
         let (port, sources) = (self.port.clone(), self.options.sources());
         let open = || ServerSocket::new(self.socket()?, sources.clone());
@@ -74,7 +73,7 @@ impl<'a> KeptPort<'a> {
         tokio::time::sleep(RELAY_RETRY).await;
     }
 
-    /// Returns why it cannot go on.
+    /// Relays datagrams until an error occurs, and returns that error.
     async fn relay_to(
         &self,
         replica: &Replica<TftpState>,
@@ -91,8 +90,8 @@ impl<'a> KeptPort<'a> {
                 let port = (socket, &mut batch);
                 return relay::run(replica, leader, port, &conditions, &self.options.metrics).await;
             }
-            // While nobody leads, datagrams wait in the socket. Those that wait too long are dropped: their
-            // clients have forgotten them, and an answer would begin a transfer with nobody.
+            // Without a leader, datagrams queue in the socket. Drop them after a while: their clients no longer expect
+            // a response, and one would start a transfer without a receiver.
             tokio::time::sleep(LEADERLESS_MAX).await;
             loop {
                 socket.readable().await?;

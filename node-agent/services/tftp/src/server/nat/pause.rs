@@ -1,14 +1,14 @@
-//! Notices that this process stood still: what waits in its socket then is old, and its clients may be gone.
+//! Detects that this process was paused. Datagrams that queued in its socket meanwhile are stale, and their clients may
+//! be gone.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often the clock is looked at.
+/// How often the clock is sampled.
 const TICK: Duration = Duration::from_millis(250);
-/// More time than this between two looks at the clock means that the process stood still: even a busy machine
-/// lets less time pass.
+/// A longer gap between two samples means that the process was paused. Even a busy machine schedules it sooner.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Detects pauses of this process. Clones share the state.
@@ -21,7 +21,7 @@ struct Ticks {
 }
 
 impl Ticks {
-    /// Looks at the clock. Returns whether the process stood still a moment ago.
+    /// Records a clock sample. Returns whether the process has just resumed from a pause.
     fn observe(&mut self, now: Instant) -> bool {
         if now.saturating_duration_since(self.last) > PAUSE_MIN {
             self.stale_until = now + TICK;
@@ -40,7 +40,7 @@ impl PauseDetector {
         })))
     }
 
-    /// Whether what is received now may have waited through a pause.
+    /// Whether datagrams received now may have been queued during a pause.
     pub(super) fn was_just_paused(&self) -> bool {
         self.0
             .lock()
@@ -48,7 +48,7 @@ impl PauseDetector {
             .observe(Instant::now())
     }
 
-    /// Looks at the clock regularly, so that only a real pause is noticed as one. Never returns.
+    /// Samples the clock regularly, so that idle time is not mistaken for a pause. Never returns.
     pub(super) async fn run(self) {
         let mut interval = tokio::time::interval(TICK);
         loop {

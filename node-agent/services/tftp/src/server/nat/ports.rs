@@ -1,35 +1,33 @@
-//! Clients whose packets come from another port than their own.
+//! Tracks clients whose source port was remapped by NAT.
 //!
-//! Kubernetes nodes translate a Service's address connection by connection. When a member sends a packet
-//! while the nodes are forgetting the client's connection, they take it for a new connection, which occupies
-//! the client's port for half a minute. If the client is routed to that member within this time, its packets
-//! arrive with another source port, while its session is still known by the old one.
+//! Kubernetes nodes translate a Service's address per connection. If a member sends a packet just as the node deletes
+//! the client's conntrack entry, the packet creates a new entry that occupies the client's port for 30 s. If the client
+//! is routed to that member during this time, its packets arrive with a different source port, while its session is
+//! still keyed by the original one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::state::SessionKey;
 
-/// Limit of unknown ports whose last ACK is kept. When it is reached, all are forgotten:
-/// clients repeat themselves.
+/// Maximum number of unknown ports whose last ACK is tracked. At the limit all are dropped; clients retransmit anyway.
 const UNKNOWN_PORTS_MAX: usize = 256;
-/// A repeated ACK counts only after this time. One that comes sooner was duplicated by the network, and not
-/// repeated by the client.
+/// Minimum gap for a duplicate ACK to count as a client's retransmission. An earlier one was duplicated by the network.
 const RETRANSMISSION_GAP_MIN: Duration = Duration::from_millis(100);
 
-/// Which clients are heard from another port than their session's.
+/// The mapping between sessions and their clients' remapped ports.
 #[derive(Debug, Default)]
 pub(super) struct RemappedPorts {
-    /// The last ACK from each port that belongs to no session, and when it came first.
+    /// For each port without a session: its last ACK, and when that ACK first arrived.
     unknown: BTreeMap<SessionKey, (u16, Duration)>,
-    /// The session that each other port belongs to.
+    /// The session of each remapped port.
     sessions: BTreeMap<SessionKey, SessionKey>,
-    /// The other port of each session's client, and whether the client was heard there last.
+    /// The remapped port of each session, and whether the client's last packet came from it.
     others: BTreeMap<SessionKey, (SessionKey, bool)>,
 }
 
 impl RemappedPorts {
-    /// Where the session's client was heard last.
+    /// The key under which the session's last packet arrived: its own, or the remapped one.
     pub(super) fn of(&self, session: SessionKey) -> SessionKey {
         match self.others.get(&session) {
             Some(&(other, true)) => other,
@@ -37,14 +35,14 @@ impl RemappedPorts {
         }
     }
 
-    /// Notes that the client was heard from its session's port.
+    /// Records that the client's last packet came from the session's own port.
     pub(super) fn note_own_port(&mut self, session: SessionKey) {
         if let Some((_, is_there)) = self.others.get_mut(&session) {
             *is_there = false;
         }
     }
 
-    /// Forgets the other port of a session.
+    /// Removes the remapped port of a session.
     pub(super) fn forget(&mut self, session: SessionKey) {
         if let Some((other, _)) = self.others.remove(&session) {
             self.sessions.remove(&other);
@@ -57,14 +55,15 @@ impl RemappedPorts {
         self.sessions.insert(other, session);
     }
 
-    /// Finds the session that `other` was assigned to, and notes that its client is heard there again.
+    /// Returns the session that the remapped port `other` belongs to, and records that the client is using that port
+    /// again.
     pub(super) fn session(&mut self, other: SessionKey) -> Option<SessionKey> {
         let session = *self.sessions.get(&other)?;
         self.others.insert(session, (other, true));
         Some(session)
     }
 
-    /// Whether the same ACK came from this port before, at least [`REPETITION_MIN`] ago.
+    /// Whether the same ACK arrived from this port before, at least [`RETRANSMISSION_GAP_MIN`] ago.
     pub(super) fn is_retransmitted(&mut self, from: SessionKey, number: u16, now: Duration) -> bool {
         if self.unknown.len() >= UNKNOWN_PORTS_MAX && !self.unknown.contains_key(&from) {
             self.unknown.clear();
@@ -112,7 +111,7 @@ mod tests {
         ports.assign(at(8), at(1));
         assert_eq!(ports.of(at(1)), at(8));
         assert_eq!(ports.session(at(7)), None);
-        // Where it was heard last counts.
+        // The port of the most recent packet wins.
         ports.note_own_port(at(1));
         assert_eq!(ports.of(at(1)), at(1));
         assert_eq!(ports.session(at(8)), Some(at(1)));

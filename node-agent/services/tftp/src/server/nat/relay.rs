@@ -1,15 +1,14 @@
-//! Datagrams that reach a member that does not lead are passed on to the leader. Its answers come back and
-//! leave from this member.
+//! Relays datagrams from a follower to the leader, and sends the leader's responses from the follower's port.
 //!
-//! Behind a Service the clients' packets reach the old leader until every node has learned of the new one:
-//! kube-proxy writes changes down once a second. The nodes' address translation lets answers back to a client
-//! only from the member that the client's packets went to, so the leader cannot answer these clients itself.
+//! Behind a Service, client packets keep reaching the old leader until every node has switched, and kube-proxy syncs
+//! its rules once a second. The node's NAT accepts responses only from the member that the client's packets went to, so
+//! the leader cannot respond to these clients directly.
 //!
 //! ```text
-//! request | version u8 = 2 | postcard Request |
-//! answer  to Open: for each packet a message, postcard Answer; to Pass: nothing
+//! request  | version u8 = 2 | postcard Request |
+//! response to Open: one message per packet, postcard RelayedPacket; to Pass: empty
 //! ```
-//! A request with another first byte is about content; see [`crate::files`].
+//! Requests with a different first byte belong to [`crate::files`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,24 +32,24 @@ use crate::server::nat::pause::PauseDetector;
 use crate::server::socket::{Batch, Datagram, ServerSocket, is_broadcast_or_multicast, unspecified};
 use crate::state::TftpState;
 
-/// The first byte of a request.
+/// The first byte of a request, which distinguishes it from the other peer protocols.
 const REQUEST_VERSION: u8 = 2;
-/// Batches of datagrams that wait for the leader's loop; what comes beyond is lost, as on any network.
+/// Maximum number of relayed batches queued for the leader's loop. Further ones are dropped, like any UDP packet.
 const WAITING_MAX: usize = 256;
-/// Answers that wait to go back to one member: some full windows. What comes beyond is lost, too.
+/// Maximum number of response packets queued for one follower: a few full windows. Further ones are dropped.
 const RESPONSES_MAX: usize = 256;
-/// Members whose datagrams one leader takes at a time.
+/// Maximum number of members that may relay to the leader at once.
 const OPEN_MAX: usize = 16;
-/// How long the leader may take to accept a request.
+/// Timeout for the leader to accept a request.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
-/// An answer that comes this long after the last datagram is not sent: this process was paused, or the client
-/// is routed to the leader by now.
+/// A response that arrives this long after the last relayed datagram is dropped. Either this process was paused, or the
+/// client is now routed to the leader.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// A wire format between members of different versions: variants are only appended.
+/// A relay request. Members of different versions exchange it, so only append variants.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Request<'a> {
-    /// Send the answers to what this member passes on from now on.
+    /// Opens the stream on which the leader returns the responses to this member's relayed datagrams.
     Open { from: NodeId },
     /// Datagrams that this member received: the client's address and the payload of each.
     Pass {
@@ -60,18 +59,18 @@ enum Request<'a> {
     },
 }
 
-/// A packet on its way back: the client's address and the payload.
+/// A response packet from the leader: the client's address and the payload.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct RelayedPacket<'a>(SocketAddr, &'a [u8]);
 
-/// The channel for answers that go back to one member.
+/// The channel that returns response packets to one follower.
 pub(in crate::server) type ReturnChannel = mpsc::Sender<Bytes>;
 
-/// Datagrams that another member received.
+/// A batch of datagrams that a follower has relayed.
 #[derive(Debug)]
 pub(in crate::server) struct Relayed {
     pub(in crate::server) datagrams: Vec<(SocketAddr, Vec<u8>)>,
-    /// The channel for the answers.
+    /// The channel for the responses.
     pub(in crate::server) back: ReturnChannel,
 }
 
@@ -88,7 +87,7 @@ pub(super) fn encode_response(client: SocketAddr, packet: &[u8]) -> Bytes {
         .into()
 }
 
-/// Returns the handler of the other members' requests, and the channel with the datagrams that they pass on.
+/// Returns the handler for all peer requests, and the channel that receives relayed datagrams.
 pub(in crate::server) fn answerer(files: &Files) -> (Answerer, mpsc::Receiver<Relayed>) {
     let of_files = files.answerer();
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
@@ -106,7 +105,7 @@ pub(in crate::server) fn answerer(files: &Files) -> (Answerer, mpsc::Receiver<Re
     (answerer, receiver)
 }
 
-/// Takes the datagrams that other members pass on.
+/// The leader's end of the relay protocol.
 struct RelayEndpoint {
     open: Mutex<BTreeMap<NodeId, ReturnChannel>>,
     relayed: mpsc::Sender<Relayed>,
@@ -145,7 +144,7 @@ impl RelayEndpoint {
     }
 }
 
-/// Why datagrams cannot be passed on to the leader.
+/// Why relaying to the leader failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RelayError {
     #[error("the client port failed")]
@@ -160,19 +159,19 @@ impl From<AskError> for RelayError {
     }
 }
 
-/// What must be true before datagrams are passed on and answers are sent.
+/// The checks that must pass before a datagram is relayed or a response is sent.
 pub(super) struct Conditions<'a> {
-    /// Detects pauses of this process. Datagrams that waited through one are dropped: their clients have
-    /// asked again, or are gone.
+    /// Detects pauses of this process. Datagrams queued during one are dropped, because their clients have
+    /// retransmitted or are gone.
     pub(super) pauses: &'a PauseDetector,
-    /// Whether answers still get back to the clients. Once the nodes have forgotten the flows to this member,
-    /// an answer would reach its client from an address and a port that it does not know. Some clients end
-    /// the transfer then, and some (tftp-hpa) send all further packets there.
+    /// Whether responses still reach clients through NAT. Once the node has deleted the conntrack entries for this
+    /// member, a response would arrive from an unknown address and port. Some clients then abort the transfer, and some
+    /// (tftp-hpa) send all further packets there.
     pub(super) gets_back: &'a (dyn Fn() -> bool + Send + Sync),
 }
 
-/// Passes datagrams on to `leader` and sends its answers to the clients, until that fails. Datagrams that
-/// came a moment before wait in the socket, and are passed on, too.
+/// Relays datagrams to `leader` and sends its responses to the clients, until an error occurs. Datagrams already queued
+/// in the socket are relayed too.
 pub(super) async fn run(
     replica: &Replica<TftpState>,
     leader: NodeId,
@@ -199,7 +198,7 @@ pub(super) async fn run(
                     passed_at = Instant::now();
                     let pass = Request::Pass { from, datagrams };
                     with_timeout(async {
-                        // The end of the answer says that the leader has the datagrams.
+                        // The end of the response stream confirms that the leader has received the datagrams.
                         let mut taken = replica.ask(leader, encode(&pass)).await?;
                         taken.next().await.transpose()
                     })
@@ -218,7 +217,7 @@ pub(super) async fn run(
     }
 }
 
-/// Waits for the leader's answer, at most [`ACCEPTED_WITHIN`].
+/// Waits at most [`ACCEPT_TIMEOUT`] for the leader's response.
 async fn with_timeout<T>(asked: impl Future<Output = Result<T, AskError>>) -> Result<T, RelayError> {
     match timeout(ACCEPT_TIMEOUT, asked).await {
         Ok(result) => Ok(result?),
@@ -226,9 +225,8 @@ async fn with_timeout<T>(asked: impl Future<Output = Result<T, AskError>>) -> Re
     }
 }
 
-/// Whether a datagram is passed on to the leader. Broadcasts and multicasts are not. ERROR 5 is not either: a
-/// client sends it when a packet came from an address that it does not expect. That is about this member's
-/// way to the client, and no reason to end the transfer.
+/// Whether to relay a datagram. Broadcasts, multicasts and ERROR 5 are dropped. A client sends ERROR 5 after a packet
+/// from an unexpected address, which concerns only this member's path and must not abort the transfer.
 fn should_relay(datagram: &Datagram<'_>) -> bool {
     let unknown_transfer = matches!(
         Packet::decode(datagram.bytes),

@@ -1,5 +1,4 @@
-//! Where the leader's clients are answered: from its own port, or through the member that received their
-//! packets.
+//! Chooses the return path to each client: the leader's own port, or the follower that relayed the client's packets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,32 +11,30 @@ use crate::server::session::Session;
 use crate::state::SessionKey;
 use crate::transfer::Input;
 
-/// Limit of clients that are answered through other members. Further ones get no answer, and ask again.
+/// Maximum number of relayed clients. Further ones get no response, and retry.
 const RELAYED_MAX: usize = 4096;
 
-/// The clients that are not answered simply where their session began. Without Kubernetes there are none.
+/// The return paths of clients that are relayed or whose port was remapped. Empty outside Kubernetes.
 #[derive(Default)]
 pub(in crate::server) struct Routes {
-    /// Clients that are answered through another member.
+    /// Clients whose responses go through a follower.
     relayed: BTreeMap<SessionKey, ReturnChannel>,
     ports: RemappedPorts,
-    /// Whether packets are sent now without being an answer to one that just came. Then none goes through
-    /// another member: the nodes may route the client elsewhere by now, and it would get the packet from an
-    /// address that it does not know. Such a client has to speak first.
+    /// Set while timers send packets that do not respond to a received one. Such packets are never relayed: the client
+    /// may be routed elsewhere by now, and would see an unknown source address. A relayed client must send first.
     pub(in crate::server) is_unsolicited: bool,
 }
 
 impl Routes {
-    /// Notes that another member passed on a packet of this client, and is to send the answers. Returns false
-    /// if the packet must be ignored.
+    /// Records that a follower relayed a packet of this client, so that responses take the same path. Returns false if
+    /// the packet must be ignored.
     pub(in crate::server) fn note_relayed(
         &mut self,
         key: SessionKey,
         back: &ReturnChannel,
         session: Option<&Session>,
     ) -> bool {
-        // A client that was heard at this member's own port is routed here. So this is an old datagram that
-        // was under way for long.
+        // This client has already reached the leader directly, so the relayed datagram is an old, delayed one.
         if session.is_some_and(|session| session.is_routed_here) {
             return false;
         }
@@ -51,32 +48,31 @@ impl Routes {
         true
     }
 
-    /// Notes that the client was heard at this member's own port.
+    /// Records that a packet of this client arrived directly at this member's port.
     pub(in crate::server) fn note_direct(&mut self, key: SessionKey) {
         self.relayed.remove(&key);
     }
 
-    /// Whether the client is answered from this member's own port.
+    /// Whether responses to this client are sent directly from this member's port.
     pub(in crate::server) fn is_here(&self, key: SessionKey) -> bool {
         !self.relayed.contains_key(&key)
     }
 
-    /// Notes that the client was heard from its session's port.
+    /// Records that the client's last packet came from the session's own port.
     pub(in crate::server) fn note_own_port(&mut self, session: SessionKey) {
         self.ports.note_own_port(session);
     }
 
-    /// Forgets the client of a session that has ended.
+    /// Removes the return path of a session that has ended.
     pub(in crate::server) fn forget(&mut self, session: SessionKey) {
         self.relayed.remove(&session);
         self.ports.forget(session);
     }
 
-    /// Finds the session of a client whose packet came from a port that belongs to no session.
+    /// Finds the session for a packet from an unknown port, which NAT may have remapped.
     ///
-    /// An ACK that came twice is assigned to a session of the same client address, if exactly one
-    /// fits. It must have been taken over, its client must not have been heard since, and the ACK
-    /// must be possible for it.
+    /// A retransmitted ACK is assigned to a session of the same client address if exactly one fits. That session must
+    /// have been resumed after a failover, have received nothing since, and be able to accept the ACK.
     pub(in crate::server) fn find_remapped_session(
         &mut self,
         heard: SessionKey,
@@ -94,8 +90,8 @@ impl Routes {
         self.find_remapped(heard, number, candidates, now)
     }
 
-    /// As [`Routes::session_behind`], for a packet with this block number. `candidates` are the sessions that it is possible
-    /// for, in order, from the client's first one on.
+    /// Like [`Routes::find_remapped_session`], for any packet with block `number`. `candidates` are the sessions that
+    /// could accept it, in key order, starting at the client's first session.
     pub(in crate::server) fn find_remapped(
         &mut self,
         heard: SessionKey,
@@ -122,8 +118,8 @@ impl Routes {
         Some(session)
     }
 
-    /// Returns where this member's own port has to send packets for a client. None if they went through another
-    /// member, or must not be sent now. They have `segment` bytes each (the last may be shorter).
+    /// Routes packets of `segment` bytes each; the last may be shorter. Returns the addresses for a direct send, or
+    /// `None` if the packets were relayed or dropped.
     pub(in crate::server) fn send(
         &self,
         key: SessionKey,
@@ -135,7 +131,7 @@ impl Routes {
         };
         if !self.is_unsolicited {
             for packet in contents.chunks(segment.max(1)) {
-                // Without room in the channel the packet is lost, as on any network.
+                // If the channel is full the packet is dropped, like any UDP packet.
                 back.try_send(encode_response(key.peer(), packet)).ok();
             }
         }

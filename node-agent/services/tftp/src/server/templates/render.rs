@@ -1,10 +1,10 @@
-//! What a worker does: it renders one template after the other, within limits that the kernel enforces.
+//! The worker side: renders one template at a time, under resource limits that the kernel enforces.
 //!
 //! ```text
 //! member: Job, template       worker: SendTable(n)    member: the table       for each table that is not parsed yet
 //!                             worker: Failed(reason), or Rendered and the file
 //! ```
-//! Each message is its length (u64, big-endian) and its bytes. Both ends are the same binary, so the format may change.
+//! Each message is prefixed with its length (u64, big-endian). Both ends are the same binary, so the format may change.
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
@@ -22,13 +22,14 @@ use crate::path::FilePath;
 use crate::state::ContentHash;
 use crate::template::{Variables, render_template, table};
 
-/// The heap of a worker process, in bytes. A parsed table of 4 MiB takes about 25 MiB.
+/// Heap limit of a worker process, in bytes. A 4 MiB table takes about 25 MiB once parsed.
 pub(super) const HEAP_BYTES_MAX: u64 = 256 << 20;
-/// CPU time of one job. The fuel ends loops much earlier; this ends work that the engine does not count.
+/// CPU time limit of one job. The engine's fuel stops loops much earlier; this limit catches work that fuel does not
+/// count.
 pub(super) const CPU_SECONDS_MAX: u64 = 10;
-/// Room for the deepest template that is allowed, also in a debug build. Only the pages that are touched take memory.
+/// Stack size for the deepest allowed template, even in a debug build. Only touched pages use memory.
 const STACK_BYTES: usize = 64 << 20;
-/// Parsed tables that are kept: as many as one rule may have.
+/// Number of parsed tables that a worker caches: as many as one rule may have.
 const TABLES_MAX: usize = 8;
 
 /// One file to render.
@@ -40,26 +41,26 @@ pub(super) struct Job {
     pub(super) groups: Vec<(String, String)>,
 }
 
-/// A worker's message.
+/// A message from the worker to the member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// Asks for the table at this index of [`Job::tables`].
+    /// Requests the table at this index of [`Job::tables`].
     SendTable(usize),
-    /// The file follows.
+    /// The rendered file follows.
     Rendered,
-    /// The reason, for the template's author.
+    /// Rendering failed. The message is meant for the template's author.
     Failed(String),
 }
 
-/// The main function of a worker process; see [`Naming::with_template_workers`](crate::Naming::with_template_workers).
+/// The entry point of a worker process; see [`Naming::with_template_workers`](crate::Naming::with_template_workers).
 /// Renders the templates that arrive on standard input, a Unix socket, until the member closes it.
 ///
 /// # Errors
-/// When standard input is no such socket, or the template engine panics.
+/// When standard input is not a Unix socket, or the template engine panics.
 pub fn render_templates() -> io::Result<()> {
     // When the machine or the container runs out of memory, the kernel should kill this process and not the member.
     std::fs::write("/proc/self/oom_score_adj", "1000").ok();
-    // A template that dies at each request must not fill the disk with core dumps.
+    // A template that crashes on every request must not fill the disk with core dumps.
     set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
     limit(Resource::Data, HEAP_BYTES_MAX + STACK_BYTES as u64);
     let socket = io::stdin().as_fd().try_clone_to_owned()?;
@@ -75,11 +76,11 @@ fn limit_cpu() {
 fn limit(resource: Resource, wanted: u64) {
     let maximum = getrlimit(resource).maximum;
     let current = Some(maximum.map_or(wanted, |maximum| maximum.min(wanted)));
-    // A sandbox may forbid this. The process still keeps a stack overflow away from the member.
+    // A sandbox may forbid `setrlimit`. The separate process still protects the member from a stack overflow.
     setrlimit(resource, Rlimit { current, maximum }).ok();
 }
 
-/// Starts a thread that does the jobs of `socket`.
+/// Starts a thread that runs the jobs arriving on `socket`.
 pub(super) fn spawn(socket: UnixStream, before_job: fn()) -> io::Result<JoinHandle<io::Result<()>>> {
     let mut renderer = Renderer {
         socket,
@@ -99,7 +100,7 @@ pub(super) fn spawn(socket: UnixStream, before_job: fn()) -> io::Result<JoinHand
 
 struct Renderer {
     socket: UnixStream,
-    /// The one that was used last is at the back.
+    /// LRU cache of parsed tables; the most recently used is last.
     tables: VecDeque<(FilePath, ContentHash, Value)>,
 }
 
@@ -129,7 +130,7 @@ impl Renderer {
         }
     }
 
-    /// The parsed table, or why it cannot be parsed.
+    /// Returns the parsed table, requesting it from the member unless it is cached. The inner error is a parse error.
     fn table(
         &mut self,
         index: usize,

@@ -1,4 +1,5 @@
-//! The member's end of a worker: starts it, gives it jobs, and finds out why it died. [`super::render`] has the messages.
+//! The member's handle to a worker: starts it, sends it jobs, and diagnoses its crashes. [`super::render`] describes
+//! the protocol.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -17,12 +18,12 @@ use super::render::{self, CPU_SECONDS_MAX, HEAP_BYTES_MAX, Job, Reply};
 use crate::files::OpenFile;
 use crate::template::OUTPUT_BYTES_MAX;
 
-/// How long a job may take on the clock, for a worker that is paused or gets no CPU time.
+/// Wall-clock timeout of a job, for a worker that is paused or starved of CPU time.
 const JOB_WAIT_MAX: Duration = Duration::from_secs(120);
-/// How long the exit status of a worker is awaited after its socket has failed.
+/// How long to wait for a worker's exit status after its socket has failed.
 const EXIT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A process or thread that renders templates. Dropping this ends it.
+/// A process or thread that renders templates. Dropping this value stops it.
 #[derive(Debug)]
 pub(super) struct Worker {
     socket: BufStream<UnixStream>,
@@ -55,14 +56,14 @@ impl WorkerFailure {
 }
 
 impl Worker {
-    /// Starts a process with `command`, or a thread without one.
+    /// Starts a worker process with `command`, or a worker thread if it is `None`.
     pub(super) fn start(command: Option<fn() -> Command>) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let process = if let Some(command) = command {
             let mut command = tokio::process::Command::from(command());
             command.stdin(OwnedFd::from(theirs)).kill_on_drop(true);
-            // Rust's last words would break the lines of a JSON log.
+            // Discard the worker's output: Rust's abort messages would corrupt a JSON log.
             Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
         } else {
             render::spawn(theirs, || {})?;
@@ -72,7 +73,8 @@ impl Worker {
         Ok(Self { socket, process })
     }
 
-    /// The file, or the mistake in the template. `tables` are those of `job`. After an error, call [`Worker::death`].
+    /// Returns the rendered file, or the template's error. `tables` must match `job.tables`. After an I/O error, call
+    /// [`Worker::failure`].
     pub(super) async fn render(
         &mut self,
         job: &Job,
@@ -98,7 +100,7 @@ impl Worker {
         timeout(JOB_WAIT_MAX, rendering).await?
     }
 
-    /// Ends the worker, and explains the error of its job.
+    /// Stops the worker, and determines the cause of `error` from its exit status.
     pub(super) async fn failure(self, error: io::Error) -> WorkerFailure {
         if error.kind() == io::ErrorKind::TimedOut {
             return WorkerFailure::Stalled;

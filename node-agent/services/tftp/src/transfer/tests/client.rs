@@ -1,28 +1,27 @@
-//! Models of real clients: what they do with blocks they do not expect, and when they repeat themselves.
+//! Models of real clients: how they treat unexpected blocks, and when they retransmit.
 
 use std::time::Duration;
 
 use crate::transfer::wire_number;
 
-/// How a client treats what it does not expect.
+/// The client implementation that is modelled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// RFC 1350 to the letter: acknowledges the last block again, ignores older ones;
-    /// repeats its ACK after 5 s.
+    /// Strict RFC 1350: acknowledges the last block again, ignores older ones, and retransmits its ACK after 5 s.
     Plain,
-    /// tftp-hpa: the same, and an unexpected block makes it throw away all that has arrived meanwhile.
+    /// tftp-hpa: like `Plain`, but an unexpected block makes it flush its socket buffer.
     Hpa,
-    /// curl: like `Plain` but repeats after 72 s; an OACK at any time makes it start at block 1 again.
+    /// curl: like `Plain`, but retransmits after 72 s, and restarts at block 1 on any OACK.
     Curl,
-    /// GRUB: acknowledges old blocks by their own number, never repeats an ACK, only the request.
+    /// GRUB: acknowledges old blocks by their own number, and retransmits only its request, never an ACK.
     Grub,
-    /// UEFI, iPXE: acknowledges its last block on anything unexpected; repeats after 4 s.
+    /// UEFI, iPXE: acknowledges its last block on anything unexpected, and retransmits after 4 s.
     Uefi,
     /// atftp: like `Plain`, and gives up on a second OACK.
     Atftp,
-    /// RFC 7440: acknowledges its last block once per gap, ignores old blocks; repeats after 5 s.
+    /// RFC 7440: acknowledges its last block once per gap, ignores old blocks, and retransmits after 5 s.
     Windowed,
-    /// As `Windowed`, but also acknowledges a window that comes again, and repeats after 0.9 s.
+    /// Like `Windowed`, but also acknowledges a duplicate window, and retransmits after 0.9 s.
     Hasty,
 }
 
@@ -60,7 +59,7 @@ pub(super) struct Client {
     awaits_oack: bool,
     answered: bool,
     last_acked: u64,
-    /// The last block before the gap for which an ACK was already repeated.
+    /// The last block before the gap for which a duplicate ACK was already sent.
     gap_acked: Option<u64>,
     retry_at: Duration,
     deaf_until: Duration,

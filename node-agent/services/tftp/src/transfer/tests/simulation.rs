@@ -1,6 +1,5 @@
-//! Whole downloads: a [`Transfer`], a model of a client, and a seeded link between them that
-//! loses, repeats and reorders, with changes of leader in between. Time is simulated. A failure
-//! names its case, seed included.
+//! Simulates whole downloads in virtual time: a [`Transfer`], a client model, failovers, and a seeded link that drops,
+//! duplicates and reorders packets. A failure prints its case, including the seed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,18 +38,18 @@ struct Case {
     terms: DownloadParams,
     loss_percent: u64,
     repeat_percent: u64,
-    /// How much later than others a packet may come.
+    /// Maximum extra delay of a packet.
     jitter: Duration,
     one_way: Duration,
     commit: Duration,
-    /// A new leader each time the client has this many blocks.
+    /// A failover happens when the client has each of these block counts.
     fail_over_at: Vec<u64>,
-    /// How old the position is that the new leader knows, in blocks: fewer than this.
+    /// Exclusive upper bound on how stale the new leader's position is, in blocks.
     stale_below: u64,
     planned: bool,
 }
 
-/// Something that will happen at a given time.
+/// A scheduled event of the simulation.
 #[derive(Debug)]
 enum Event {
     ToClient(Packet),
@@ -59,7 +58,7 @@ enum Event {
     LeaderIsBack,
 }
 
-/// What a download cost.
+/// The measured cost of a download.
 #[derive(Debug, Default)]
 struct Cost {
     blocks_sent: u64,
@@ -85,14 +84,14 @@ struct Simulation {
     cost: Cost,
 }
 
-/// Patient enough for curl's 72 s.
+/// Limits that outlast curl's retransmission timeout of 72 s.
 const PATIENT: Limits = Limits {
     retransmissions_max: 40,
     idle_max: Duration::from_secs(300),
 };
-/// What a new leader tries unasked at most, however old the position is.
+/// Maximum length of a new leader's walk, however stale the position is.
 const AHEAD_MAX: u64 = 500;
-/// Between the death of a leader and the first packet of the next.
+/// Time from a leader's failure to the first packet of its successor.
 const ELECTION: Duration = Duration::from_millis(300);
 
 impl Simulation {
@@ -290,7 +289,7 @@ impl Simulation {
         self.schedule(self.now + gap, Event::LeaderIsBack);
     }
 
-    /// Sends a packet over the link, which may lose, repeat or delay it.
+    /// Sends a packet over the link, which may drop, duplicate or delay it.
     fn send(&mut self, event: impl Fn() -> Event) {
         let copies = 1 + u32::from(self.random.chance(self.case.repeat_percent));
         for _ in 0..copies {
@@ -325,7 +324,7 @@ fn run(case: Case) -> Cost {
 const LOCKSTEP: [Kind; 5] = [Kind::Plain, Kind::Hpa, Kind::Curl, Kind::Grub, Kind::Uefi];
 const WITH_WINDOW: [Kind; 2] = [Kind::Uefi, Kind::Windowed];
 
-/// A perfect link of 1 ms there and back.
+/// A lossless link with a round trip of 1 ms.
 fn perfect(seed: u64, kind: Kind, length: u64, block_size: u16, window_size: u16, has_oack: bool) -> Case {
     Case {
         seed,
@@ -358,7 +357,7 @@ fn bad_link(case: Case) -> Case {
     }
 }
 
-/// All clients, with and without options, over sizes at the borders.
+/// Cases for all client models, with and without options, at boundary file sizes.
 fn downloads(seed: u64) -> Vec<Case> {
     let mut cases = vec![];
     for (length, block_size) in [
@@ -402,7 +401,7 @@ fn perfect_link_sends_each_block_once() {
     }
 }
 
-// RFC 1123 §4.2.3.1: each packet twice, and still each block is sent once.
+// RFC 1123 §4.2.3.1: even if the link duplicates every packet, each block is sent only once.
 #[test]
 fn repeated_packets_raise_no_sorcerers_apprentice() {
     for case in downloads(2)
@@ -422,7 +421,7 @@ fn any_client_gets_its_file_over_a_bad_link() {
     for seed in 0..20 {
         for case in downloads(seed) {
             let cost = run(bad_link(case.clone()));
-            // Each late packet looks like a lost one to a client with a window; yet nothing may run wild.
+            // A windowed client treats each late packet as lost, but retransmissions must stay bounded.
             at_most(
                 cost.blocks_sent,
                 20 + 10 * block_count(&case),
@@ -433,7 +432,7 @@ fn any_client_gets_its_file_over_a_bad_link() {
     }
 }
 
-/// Loss alone: a lost block costs about a burst, and no duplicates feed on themselves.
+/// With loss only, a lost block costs about one burst, and duplicates cause no further duplicates.
 #[test]
 fn loss_costs_little() {
     for (kind, window) in [
@@ -493,7 +492,7 @@ fn loss_of_leaders_on_a_bad_link_keeps_the_file() {
     }
 }
 
-/// Without loss, clients that never repeat an ACK notice nothing: no time-out of theirs, and no long wait.
+/// Without packet loss, a failover causes no timeout and no long wait, even for clients that never retransmit an ACK.
 #[test]
 fn loss_of_a_leader_without_loss_of_packets_is_unnoticed() {
     for seed in 0..60 {
@@ -570,8 +569,8 @@ fn position_as_old_as_a_checkpoint_is_found() {
     }
 }
 
-/// A client acknowledges a part of a window when it has waited for the rest in vain. If the server paused for a round trip
-/// between two parts, and that takes as long as the client's patience, it would go on like that to the end of the file.
+/// A client acknowledges a partial window after its timeout. If the server paused between bursts for a round trip
+/// measured from such an ACK, every later window would hit the same timeout.
 #[test]
 fn few_losses_do_not_slow_a_download_down_for_good() {
     for seed in 0..50 {
