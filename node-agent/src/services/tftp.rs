@@ -269,7 +269,7 @@ fn lacks(files: &Files, pending: &PendingSources) -> Option<String> {
     }
     let source = pending.first_blocking()?;
     Some(format!(
-        "taking the files of the source {source} for the first time"
+        "importing the files of the source {source} for the first time"
     ))
 }
 
@@ -304,7 +304,7 @@ fn info(path: &FilePath, version: &FileVersion, source: Option<&str>) -> FileInf
 
 fn checked(path: &str) -> Result<FilePath, FileError> {
     FilePath::try_new(path)
-        .map_err(|error| FileError::InvalidPath(format!("`{path}` is no file name: {error}")))
+        .map_err(|error| FileError::InvalidPath(format!("`{path}` is not a valid file name: {error}")))
 }
 
 fn propose_error(error: ProposeError) -> FileError {

@@ -95,7 +95,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         let told = machines
             .agent(CACHE)?
             .output()
-            .matches("no news of the group")
+            .matches("the upstream group is unreachable")
             .count();
         println!(
             "{downloads} downloads from the cache were whole; its log told {told} times of a line that was down"

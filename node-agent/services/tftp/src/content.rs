@@ -70,7 +70,7 @@ pub enum ContentError {
         found: ContentHash,
     },
     /// The data exceeds the writer's size limit.
-    #[error("content is larger than the {bytes_max} bytes that are allowed")]
+    #[error("content exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// The limit in bytes.
         bytes_max: u64,
@@ -96,10 +96,10 @@ pub enum ContentError {
         source: Arc<io::Error>,
     },
     /// An earlier call on this writer failed or was cancelled.
-    #[error("content was abandoned half way")]
+    #[error("the write was aborted before the content was complete")]
     Abandoned,
     /// The process is shutting down.
-    #[error("the program is stopping")]
+    #[error("the process is shutting down")]
     Stopping,
 }
 

@@ -154,9 +154,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         Ok(httparse::Status::Complete(length)) => length,
         Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Parsed::Partial,
         Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-            return Parsed::Refused(Status::HeadTooLarge, "the head of the request is too large");
+            return Parsed::Refused(Status::HeadTooLarge, "the request headers are too large");
         }
-        Err(_) => return Parsed::Refused(Status::BadRequest, "this is no HTTP request"),
+        Err(_) => return Parsed::Refused(Status::BadRequest, "malformed HTTP request"),
     };
     let method = match head.method {
         Some("GET") => Method::Get,
@@ -221,7 +221,7 @@ fn transfer_coding(value: &str, is_http_1_0: bool) -> Result<Framing, (Status, &
     } else if codings.next().is_some() {
         Err((
             Status::NotImplemented,
-            "of transfer codings, only `chunked` is known",
+            "only the `chunked` transfer coding is supported",
         ))
     } else {
         Ok(Framing::Chunked)
@@ -251,12 +251,15 @@ impl Request {
         } else if is("transfer-encoding") || is("content-length") {
             // An ambiguous body length enables request smuggling (RFC 9112 §11.2).
             if self.body.is_some() {
-                return Err((Status::BadRequest, "the length of the body is said twice"));
+                return Err((
+                    Status::BadRequest,
+                    "the request has more than one Content-Length or Transfer-Encoding header",
+                ));
             }
             self.body = Some(if is("content-length") {
                 let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
                 let length = value.parse().ok().filter(|_| is_number);
-                Framing::Sized(length.ok_or((Status::BadRequest, "the length of the body is no number"))?)
+                Framing::Sized(length.ok_or((Status::BadRequest, "Content-Length is not a valid number"))?)
             } else {
                 transfer_coding(value, self.is_http_1_0)?
             });
@@ -287,7 +290,7 @@ impl Request {
         if self.is_partial {
             return refused(
                 Status::BadRequest,
-                "a file can only be sent as a whole: leave out Content-Range",
+                "partial uploads are not supported: omit Content-Range",
             );
         }
         if self.is_encoded {
@@ -295,14 +298,14 @@ impl Request {
             return refused(Status::UnsupportedMediaType, text);
         }
         let Some(overwrite) = self.conditions.overwrite() else {
-            let text = "of conditions for an upload, only `If-None-Match: *` is known";
+            let text = "the only precondition supported for uploads is `If-None-Match: *`";
             return refused(Status::NotImplemented, text);
         };
         match self.body {
             Some(framing) => Ok((framing, overwrite)),
             None => refused(
                 Status::LengthRequired,
-                "the request does not say how long the file is",
+                "an upload needs Content-Length or chunked Transfer-Encoding",
             ),
         }
     }
@@ -325,7 +328,10 @@ impl Request {
                 };
             }
             Precondition::Fails => {
-                return HttpResponse::text(Status::PreconditionFailed, "the file is another one by now");
+                return HttpResponse::text(
+                    Status::PreconditionFailed,
+                    "the file has changed and no longer matches the request's precondition",
+                );
             }
         }
         let (status, bytes) = match self
@@ -334,8 +340,10 @@ impl Request {
         {
             None => (Status::Ok, 0..file.size),
             Some(range) if range.is_empty() => {
-                let mut response =
-                    HttpResponse::text(Status::RangeNotSatisfiable, "the file has no such bytes");
+                let mut response = HttpResponse::text(
+                    Status::RangeNotSatisfiable,
+                    "the requested range is outside the file",
+                );
                 response
                     .fields
                     .push(("Content-Range", format!("bytes */{}", file.size)));
@@ -382,7 +390,7 @@ impl HttpResponse {
                 "GET, HEAD, PUT",
             )
         } else {
-            ("files can only be read here: send GET or HEAD", "GET, HEAD")
+            ("this server is read-only: use GET or HEAD", "GET, HEAD")
         };
         let mut response = Self::text(Status::MethodNotAllowed, text);
         response.fields.push(("Allow", methods.to_owned()));
@@ -419,7 +427,10 @@ impl HttpResponse {
 
     /// Redirects a request for the directory `target` to the same path with a trailing slash.
     pub(crate) fn moved(target: &str) -> Self {
-        let mut response = Self::text(Status::MovedPermanently, "it is a directory");
+        let mut response = Self::text(
+            Status::MovedPermanently,
+            "this is a directory: add a trailing slash",
+        );
         // A location that starts with two slashes would redirect to another host.
         let path = target.trim_start_matches(['/', '\\']);
         response.fields.push(("Location", format!("/{path}/")));

@@ -218,7 +218,7 @@ impl Search<'_> {
         if self.lookups == LOOKUPS_MAX {
             let name = name.escape_debug();
             (self.note)(format_args!(
-                "`{name}` is not looked up: {LOOKUPS_MAX} names were, and that is all"
+                "`{name}` is skipped: the limit of {LOOKUPS_MAX} lookups is reached"
             ));
             return None;
         }
@@ -227,7 +227,7 @@ impl Search<'_> {
             Err(error) => {
                 self.lookups += 1;
                 (self.note)(format_args!(
-                    "no file can be called `{}`: {error}",
+                    "`{}` is not a valid file name: {error}",
                     name.escape_debug()
                 ));
                 return None;
@@ -245,7 +245,7 @@ impl Search<'_> {
             match &rule.action {
                 Action::Keep => {
                     (self.note)(format_args!(
-                        "rule {number} (`{pattern}`) fits, and leaves the name"
+                        "rule {number} (`{pattern}`) matches and keeps the name"
                     ));
                 }
                 Action::Refuse if (self.passes)(index, &path) => {}
@@ -268,7 +268,7 @@ impl Search<'_> {
                         changed.push_str(&name[whole.end()..]);
                         let shown = changed.escape_debug();
                         (self.note)(format_args!(
-                            "rule {number} (`{pattern}`) makes `{shown}` of `{path}`"
+                            "rule {number} (`{pattern}`) rewrites `{path}` to `{shown}`"
                         ));
                         if let Some(named) = self.follow(&changed, index + 1, terms.clone()) {
                             return Some(named);
@@ -285,7 +285,7 @@ impl Search<'_> {
         self.lookups += 1;
         let found = (self.find)(&path);
         match &found {
-            Some(file) => (self.note)(format_args!("the file `{file}` is there")),
+            Some(file) => (self.note)(format_args!("the file `{file}` exists")),
             None => (self.note)(format_args!("there is no file `{path}`")),
         }
         self.first.get_or_insert(path);
@@ -351,13 +351,13 @@ mod tests {
             &["hosts/all"],
             asked,
             expect![[r#"
-                rule 1 (`^srv/tftp/`) makes `pxelinux.cfg/01-52-54-00-00-00-01` of `srv/tftp/pxelinux.cfg/01-52-54-00-00-00-01`
-                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) makes `hosts/52-54-00-00-00-01` of `pxelinux.cfg/01-52-54-00-00-00-01`
+                rule 1 (`^srv/tftp/`) rewrites `srv/tftp/pxelinux.cfg/01-52-54-00-00-00-01` to `pxelinux.cfg/01-52-54-00-00-00-01`
+                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) rewrites `pxelinux.cfg/01-52-54-00-00-00-01` to `hosts/52-54-00-00-00-01`
                 there is no file `hosts/52-54-00-00-00-01`
-                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) makes `hosts/192.0.2.7` of `pxelinux.cfg/01-52-54-00-00-00-01`
+                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) rewrites `pxelinux.cfg/01-52-54-00-00-00-01` to `hosts/192.0.2.7`
                 there is no file `hosts/192.0.2.7`
-                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) makes `hosts/all` of `pxelinux.cfg/01-52-54-00-00-00-01`
-                the file `hosts/all` is there
+                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) rewrites `pxelinux.cfg/01-52-54-00-00-00-01` to `hosts/all`
+                the file `hosts/all` exists
                 => hosts/all [("mac", "52-54-00-00-00-01")]
             "#]],
         );
@@ -366,11 +366,11 @@ mod tests {
             &[],
             "pxelinux.cfg/01-a",
             expect![[r#"
-                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) makes `hosts/a` of `pxelinux.cfg/01-a`
+                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) rewrites `pxelinux.cfg/01-a` to `hosts/a`
                 there is no file `hosts/a`
-                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) makes `hosts/192.0.2.7` of `pxelinux.cfg/01-a`
+                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) rewrites `pxelinux.cfg/01-a` to `hosts/192.0.2.7`
                 there is no file `hosts/192.0.2.7`
-                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) makes `hosts/all` of `pxelinux.cfg/01-a`
+                rule 2 (`^pxelinux.cfg/01-(?<mac>[0-9a-f-]+)$`) rewrites `pxelinux.cfg/01-a` to `hosts/all`
                 there is no file `hosts/all`
                 => Missing(Some(FilePath("hosts/a")))
             "#]],
@@ -388,7 +388,7 @@ mod tests {
             &["secret/a", "open"],
             "x",
             expect![[r#"
-                rule 1 (`^x$`) makes `secret/a` of `x`
+                rule 1 (`^x$`) rewrites `x` to `secret/a`
                 rule 2 (`^secret/`) refuses `secret/a`
                 => Refused
             "#]],
@@ -406,7 +406,7 @@ mod tests {
             &["a"],
             "a",
             expect![[r#"
-                the file `a` is there
+                the file `a` exists
                 => a []
             "#]],
         );
@@ -427,9 +427,9 @@ mod tests {
             &["a"],
             "a",
             expect![[r#"
-                rule 1 (``) fits, and leaves the name
-                rule 2 (`^a`) fits, and leaves the name
-                the file `a` is there
+                rule 1 (``) matches and keeps the name
+                rule 2 (`^a`) matches and keeps the name
+                the file `a` exists
                 => File(FilePath("a"), RuleSettings { block_size_max: Some(512), window_size_max: None, ignored_options: ["tsize", "tsize"], tables: None, groups: [] })
             "#]],
         );

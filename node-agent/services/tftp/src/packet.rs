@@ -165,7 +165,7 @@ pub enum DecodeError {
         in_request: bool,
     },
     /// An option occurs twice, which RFC 2347 forbids.
-    #[error("option {name:?} is there twice")]
+    #[error("option {name:?} is specified twice")]
     DuplicateOption {
         /// The option's name as sent.
         name: String,

@@ -33,10 +33,10 @@ pub enum PathError {
         bytes: usize,
     },
     /// The name has a `..` segment, which no legitimate client needs.
-    #[error("file name climbs with \"..\"")]
+    #[error("file name contains a \"..\" segment")]
     Climbs,
     /// The name has a control character or NUL, which could corrupt logs and terminals.
-    #[error("file name holds the control character U+{code:04X}")]
+    #[error("file name contains the control character U+{code:04X}")]
     Control {
         /// The character's code point.
         code: u32,

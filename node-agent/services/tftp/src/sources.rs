@@ -93,7 +93,7 @@ impl Sources {
         let same = IntGaugeVec::new(
             Opts::new(
                 "quorate_tftp_source_same",
-                "On the leader, 1 when the group's files are those of the source.",
+                "On the leader, 1 if the group's files are in sync with the source, otherwise 0.",
             ),
             &["source"],
         )?;
@@ -236,8 +236,12 @@ impl Orphans {
         while leadership.wait_for(leads).await.is_ok() {
             for (path, source) in self.find() {
                 match self.files.remove_from(&source, path.clone()).await {
-                    Ok(()) => tracing::info!(source, %path, "file removed: its source is configured no more"),
-                    Err(error) => tracing::warn!(source, %path, %error, "a file whose source is gone stays"),
+                    Ok(()) => {
+                        tracing::info!(source, %path, "file removed: its source is no longer configured")
+                    }
+                    Err(error) => {
+                        tracing::warn!(source, %path, %error, "could not remove a file whose source is no longer configured")
+                    }
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;

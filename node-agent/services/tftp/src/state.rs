@@ -441,7 +441,7 @@ impl State for TftpState {
             Some(_) => SNAPSHOT_VERSION_SOURCED,
         };
         let mut bytes = postcard::to_extend(&snapshot, vec![version])
-            .expect("a vector takes any bytes, and every length is known");
+            .expect("serializing into a Vec cannot fail when all lengths are known");
         bytes.extend(origins.unwrap_or_default());
         bytes
     }
@@ -453,7 +453,7 @@ impl State for TftpState {
             Some((&SNAPSHOT_VERSION_SOURCED, body)) => (true, body),
             Some((version, _)) => {
                 return Err(unreadable(format!(
-                    "TFTP state has version {version}, this program reads up to {SNAPSHOT_VERSION_SOURCED}"
+                    "TFTP state has version {version}, this binary reads up to {SNAPSHOT_VERSION_SOURCED}"
                 )));
             }
             None => return Err(unreadable("TFTP state is empty".to_owned())),

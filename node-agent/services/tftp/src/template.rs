@@ -39,7 +39,7 @@ pub(crate) struct Variables<'a> {
 
 /// Parses a table, which is a JSON document.
 pub(crate) fn table(bytes: &[u8]) -> Result<Value, TemplateError> {
-    serde_json::from_slice(bytes).map_err(|error| TemplateError(format!("it is no JSON: {error}")))
+    serde_json::from_slice(bytes).map_err(|error| TemplateError(format!("invalid JSON: {error}")))
 }
 
 /// Renders a template. An undefined variable is an error, not an empty string.
@@ -187,7 +187,7 @@ mod tests {
             table(b"mac;line")
                 .unwrap_err()
                 .to_string()
-                .starts_with("it is no JSON")
+                .starts_with("invalid JSON")
         );
     }
 

@@ -231,7 +231,7 @@ impl Transfer {
             terms.window_size == 1 || terms.has_oack,
             "a window must have been agreed on"
         );
-        assert!(terms.has_oack || !terms.one_oack, "no OACK is not one OACK");
+        assert!(terms.has_oack || !terms.one_oack, "one_oack requires an OACK");
         Self {
             terms,
             limits,

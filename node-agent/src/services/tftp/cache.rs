@@ -26,7 +26,7 @@ pub(super) async fn follow(
 ) -> anyhow::Result<Cache> {
     ensure!(
         tftp.sources.is_empty() && tftp.uploads.is_empty(),
-        "a cache has the files of its group only: leave `sources` and `uploads` out, and name them at the members"
+        "an edge cache serves only the files of its upstream group: remove `sources` and `uploads`, and configure them on that group"
     );
     let client_address = config.client_address.as_deref().unwrap_or_default();
     let line = terms.line(node, client_address).await?;

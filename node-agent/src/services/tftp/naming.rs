@@ -70,7 +70,7 @@ where
 {
     let networks = networks.iter().map(|network| {
         let parsed = network.parse();
-        parsed.with_context(|| format!("`{network}` is no network"))
+        parsed.with_context(|| format!("`{network}` is not a network in CIDR notation"))
     });
     networks.collect()
 }

@@ -403,7 +403,7 @@ impl Drop for TempFile {
         if !self.kept
             && let Err(error) = fs::remove_file(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "temporary file stays until the next start");
+            tracing::warn!(path = %self.path.display(), %error, "could not delete a temporary file; it will be deleted at the next start");
         }
     }
 }

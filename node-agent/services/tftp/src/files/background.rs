@@ -184,7 +184,7 @@ impl<G: Group> FilesOf<G> {
                 .await
                 .is_err()
             {
-                tracing::error!("looking for idle content panicked");
+                tracing::error!("garbage collection of content panicked");
             }
         }
     }
@@ -224,11 +224,11 @@ impl<G: Group> FilesOf<G> {
                 continue;
             }
             match store.remove(&key) {
-                Ok(()) => tracing::debug!(?key, "content that no file uses deleted"),
+                Ok(()) => tracing::debug!(?key, "deleted unreferenced content"),
                 Err(error) => tracing::warn!(
                     ?key,
                     error = error_chain(&error),
-                    "content that no file uses could not be deleted"
+                    "could not delete unreferenced content"
                 ),
             }
         }
@@ -264,7 +264,7 @@ impl<G: Group> FilesOf<G> {
     }
 
     fn discard_corrupt(&self, content: ContentHash) {
-        tracing::error!(%content, "content on disk is not what was stored: deleted here, to be fetched from a peer");
+        tracing::error!(%content, "content on disk is corrupt; deleting it and fetching it again from a peer");
         if let Err(error) = self.inner.store.remove(&BlobKey::Raw(content)) {
             tracing::error!(%content, error = error_chain(&error), "damaged content could not be deleted");
         }

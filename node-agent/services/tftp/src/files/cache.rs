@@ -91,7 +91,7 @@ pub trait FileUpstream: Clone + Send + Sync + 'static {
     /// Reports that the cache has rejected the empty file list of an unrelated group. Returns the error message.
     fn refuse_empty_group(&self) -> String {
         self.turn();
-        "the members are in an unrelated, empty group".to_owned()
+        "the upstream members belong to an unrelated, empty group".to_owned()
     }
 }
 
@@ -250,7 +250,10 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             return None;
         }
         let why = cache.trouble.as_ref().map(|(_, why)| format!(": {why}"));
-        Some(format!("no news of its group yet{}", why.unwrap_or_default()))
+        Some(format!(
+            "has not reached its upstream group yet{}",
+            why.unwrap_or_default()
+        ))
     }
 
     /// Explains a cache miss for a file that exists upstream, and prioritizes its fetch. Returns `None` if the upstream
@@ -262,12 +265,14 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         }
         let mut cache = lock(&self.inner.cache);
         if cache.left_out.contains(path) {
-            return Some("this cache has no room for the file: ask its group".to_owned());
+            return Some(
+                "the file does not fit into this edge cache: download it from the upstream group".to_owned(),
+            );
         }
         if cache.asked.len() < PRIORITY_FILES_MAX && cache.asked.insert(path.clone()) {
             self.inner.missed.notify_one();
         }
-        Some("the file is on its way to this cache: try again later".to_owned())
+        Some("this edge cache is still fetching the file: try again later".to_owned())
     }
 
     fn own_list(&self) -> List {
@@ -319,7 +324,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
                 self.inner.link.turn();
                 return Err(error.to_string());
             }
-            None => return Err("the answer ended early".to_owned()),
+            None => return Err("the response ended early".to_owned()),
         };
         if self.is_behind(index) {
             sleep(RETRY_AFTER).await;
@@ -331,7 +336,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             let part = message.map_err(|error| error.to_string());
             let part = part.and_then(|part| {
                 postcard::from_bytes::<Part>(&part)
-                    .map_err(|error| format!("a list does not decode: {error}"))
+                    .map_err(|error| format!("could not decode the file list: {error}"))
             });
             match part {
                 Ok(part) => {
@@ -391,7 +396,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
     fn note_failure(&self, why: &str) {
         let mut cache = lock(&self.inner.cache);
         if cache.trouble.is_none() {
-            tracing::warn!(why, "no news of the group: this cache serves what it has");
+            tracing::warn!(why, "the upstream group is unreachable; serving cached files");
             cache.trouble = Some((Instant::now(), why.to_owned()));
         }
     }
@@ -400,7 +405,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
         let mut cache = lock(&self.inner.cache);
         cache.has_connected = true;
         if let Some((since, _)) = cache.trouble.take() {
-            tracing::info!(after = ?since.elapsed(), "there is news of the group again");
+            tracing::info!(after = ?since.elapsed(), "the upstream group is reachable again");
         }
     }
 
@@ -465,13 +470,16 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             .store
             .forget_unfinished(|content| !has_list || lacking.contains_key(content));
         if let Err(error) = unfinished {
-            tracing::warn!(error = error_chain(&error), "content that nobody wants stays");
+            tracing::warn!(
+                error = error_chain(&error),
+                "could not delete obsolete partial downloads"
+            );
         }
         let (entered, removed) = (enter.len(), remove.len());
         if let Err(error) = files.enter(enter, remove).await {
-            tracing::warn!(%error, "the files of this cache stay as they are");
+            tracing::warn!(%error, "could not update the cached files");
         } else if entered + removed > 0 {
-            tracing::info!(entered, removed, "the files follow those of the group");
+            tracing::info!(entered, removed, "cached files updated from the upstream group");
         }
         let mut cache = lock(&self.inner.cache);
         let is_awaited = |path: &FilePath| {
@@ -498,11 +506,11 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             match self.advance(&mut begun, &mut wait, (content, size)).await {
                 Ok(()) => break,
                 Err(DownloadError::FileUpstream(why)) => {
-                    tracing::debug!(%content, why, "content is still on its way");
+                    tracing::debug!(%content, why, "content download is incomplete; retrying");
                     sleep(RETRY_AFTER).await;
                 }
                 Err(DownloadError::Disk(error)) => {
-                    tracing::warn!(%content, error = error_chain(&error), "content cannot be kept here");
+                    tracing::warn!(%content, error = error_chain(&error), "could not write fetched content to disk; retrying");
                     sleep(DISK_RETRY_AFTER).await;
                 }
             }
@@ -558,7 +566,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             let chunk = next(&mut replies).await?;
             if chunk.len() as u64 > size - writer.size() {
                 return Err(DownloadError::FileUpstream(
-                    "more came than was promised".to_owned(),
+                    "the peer sent more data than the size of the content".to_owned(),
                 ));
             }
             if is_far {
@@ -566,7 +574,9 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             }
             writer.write(chunk).await.map_err(DownloadError::Disk)?;
             if !self.is_wanted(&content) {
-                return Err(DownloadError::FileUpstream("nobody wants it any more".to_owned()));
+                return Err(DownloadError::FileUpstream(
+                    "the content is no longer needed".to_owned(),
+                ));
             }
         }
         Ok(())
@@ -598,13 +608,13 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             };
             if wait.should_wait(bytes, Instant::now()) {
                 return Err(DownloadError::FileUpstream(
-                    "a cache nearby fetches it".to_owned(),
+                    "another cache at this site is fetching the content".to_owned(),
                 ));
             }
         }
         if may_start && wait.should_wait(0, Instant::now()) {
             return Err(DownloadError::FileUpstream(
-                "it is the turn of a cache nearby".to_owned(),
+                "waiting for another cache at this site to fetch the content".to_owned(),
             ));
         }
         Ok(None)
@@ -626,7 +636,7 @@ impl<G: Group, L: FileUpstream> Cache<G, L> {
             (other, _) => {
                 self.inner.link.turn();
                 Err(DownloadError::FileUpstream(format!(
-                    "a member has no such content: {other:?}"
+                    "the upstream member does not have the content: {other:?}"
                 )))
             }
         }
@@ -652,7 +662,7 @@ async fn ask(
 async fn next(replies: &mut ReplyStream) -> Result<Bytes, DownloadError> {
     match replies.next().await {
         Some(message) => message.map_err(|error| DownloadError::FileUpstream(error.to_string())),
-        None => Err(DownloadError::FileUpstream("the answer ended early".to_owned())),
+        None => Err(DownloadError::FileUpstream("the response ended early".to_owned())),
     }
 }
 

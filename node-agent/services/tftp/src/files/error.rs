@@ -16,7 +16,7 @@ pub enum PutError {
     #[error("file was not received: {0}")]
     Receive(String),
     /// The received size differs from the declared size.
-    #[error("{received} bytes were received, {declared} were declared")]
+    #[error("received {received} bytes, but the sender declared {declared}")]
     SizeDiffers {
         /// Bytes that the sender declared.
         declared: u64,
@@ -25,7 +25,7 @@ pub enum PutError {
     },
     /// The file would exceed the limit on the total content size.
     #[error(
-        "file is too large: of {content_bytes_max} bytes for all content, {free} are free; remove files or raise contentBytesMax"
+        "file is too large: only {free} of {content_bytes_max} bytes of storage are free; remove files or raise contentBytesMax"
     )]
     TooLarge {
         /// The limit on the total content size, in bytes.
@@ -40,7 +40,7 @@ pub enum PutError {
         files_max: u32,
     },
     /// The received data does not match the expected hash.
-    #[error("the bytes have the SHA-256 {found}, {expected} was promised")]
+    #[error("the file has the SHA-256 {found}, expected {expected}")]
     HashDiffers {
         /// The expected SHA-256.
         expected: ContentHash,
@@ -48,16 +48,16 @@ pub enum PutError {
         found: ContentHash,
     },
     /// A source tried to replace a file that a client or another source had put.
-    #[error("the file was put by somebody else")]
+    #[error("a file of that name exists and does not belong to this source")]
     OfAnother,
     /// The file exists, and the upload may not overwrite it.
-    #[error("there is a file of that name already")]
+    #[error("a file of that name already exists")]
     Exists,
     /// Writing to this member's disk failed.
     #[error("content could not be stored")]
     Store(#[source] ContentError),
     /// No quorum stored the content in time. The file is unchanged.
-    #[error("only members {holders:?} hold the content, which is no majority: {failures}")]
+    #[error("no majority stored the content in time, only members {holders:?}: {failures}")]
     NoQuorum {
         /// Members that hold the content.
         holders: BTreeSet<NodeId>,
@@ -66,7 +66,7 @@ pub enum PutError {
     },
     /// This member is not the leader, or the proposal failed. After [`ProposeError::OutcomeUnknown`] the put may still
     /// have succeeded.
-    #[error("file could not be entered into the log")]
+    #[error("could not commit the file to the Raft log")]
     Propose(#[source] ProposeError),
 }
 
@@ -77,7 +77,7 @@ pub enum RemoveError {
     #[error("there is no file {0}")]
     NotFound(FilePath),
     /// The proposal failed; see [`PutError::Propose`].
-    #[error("removal could not be entered into the log")]
+    #[error("could not commit the removal to the Raft log")]
     Propose(#[source] ProposeError),
 }
 

@@ -147,14 +147,18 @@ impl<G: Group> FilesOf<G> {
     async fn commit_at(&self, leader: NodeId, file: &ForwardedPut) -> Result<FileVersion, Declined> {
         // Send the content first. That step is idempotent, so it can be retried safely if the leader fails.
         if let Err(reason) = self.request_hold(leader, file.content, file.size).await {
-            tracing::debug!(leader, reason, "the leader does not take a file yet");
+            tracing::debug!(
+                leader,
+                reason,
+                "could not send an uploaded file to the leader; retrying"
+            );
             return Err(Declined::new(
                 DeclineKind::NoLeader,
-                format!("the leader does not take the file: {reason}"),
+                format!("could not send the file to the leader: {reason}"),
             ));
         }
         let outcome_unknown = |reason: String| {
-            let text = format!("the file may have been stored or not ({reason}): send it again");
+            let text = format!("it is unknown whether the file was stored ({reason}): upload it again");
             Declined::new(DeclineKind::Failed, text)
         };
         let request = encode_request(&Request::Commit(file.clone()));
@@ -170,7 +174,7 @@ impl<G: Group> FilesOf<G> {
                     return Ok(version);
                 }
                 ContentResponse::Declined(declined) => return Err(declined),
-                other => return Err(outcome_unknown(format!("unexpected answer {other:?}"))),
+                other => return Err(outcome_unknown(format!("unexpected response {other:?}"))),
             }
         }
     }

@@ -171,10 +171,10 @@ impl From<&str> for SkipReason {
 impl SkipReason {
     fn from_io(name: &str, error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::NotFound {
-            return "it went away just now, or is a symbolic link to nothing".into();
+            return "it was just removed, or is a dangling symbolic link".into();
         }
         if error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error()) {
-            return "it is a symbolic link that leads to itself".into();
+            return "it is a symbolic link loop".into();
         }
         Self {
             reason: error.to_string(),
@@ -212,7 +212,7 @@ impl Walk {
             return Err("its name begins with two dots".into());
         }
         if segment.contains('\\') {
-            return Err("its name holds a backslash, which clients use as a slash".into());
+            return Err("its name contains a backslash, which clients use as a path separator".into());
         }
         let name = if parent.name.is_empty() {
             segment.to_owned()
@@ -245,7 +245,7 @@ impl Walk {
             }));
         }
         if !metadata.is_file() {
-            return Err("it is no regular file".into());
+            return Err("it is not a regular file".into());
         }
         let file = ImportedFile {
             path: path.clone(),

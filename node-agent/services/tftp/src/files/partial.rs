@@ -279,7 +279,7 @@ impl<G: Group> FilesOf<G> {
         }
         if partials.len() >= PARTIAL_UPLOADS_MAX {
             return Err(format!(
-                "this member has {PARTIAL_UPLOADS_MAX} unfinished uploads"
+                "too many unfinished uploads on this server (limit {PARTIAL_UPLOADS_MAX}): try again later"
             ));
         }
         let partial = Arc::new(PartialUpload::new(id, spec.clone()));

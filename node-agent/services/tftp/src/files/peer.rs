@@ -122,7 +122,7 @@ enum PullOutcome {
 
 fn format_attempts(attempts: &[(NodeId, String)]) -> String {
     if attempts.is_empty() {
-        return "this member knows no other".to_owned();
+        return "this member has no peers".to_owned();
     }
     attempts
         .iter()
@@ -133,7 +133,7 @@ fn format_attempts(attempts: &[(NodeId, String)]) -> String {
 
 pub(super) fn encode_request(request: &Request) -> Bytes {
     postcard::to_extend(request, vec![REQUEST_VERSION])
-        .expect("a vector takes any bytes")
+        .expect("serializing into a Vec cannot fail")
         .into()
 }
 
@@ -151,7 +151,7 @@ fn decode_request(bytes: &[u8]) -> Result<Request, String> {
 
 pub(super) fn encode_response(response: &ContentResponse) -> Bytes {
     postcard::to_stdvec(response)
-        .expect("a vector takes any bytes")
+        .expect("serializing into a Vec cannot fail")
         .into()
 }
 
@@ -168,8 +168,8 @@ pub(super) fn decode_listed(message: &[u8]) -> Result<(u64, Option<Uuid>), Strin
         Ok((ContentResponse::Listed { index }, rest)) => {
             Ok((index, rest.first_chunk().copied().map(Uuid::from_bytes)))
         }
-        Ok((other, _)) => Err(format!("unexpected answer {other:?}")),
-        Err(error) => Err(format!("answer does not decode: {error}")),
+        Ok((other, _)) => Err(format!("unexpected response {other:?}")),
+        Err(error) => Err(format!("response does not decode: {error}")),
     }
 }
 
@@ -178,8 +178,8 @@ pub(super) async fn next_message(replies: &mut ReplyStream) -> Result<Bytes, Str
     match timeout(IDLE_TIMEOUT, replies.next()).await {
         Ok(Some(Ok(message))) => Ok(message),
         Ok(Some(Err(error))) => Err(error.to_string()),
-        Ok(None) => Err("answer ended early".to_owned()),
-        Err(_) => Err(format!("silent for {} s", IDLE_TIMEOUT.as_secs())),
+        Ok(None) => Err("the response ended early".to_owned()),
+        Err(_) => Err(format!("no response for {} s", IDLE_TIMEOUT.as_secs())),
     }
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn next_response(replies: &mut ReplyStream) -> Result<ContentRe
 }
 
 pub(super) fn decode_response(message: &[u8]) -> Result<ContentResponse, String> {
-    postcard::from_bytes(message).map_err(|error| format!("answer does not decode: {error}"))
+    postcard::from_bytes(message).map_err(|error| format!("response does not decode: {error}"))
 }
 
 impl<G: Group> FilesOf<G> {
@@ -348,7 +348,7 @@ impl<G: Group> FilesOf<G> {
                 ContentResponse::Working => {}
                 ContentResponse::Held => return Ok(()),
                 ContentResponse::Failed { reason } => return Err(reason),
-                other => return Err(format!("unexpected answer {other:?}")),
+                other => return Err(format!("unexpected response {other:?}")),
             }
         }
     }
@@ -356,7 +356,7 @@ impl<G: Group> FilesOf<G> {
     pub(super) async fn ask(&self, peer: NodeId, request: Bytes) -> Result<ReplyStream, String> {
         match timeout(IDLE_TIMEOUT, self.inner.group.ask(peer, request)).await {
             Ok(asked) => asked.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("silent for {} s", IDLE_TIMEOUT.as_secs())),
+            Err(_) => Err(format!("no response for {} s", IDLE_TIMEOUT.as_secs())),
         }
     }
 
@@ -451,20 +451,20 @@ impl<G: Group> FilesOf<G> {
         let size = match next_response(&mut replies).await {
             Ok(ContentResponse::Found { size }) => size,
             Ok(ContentResponse::Absent) => return Ok(PullOutcome::Stuck("does not have it".to_owned())),
-            Ok(other) => return Ok(PullOutcome::Stuck(format!("unexpected answer {other:?}"))),
+            Ok(other) => return Ok(PullOutcome::Stuck(format!("unexpected response {other:?}"))),
             Err(reason) => return Ok(PullOutcome::Stuck(reason)),
         };
         let size_max = self.inner.limits.content_bytes_max;
         if expected.map_or(size > size_max, |expected| size != expected) {
             return Ok(PullOutcome::Stuck(format!(
-                "has {size} bytes under that name, expected {}",
+                "has {size} bytes for that hash, expected {}",
                 expected.unwrap_or(size_max)
             )));
         }
         while writer.size() < size {
             match next_message(&mut replies).await {
                 Ok(bytes) if bytes.len() as u64 > size - writer.size() => {
-                    return Ok(PullOutcome::Stuck("sent more than it promised".to_owned()));
+                    return Ok(PullOutcome::Stuck("sent more data than it announced".to_owned()));
                 }
                 Ok(bytes) => writer.write(bytes).await.map_err(FetchError::Storage)?,
                 Err(reason) => {

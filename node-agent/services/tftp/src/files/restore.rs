@@ -36,7 +36,7 @@ impl ContentRestorer {
         let failed = |error: &dyn std::error::Error| format!("{}: {}", path.display(), error_chain(error));
         let file = File::open(&path).await.map_err(|error| {
             format!(
-                "the content of its files must be beside it ({}); `quorate-agent restore --archive` brings both",
+                "the backup's file content must be beside it ({}); `quorate-agent restore --archive` restores both",
                 failed(&error)
             )
         })?;

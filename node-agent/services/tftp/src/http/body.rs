@@ -7,7 +7,7 @@ use super::HEAD_BYTES_MAX;
 /// Maximum number of trailer fields after the last chunk. Clients rarely send any.
 const TRAILERS_MAX: usize = 16;
 
-const NO_CHUNK_SIZE: &str = "the head of a chunk is not a hexadecimal size followed by CRLF";
+const NO_CHUNK_SIZE: &str = "invalid chunk size line: expected a hexadecimal size followed by CRLF";
 
 /// How the end of a request body is determined (RFC 9112 §6.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Decoder {
                         return Ok(None);
                     }
                     if !bytes.starts_with(b"\r\n") {
-                        return Err("a chunk is longer than its head says");
+                        return Err("a chunk is longer than its declared size");
                     }
                     bytes.advance(2);
                     self.0 = Next::ChunkHead;
@@ -108,7 +108,7 @@ impl Decoder {
                             self.0 = Next::Request;
                         }
                         Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Ok(None),
-                        _ => return Err("behind the last chunk are no fields"),
+                        _ => return Err("invalid trailer section after the last chunk"),
                     }
                 }
             }

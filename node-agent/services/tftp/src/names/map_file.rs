@@ -98,7 +98,7 @@ pub enum RemapError {
         line: usize,
     },
     /// The rules loop, or grow the name beyond the length limit.
-    #[error("the map file does not come to an end with it")]
+    #[error("the map file's rules loop or make the name too long")]
     Endless,
 }
 
@@ -230,15 +230,19 @@ impl Rule {
                 'j' => ends.push(Then::Jump(
                     label(&with).ok_or_else(|| format!("there is no label `{with}`"))?,
                 )),
-                other => return Err(format!("there is no operation `{}`", other.escape_debug())),
+                other => return Err(format!("unknown operation `{}`", other.escape_debug())),
             }
         }
         if ends.len() > 1 {
-            return Err(format!("`{operation}` names two ways to go on"));
+            return Err(format!(
+                "`{operation}` has more than one of the flags e, E, s, a and j"
+            ));
         }
         let then = ends.pop().unwrap_or(Then::Next);
         if replaces && (when.is_inverse || matches!(then, Then::Refuse | Then::Jump(_))) {
-            return Err(format!("in `{operation}`, nothing can be replaced"));
+            return Err(format!(
+                "in `{operation}`, `r` cannot be combined with `~`, `a` or `j`"
+            ));
         }
         let repeat = match times {
             0 => Repeat::Once,
@@ -251,7 +255,7 @@ impl Rule {
             .size_limit(share * pattern.len() / groups)
             .case_insensitive(ignores_case)
             .build()
-            .map_err(|error| format!("`{pattern}` is no regular expression: {error}"))?;
+            .map_err(|error| format!("`{pattern}` is not a valid regular expression: {error}"))?;
         let act = if replaces {
             Act::Replace(with, repeat)
         } else {
@@ -433,11 +437,11 @@ mod tests {
     fn wrong_lines_are_named() {
         for (map, part) in [
             ("r a b\nr", "line 2: the regular expression is missing"),
-            ("z a", "line 1: there is no operation `z`"),
-            ("r (a", "line 1: `(a` is no regular expression"),
+            ("z a", "line 1: unknown operation `z`"),
+            ("r (a", "line 1: `(a` is not a valid regular expression"),
             ("j a nowhere", "there is no label `nowhere`"),
-            ("ra a", "nothing can be replaced"),
-            ("es a", "two ways"),
+            ("ra a", "cannot be combined"),
+            ("es a", "more than one of the flags"),
         ] {
             let error = MapFile::parse(map).unwrap_err();
             assert!(error.contains(part), "{error}, expected {part}");

@@ -172,7 +172,7 @@ impl HttpServer {
                     ),
                     Err(error) => {
                         let reason = error.to_string();
-                        warn!(%client, %path, reason, "a file cannot be made from its template");
+                        warn!(%client, %path, reason, "could not render a template");
                         let status = match error {
                             RenderError::Busy => Status::Unavailable,
                             RenderError::Failed(_) => Status::ServerError,
@@ -184,7 +184,7 @@ impl HttpServer {
             Resolution::File(path, _) => path,
             Resolution::Refused => {
                 return (
-                    HttpResponse::text(Status::Forbidden, "you may not have this file"),
+                    HttpResponse::text(Status::Forbidden, "access to this file is denied"),
                     None,
                 );
             }
@@ -254,7 +254,7 @@ fn now() -> SystemTime {
 
 fn log_change(alarm: Option<&str>) {
     match alarm {
-        None => info!("the changed certificate is in force"),
+        None => info!("reloaded the TLS certificate"),
         Some(alarm) => warn!(
             alarm,
             "a changed certificate is not used; the former one stays in force"
@@ -314,7 +314,7 @@ impl Serve for ConnectionHandler {
             }
         };
         if let Err(error) = ended {
-            debug!(%client, %error, "a client's connection broke");
+            debug!(%client, %error, "HTTP connection failed");
         }
     }
 }
@@ -348,7 +348,7 @@ impl ConnectionHandler {
             };
             let (response, file, is_read) = if is_full {
                 let text =
-                    "this member has as many clients as it may have (http.connectionsMax): ask another one";
+                    "this member has reached its connection limit (http.connectionsMax): try another member";
                 (HttpResponse::text(Status::Unavailable, text), None, false)
             } else if request.method == Method::Put {
                 let taking = self.web.take(&mut connection, &mut bytes, &request, client.ip());

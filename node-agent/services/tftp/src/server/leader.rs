@@ -180,7 +180,7 @@ impl Leader {
                 readable = self.egress.socket.readable() => match readable {
                     Ok(()) => Event::Readable,
                     Err(error) => {
-                        warn!(%error, "the listener failed");
+                        warn!(%error, "the TFTP socket failed");
                         Event::Stop
                     }
                 },
@@ -235,7 +235,7 @@ impl Leader {
         // Check the lease in every iteration, because leadership can be lost while polling.
         while now < began + TURN_MAX && self.egress.is_lease_valid() {
             if let Err(error) = self.egress.socket.try_receive(batch) {
-                return warn!(%error, "receiving failed");
+                return warn!(%error, "could not receive from the TFTP socket");
             }
             let mut packets = 0;
             for datagram in batch.datagrams(self.egress.socket.bound()) {

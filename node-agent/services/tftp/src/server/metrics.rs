@@ -80,37 +80,50 @@ impl Metrics {
         let gauge = |name: &str, help: &str| IntGauge::new(format!("quorate_tftp_{name}"), help);
         let open_seconds = HistogramOpts::new(
             "quorate_tftp_open_seconds",
-            "From a request to its replicated session, in seconds.",
+            "Time from a TFTP read request to the commit of its session, in seconds.",
         )
         .buckets(prometheus::exponential_buckets(0.000_25, 2.0, 14)?);
         let metrics = Self {
             requests: by(
                 "requests_total",
-                "Requests that were answered, by what came of them.",
+                "TFTP read and write requests, by result.",
                 "result",
             )?,
-            transfers: by("transfers_total", "Transfers that ended, by how.", "end")?,
-            uploads: by("uploads_total", "Uploads that ended, by how.", "end")?,
-            uploaded_bytes: counter("uploaded_bytes_total", "Bytes of files received.")?,
-            bytes: counter("sent_bytes_total", "Bytes of files sent, repeated ones included.")?,
-            packets: counter("sent_packets_total", "Packets sent.")?,
-            received: counter("received_packets_total", "Packets received.")?,
+            transfers: by("transfers_total", "Finished TFTP downloads, by outcome.", "end")?,
+            uploads: by(
+                "uploads_total",
+                "Finished uploads over TFTP and HTTP, by outcome.",
+                "end",
+            )?,
+            uploaded_bytes: counter("uploaded_bytes_total", "File bytes received in uploads.")?,
+            bytes: counter(
+                "sent_bytes_total",
+                "File bytes sent over TFTP, including retransmissions.",
+            )?,
+            packets: counter(
+                "sent_packets_total",
+                "TFTP DATA and OACK packets sent for downloads.",
+            )?,
+            received: counter("received_packets_total", "TFTP packets received by the leader.")?,
             relayed: counter(
                 "relayed_packets_total",
-                "Packets that were passed on to the leader, as they reached this member instead.",
+                "TFTP packets that this member relayed to the leader.",
             )?,
-            resumed: counter(
-                "resumed_transfers_total",
-                "Transfers taken over from another leader.",
+            resumed: counter("resumed_transfers_total", "Transfers resumed after a failover.")?,
+            sessions: gauge(
+                "sessions",
+                "TFTP downloads that this member is currently serving.",
             )?,
-            sessions: gauge("sessions", "Transfers that this member serves now.")?,
-            leading: gauge("leading", "Whether this member owns the listener.")?,
+            leading: gauge(
+                "leading",
+                "1 if this member is the leader and serves the TFTP port, otherwise 0.",
+            )?,
             http_requests: by(
                 "http_requests_total",
-                "Requests for files over HTTP, by the status of the answer.",
+                "HTTP file requests, by response status.",
                 "status",
             )?,
-            http_bytes: counter("http_sent_bytes_total", "Bytes of files sent over HTTP.")?,
+            http_bytes: counter("http_sent_bytes_total", "File bytes sent over HTTP.")?,
             open_seconds: Histogram::with_opts(open_seconds)?,
             position_table: PositionTable::default(),
         };

@@ -108,7 +108,7 @@ impl Naming {
         let named = self.apply_rules(asked, &find, note);
         if let Some(path) = write_only.take() {
             note(format_args!(
-                "`{path}` is write-only, so it counts as absent even if it is there"
+                "`{path}` is write-only, so it is treated as missing even if it exists"
             ));
             if matches!(named, Resolution::Missing(_)) {
                 return Resolution::Refused;
@@ -122,7 +122,10 @@ impl Naming {
         // bypass a denial or expose a template's source.
         let name = &spelled_like(asked.name, &file);
         if name != asked.name {
-            note(format_args!("the rules for `{}` count, too", name.escape_debug()));
+            note(format_args!(
+                "the rules for the actual spelling `{}` also apply",
+                name.escape_debug()
+            ));
             match self.apply_rules(NameRequest { name, ..asked }, &find, note) {
                 Resolution::Refused => return Resolution::Refused,
                 Resolution::File(same, own)
@@ -149,7 +152,7 @@ impl Naming {
         match map_file.read(|map_file| map_file.apply(asked, &is_file)) {
             Ok(name) => {
                 let (old, new) = (asked.name.escape_debug(), name.escape_debug());
-                note(format_args!("the map file makes `{new}` of `{old}`"));
+                note(format_args!("the map file rewrites `{old}` to `{new}`"));
                 self.names.resolve(&name, asked.client, find, note)
             }
             Err(refused) => {
@@ -224,7 +227,7 @@ fn spelled_like(name: &str, file: &FilePath) -> String {
 
 pub(super) fn log_change(alarm: Option<&str>) {
     match alarm {
-        None => info!("the changed map file is in force"),
+        None => info!("reloaded the map file"),
         Some(alarm) => warn!(
             alarm,
             "a changed map file is not used; the former one stays in force"

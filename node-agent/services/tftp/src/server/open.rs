@@ -98,7 +98,7 @@ pub(crate) fn check(context: &Context, key: SessionKey, request: &Request) -> Re
     match named {
         Resolution::File(path, terms) => Ok(ReadRequest { path, mode, terms }),
         Resolution::Refused => {
-            let message = "you may not have this file";
+            let message = "access to this file is denied";
             Err(Refusal::new(ErrorCode::AccessViolation, message, "refused"))
         }
         Resolution::Missing(Some(path)) => Err(missing(context, &path)),
@@ -131,7 +131,7 @@ pub(crate) async fn open(
     if !evicted.is_empty() {
         let close = Command::Close { sessions: evicted };
         if let Err(error) = context.replica.propose(close).await {
-            warn!(peer = %key.peer(), %error, "request not answered: the client asks again");
+            warn!(peer = %key.peer(), %error, "could not commit a session; dropping the request so that the client retries");
             return Opened::Nothing;
         }
     }
@@ -163,7 +163,7 @@ pub(crate) async fn open(
         match context.replica.propose(command).await {
             Ok(Outcome::Opened { id }) => return Opened::Session { id, fixed },
             Ok(Outcome::TooManySessions) => return full("on this server", false),
-            Ok(Outcome::TooManySessionsOfClient) => return full("of this client", true),
+            Ok(Outcome::TooManySessionsOfClient) => return full("from this client", true),
             // The file was replaced or removed meanwhile, so look it up again.
             Ok(_) => {}
             // Send an ERROR instead of dropping the request: retries cannot succeed until an administrator frees space,
@@ -174,7 +174,7 @@ pub(crate) async fn open(
                 return Opened::Refused(Refusal::new(ErrorCode::DiskFull, message, "disk_full"));
             }
             Err(error) => {
-                warn!(peer = %key.peer(), %error, "request not answered: the client asks again");
+                warn!(peer = %key.peer(), %error, "could not commit a session; dropping the request so that the client retries");
                 return Opened::Nothing;
             }
         }
@@ -296,7 +296,7 @@ async fn render_file(
     }
     let files = &context.options.files;
     let render_failed = |reason: String| {
-        warn!(peer = %key.peer(), %path, reason, "a file cannot be made from its template");
+        warn!(peer = %key.peer(), %path, reason, "could not render a template");
         Refusal::new(ErrorCode::NotDefined, reason, "not_made")
     };
     let naming = &context.options.naming;

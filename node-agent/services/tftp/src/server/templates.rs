@@ -37,7 +37,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RenderError {
     /// All workers are busy, or the memory budget for responses is exhausted.
-    #[error("the server is busy with the templates of other clients: try again later")]
+    #[error("the server is busy rendering other templates: try again later")]
     Busy,
     /// Rendering failed. The message is meant for the template's author.
     #[error("{0}")]
@@ -106,7 +106,7 @@ impl TemplatePool {
                 Some(worker) => worker,
                 None => self
                     .start_worker()
-                    .map_err(|error| failed(format!("no worker can be started: {error}")))?,
+                    .map_err(|error| failed(format!("could not start a worker: {error}")))?,
             };
             match worker.render(job, template, tables).await {
                 Ok(rendered) => {
@@ -156,7 +156,8 @@ async fn open(files: &Files, path: &FilePath) -> Result<OpenFile, RenderError> {
     })?;
     let size = file.version.size;
     if size > SOURCE_BYTES_MAX {
-        let reason = format!("{path} has {size} bytes: it may have {SOURCE_BYTES_MAX}");
+        let reason =
+            format!("{path} has {size} bytes, but templates and tables are limited to {SOURCE_BYTES_MAX}");
         return Err(RenderError::Failed(reason));
     }
     Ok(file)

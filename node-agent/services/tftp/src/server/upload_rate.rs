@@ -8,7 +8,7 @@ const RATE_MIN: u64 = 512;
 const LAG_MAX: Duration = Duration::from_secs(8);
 
 /// The error message for the client of an evicted upload.
-pub(super) const TOO_SLOW: &str = "the upload is too slow, and other clients wait: try again later";
+pub(super) const TOO_SLOW: &str = "the upload is too slow while other clients are waiting: try again later";
 
 /// Tracks how far an upload has fallen behind [`RATE_MIN`]. Fast periods earn no credit for later.
 #[derive(Debug, Default)]

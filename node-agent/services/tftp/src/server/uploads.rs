@@ -69,7 +69,7 @@ impl Uploads {
         let path = FilePath::try_new(name).map_err(|error| error.to_string())?;
         match self.rule(&path, client) {
             Some(rule) => Ok((path, rule)),
-            None => Err("you may not upload a file of this name here".to_owned()),
+            None => Err("uploading a file with this name is not allowed".to_owned()),
         }
     }
 
@@ -84,7 +84,7 @@ impl Uploads {
         let refused = |code, message: &str, result| Err(Refusal::new(code, message, result));
         if self.rules.is_empty() {
             // Use code 2, because U-Boot retries forever after any code but 1 and 2.
-            let message = "this server takes no uploads";
+            let message = "this server does not accept uploads";
             return refused(ErrorCode::AccessViolation, message, "write_refused");
         }
         let netascii = match &request.mode {
@@ -102,7 +102,7 @@ impl Uploads {
         let announced = packet::transfer_size(&request.options);
         if announced > self.bytes_max {
             let message = format!(
-                "the file is too large: at most {} bytes are taken",
+                "the file is too large: the upload limit is {} bytes",
                 self.bytes_max
             );
             return refused(ErrorCode::DiskFull, &message, "too_large");

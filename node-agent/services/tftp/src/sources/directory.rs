@@ -145,7 +145,7 @@ impl Directory {
             Ok(watch) => Some(watch),
             Err(error) => {
                 let reason = format!("{error:#}");
-                tracing::info!(directory = %self.directory.display(), reason, "a source is looked at every second");
+                tracing::info!(directory = %self.directory.display(), reason, "cannot watch a source directory for changes; polling it instead");
                 None
             }
         };
@@ -162,7 +162,9 @@ impl Directory {
             Arc::clone(&self.found),
         );
         let outcome = tokio::task::spawn_blocking(move || scan(&directory, &prefix, &known)).await;
-        let outcome = outcome.context("looking for files").and_then(|outcome| outcome);
+        let outcome = outcome
+            .context("scanning the directory")
+            .and_then(|outcome| outcome);
         self.scan_took = began.elapsed();
         let scan = match outcome {
             Ok(scan) => scan,
@@ -177,7 +179,7 @@ impl Directory {
         self.log_skipped(&scan);
         let uncertainty = (scan.is_empty && self.filled != scan.id).then(|| {
             format!(
-                "the directory {} is empty: is something to be mounted there? If not, remove its files by hand",
+                "the directory {} is empty: is a mount missing? If not, remove the imported files by hand",
                 self.directory.display()
             )
         });
@@ -194,7 +196,7 @@ impl Directory {
                 .collect(),
             trouble: first.map(|first| {
                 format!(
-                    "{} of its files or directories cannot be read, one is {first}",
+                    "{} of its files or directories cannot be read, including {first}",
                     scan.unread.len()
                 )
             }),
@@ -208,10 +210,10 @@ impl Directory {
             return;
         }
         for Skipped { source, reason } in scan.skipped.iter().take(SKIPPED_SHOWN_MAX) {
-            tracing::warn!(file = ?source, reason, "a source's file is left out");
+            tracing::warn!(file = ?source, reason, "skipped a file of a source");
         }
         if let Some(more @ 1..) = scan.skipped.len().checked_sub(SKIPPED_SHOWN_MAX) {
-            tracing::warn!(directory = %self.directory.display(), "{more} more files of a source are left out");
+            tracing::warn!(directory = %self.directory.display(), "skipped {more} more files of a source");
         }
         self.skipped.clone_from(&scan.skipped);
     }
@@ -221,7 +223,7 @@ impl Directory {
         let found = self
             .found
             .get(path)
-            .context("the file was not found at the last look")?;
+            .context("the last scan did not find the file")?;
         let (directory, source) = (self.directory.clone(), found.source.clone());
         let opened = tokio::task::spawn_blocking(move || open_beneath(&directory, &source));
         let file = opened
@@ -238,7 +240,7 @@ impl Directory {
 
 /// Lists the files, and hashes the changed ones whose stamp is the same as in the previous scan. Blocks.
 fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>) -> anyhow::Result<Scan> {
-    let id = || FileId::of(directory).with_context(|| format!("looking at {}", directory.display()));
+    let id = || FileId::of(directory).with_context(|| format!("reading {}", directory.display()));
     let before = id()?;
     let Import {
         files,
@@ -248,7 +250,7 @@ fn scan(directory: &Path, prefix: &str, known: &BTreeMap<FilePath, ScannedFile>)
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
     ensure!(
         id()? == before,
-        "{} was mounted or unmounted just now",
+        "{} was mounted or unmounted during the scan",
         directory.display()
     );
     let named = |name: &str| FilePath::try_new(&format!("{prefix}/{name}"));
@@ -341,7 +343,7 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
     let root = std::fs::canonicalize(directory)?;
     let inside = source
         .strip_prefix(&root)
-        .map_err(|_| io::Error::other("it is not in its source's directory any more"))?;
+        .map_err(|_| io::Error::other("the file is no longer inside the source directory"))?;
     let directory = rustix::fs::openat(CWD, &root, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
     // The scan resolved all links in this path, so any link found now was created afterwards.
@@ -354,7 +356,7 @@ fn open_beneath(directory: &Path, source: &Path) -> io::Result<File> {
         resolve,
     )?);
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no regular file any more"));
+        return Err(io::Error::other("the file is no longer a regular file"));
     }
     Ok(file)
 }

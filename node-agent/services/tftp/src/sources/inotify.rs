@@ -34,9 +34,12 @@ impl DirectoryWatch {
     /// When the file system is not local, or the kernel's limit on watches is reached.
     pub(super) fn start(directory: &Path) -> anyhow::Result<Self> {
         let kind = rustix::fs::statfs(directory)
-            .context("asking for the type of the file system")?
+            .context("reading the file system type")?
             .f_type;
-        ensure!(LOCAL.contains(&kind), "other machines may change files there");
+        ensure!(
+            LOCAL.contains(&kind),
+            "the file system is not local, so inotify would miss changes by other machines"
+        );
         let (changed, is_over) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
         let (wake, end, root) = (changed.clone(), is_over.clone(), directory.to_owned());
         let handler = move |event: notify::Result<notify::Event>| {

@@ -88,7 +88,7 @@ impl SourceSync {
                     self.failures.remove(&path);
                 }
                 Err(error) if is_group_unavailable(&error) => {
-                    tracing::info!(source = self.name, %path, error = format!("{error:#}"), "the group takes no file now");
+                    tracing::info!(source = self.name, %path, error = format!("{error:#}"), "the group cannot store files at the moment; retrying");
                     self.report(false);
                     return SyncOutcome::Unavailable;
                 }
@@ -97,7 +97,9 @@ impl SourceSync {
         }
         for path in remove {
             match self.files.remove_from(&self.name, path.clone()).await {
-                Ok(()) => tracing::info!(source = self.name, %path, "file removed with its source"),
+                Ok(()) => {
+                    tracing::info!(source = self.name, %path, "file removed: its source no longer has it")
+                }
                 Err(RemoveError::NotFound(_)) => {}
                 Err(RemoveError::Propose(_)) => return SyncOutcome::Unavailable,
             }
@@ -162,7 +164,7 @@ impl SourceSync {
         };
         match self.files.put_of(&self.name, path.clone(), bytes, expected).await {
             Ok(version) => {
-                tracing::info!(source = self.name, %path, size = version.size, "file taken from its source");
+                tracing::info!(source = self.name, %path, size = version.size, "file imported from its source");
                 Ok(())
             }
             // A client or another source has just put a file of that name. The next scan reports the conflict.
@@ -179,7 +181,7 @@ impl SourceSync {
     fn fail(&mut self, path: FilePath, content: ContentHash, reason: &str) {
         let before = self.failures.get(&path).map_or(0, |failure| failure.count);
         let pause = RETRY_MIN.saturating_mul(1 << before.min(16)).min(RETRY_MAX);
-        tracing::info!(source = self.name, %path, reason, again_in = ?pause, "file not taken from its source");
+        tracing::info!(source = self.name, %path, reason, again_in = ?pause, "file not taken from its source; retrying");
         let failure = Failure {
             content,
             reason: reason.to_owned(),
@@ -199,7 +201,7 @@ impl SourceSync {
         let reason = match (listing.trouble.as_ref().or(uncertain), lasting) {
             (Some(reason), _) => reason.clone(),
             (None, Some((path, failure))) => format!(
-                "{} of its files cannot be taken, one is {path}: {}",
+                "{} of its files cannot be imported, including {path}: {}",
                 self.failures.len(),
                 failure.reason
             ),
@@ -207,9 +209,9 @@ impl SourceSync {
         };
         let stays = match unverified {
             0 => String::new(),
-            unverified => format!("; what came from it stays ({unverified} in all)"),
+            unverified => format!("; files imported earlier are kept ({unverified} in all)"),
         };
-        Some(format!("the source of files `{}`: {reason}{stays}", self.name))
+        Some(format!("file source `{}`: {reason}{stays}", self.name))
     }
 
     fn report(&self, is_same: bool) {
@@ -219,7 +221,7 @@ impl SourceSync {
     fn log_conflicts(&mut self, conflicts: &[FilePath]) {
         let conflict_warning = conflicts.first().map_or_else(String::new, |first| {
             format!(
-                "{} of its files are left out, the first is `{first}`: somebody else put a file of that name; remove it",
+                "{} of its files are skipped, including `{first}`: a client or another source has stored a file of that name; remove that file",
                 conflicts.len()
             )
         });
@@ -228,7 +230,7 @@ impl SourceSync {
                 tracing::warn!(
                     source = self.name,
                     reason = conflict_warning,
-                    "a source of files is not followed entirely"
+                    "some files of a source conflict with existing files"
                 );
             }
             self.conflict_warning = conflict_warning;

@@ -12,25 +12,25 @@ pub(super) fn describe(command: &Command) -> Words {
             ..
         } => Words::of([("file uploaded", Some(path))]),
         Command::PutFrom { source, file, .. } => Words::of([(
-            "file taken from a source",
-            Some(format!("{} of {source}", file.path)),
+            "file imported from a source",
+            Some(format!("{} from {source}", file.path)),
         )]),
         Command::Remove { path } => Words::of([("file removed", Some(path))]),
         Command::RemoveFrom { source, path } => Words::of([(
-            "file removed, as its source has none",
-            Some(format!("{path} of {source}")),
+            "file removed from its source",
+            Some(format!("{path} from {source}")),
         )]),
         Command::Open { session, .. } => Words::of([(
-            "download begins",
+            "download started",
             Some(format!("{} to {}", session.path, session.key.peer())),
         )]),
         Command::OpenMade { session, .. } => Words::of([(
-            "download of a file made for its client begins",
+            "download of a rendered template started",
             Some(format!("{} to {}", session.path, session.key.peer())),
         )]),
         Command::Checkpoint { positions } => {
-            Words::of(positions.iter().map(|_| ("progress of a download", None::<&str>)))
+            Words::of(positions.iter().map(|_| ("download checkpoint", None::<&str>)))
         }
-        Command::Close { sessions } => Words::of(sessions.iter().map(|_| ("download ends", None::<&str>))),
+        Command::Close { sessions } => Words::of(sessions.iter().map(|_| ("download ended", None::<&str>))),
     }
 }

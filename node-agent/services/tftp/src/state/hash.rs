@@ -11,7 +11,7 @@ pub struct ContentHash(pub [u8; 32]);
 
 /// The error for a string that is not a valid content hash.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no SHA-256: 64 lowercase hexadecimal digits are expected")]
+#[error("{0:?} is not a SHA-256 hash: expected 64 lowercase hexadecimal digits")]
 pub struct ParseHashError(String);
 
 impl fmt::Display for ContentHash {

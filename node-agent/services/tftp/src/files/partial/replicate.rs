@@ -71,7 +71,7 @@ enum PeerFailure {
 fn encode(message: &UploadRequest, bytes: &[u8]) -> Bytes {
     let mut request = Vec::with_capacity(bytes.len() + 256);
     request.push(REQUEST_VERSION);
-    let mut request = postcard::to_extend(message, request).expect("a vector takes any bytes");
+    let mut request = postcard::to_extend(message, request).expect("serializing into a Vec cannot fail");
     request.extend_from_slice(bytes);
     request.into()
 }
@@ -126,7 +126,7 @@ impl<G: Group> FilesOf<G> {
                 Err(PeerFailure::Refused(reason)) => {
                     refusals += 1;
                     if refusals == REFUSALS_MAX {
-                        tracing::warn!(peer, file = %partial.spec.path, reason, "a member takes no copy of this upload");
+                        tracing::warn!(peer, file = %partial.spec.path, reason, "a member refuses to store a copy of this upload");
                         partial.copied(peer, PeerCopy::Refuses);
                     }
                 }
@@ -155,7 +155,7 @@ impl<G: Group> FilesOf<G> {
         match self.request(peer, &append, &bytes).await? {
             (UploadResponse::Here(extent), _) => Ok(extent),
             (UploadResponse::Unable { reason }, _) => Err(PeerFailure::Refused(reason)),
-            (other, _) => Err(PeerFailure::Refused(format!("unexpected answer {other:?}"))),
+            (other, _) => Err(PeerFailure::Refused(format!("unexpected response {other:?}"))),
         }
     }
 
@@ -230,7 +230,7 @@ impl<G: Group> FilesOf<G> {
             if let Some(peer) = peer
                 && let Err(reason) = self.fetch_upload(&partial, extent, peer).await
             {
-                tracing::warn!(peer, file = %spec.path, reason, "an upload cannot go on: its client has to send it again");
+                tracing::warn!(peer, file = %spec.path, reason, "could not recover an upload from a peer; the client must upload the file again");
                 partial.over.request();
                 return None;
             }
@@ -261,9 +261,9 @@ impl<G: Group> FilesOf<G> {
         };
         let mut chunks = match self.request(peer, &send, &[]).await {
             Ok((UploadResponse::Here(_), chunks)) => chunks,
-            Ok((other, _)) => return Err(format!("unexpected answer {other:?}")),
+            Ok((other, _)) => return Err(format!("unexpected response {other:?}")),
             Err(PeerFailure::Refused(reason)) => return Err(reason),
-            Err(PeerFailure::Unreachable) => return Err("cannot be reached".to_owned()),
+            Err(PeerFailure::Unreachable) => return Err("the member is unreachable".to_owned()),
         };
         while partial.extent().bytes < there.bytes {
             partial.has_room().await;
@@ -289,7 +289,7 @@ impl<G: Group> FilesOf<G> {
             .map_err(PeerFailure::Refused)?;
         let response = postcard::from_bytes(&first);
         let response =
-            response.map_err(|error| PeerFailure::Refused(format!("answer does not decode: {error}")))?;
+            response.map_err(|error| PeerFailure::Refused(format!("response does not decode: {error}")))?;
         Ok((response, responses))
     }
 
@@ -323,7 +323,7 @@ impl<G: Group> FilesOf<G> {
             }
             UploadRequest::Send { id, offset } => match lock(&self.inner.partials).get(&id).cloned() {
                 Some(partial) => send(partial, offset),
-                None => peer::refused("the upload is not known here"),
+                None => peer::refused("this member has no such upload"),
             },
             UploadRequest::Forget { id } => {
                 let partial = lock(&self.inner.partials).get(&id).cloned();

@@ -138,7 +138,12 @@ async fn cache_gets_no_file_that_it_must_not_serve() {
 async fn cache_of_a_group_without_files_is_ready() {
     let (_group, link, edge) = connected().await;
     let cache = Cache::new(edge.files[&1].clone(), link, alone(), all());
-    assert!(cache.not_ready().unwrap().starts_with("no news of its group yet"));
+    assert!(
+        cache
+            .not_ready()
+            .unwrap()
+            .starts_with("has not reached its upstream group yet")
+    );
     run_until(&cache, || cache.not_ready().is_none()).await;
 }
 
@@ -167,7 +172,7 @@ async fn restarted_cache_resumes_and_serves_the_old_file_meanwhile() {
     .await;
     assert_eq!(has("image"), Some(old.content));
     assert_eq!(cache.progress().lacks, 600_000);
-    assert!(cache.absent(&path("image")).unwrap().contains("on its way"));
+    assert!(cache.absent(&path("image")).unwrap().contains("still fetching"));
     assert_eq!(cache.absent(&path("other")), None);
     drop(cache);
 
@@ -190,11 +195,11 @@ async fn cache_holds_what_it_is_asked_to() {
         rate_max: Some(100),
     };
     let cache = Cache::new(edge.files[&1].clone(), link.clone(), alone(), mode);
-    assert!(cache.not_ready().unwrap().contains("no news"));
+    assert!(cache.not_ready().unwrap().contains("has not reached"));
     run_until(&cache, || edge.net.members[&1].has("boot/a").is_some()).await;
     assert_eq!(edge.files[&1].list().len(), 1);
     assert_eq!((cache.progress().left_out, cache.not_ready()), (1, None));
-    assert!(cache.absent(&path("boot/b")).unwrap().contains("no room"));
+    assert!(cache.absent(&path("boot/b")).unwrap().contains("does not fit"));
     assert_eq!(cache.absent(&path("other")), None);
 }
 

@@ -49,7 +49,7 @@ impl HttpServer {
             return Some((HttpResponse::moved(&request.target), None));
         }
         let page = listing(&name, entries, is_cut).into_bytes();
-        let busy = "the server is busy with the listings of other clients: try again later";
+        let busy = "the server is busy with other directory listings: try again later";
         Some(match self.naming.memory.try_hold(page) {
             Some(page) => (
                 HttpResponse::page(page.len() as u64),

@@ -148,7 +148,7 @@ impl HttpServer {
         let found = self.replica.local(|state| self.naming.find(state, &path));
         let is_new = found.as_ref() != Some(&path);
         if is_new && found.is_some() && !overwrite {
-            let text = "there is a file of this name in another letter case";
+            let text = "a file whose name differs only in letter case already exists";
             return Ok((HttpResponse::text(Status::Conflict, text), false));
         }
         let mut incoming = UploadBody {
@@ -197,7 +197,9 @@ impl HttpServer {
     fn permit(&self, request: &Request, client: IpAddr) -> Result<(FilePath, Framing, bool), HttpResponse> {
         let forbidden = |text: &str| HttpResponse::text(Status::Forbidden, text);
         if self.absent.is_some() {
-            return Err(forbidden("this server is a cache: upload the file to its group"));
+            return Err(forbidden(
+                "this server is a cache: upload the file to its upstream group",
+            ));
         }
         if self.uploads.rules.is_empty() {
             return Err(HttpResponse::not_allowed(false));
@@ -207,7 +209,7 @@ impl HttpServer {
         let (path, rule) = match permitted {
             Some(Ok(permitted)) => permitted,
             Some(Err(why)) => return Err(forbidden(&why)),
-            None => return Err(forbidden("you may not upload a file of this name here")),
+            None => return Err(forbidden("uploading a file with this name is not allowed")),
         };
         let (framing, overwrite) = request.upload()?;
         if matches!(framing, Framing::Sized(length) if length > self.uploads.bytes_max) {
@@ -218,7 +220,7 @@ impl HttpServer {
 
     fn too_large(&self) -> HttpResponse {
         let bytes_max = self.uploads.bytes_max;
-        let text = format!("the file is too large: at most {bytes_max} bytes are taken");
+        let text = format!("the file is too large: the upload limit is {bytes_max} bytes");
         HttpResponse::text(Status::ContentTooLarge, &text)
     }
 }

@@ -37,7 +37,7 @@ impl Leader {
                 term = self.term,
                 sessions = records.len(),
                 exact,
-                "going on with the downloads that are under way"
+                "resuming the running downloads"
             );
         }
         let known = |record: SessionRecord| (self.known(&record, exact), record);

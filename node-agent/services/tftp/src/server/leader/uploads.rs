@@ -61,7 +61,7 @@ impl Leader {
         let now = self.now();
         let options = &self.context.options;
         if options.absent.is_some() {
-            let message = "this server is a cache: upload the file to its group";
+            let message = "this server is a cache: upload the file to its upstream group";
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         }
@@ -69,7 +69,7 @@ impl Leader {
             .naming
             .of_upload(&options.uploads, &request.path, key.client())
         else {
-            let message = "you may not upload a file of this name here";
+            let message = "uploading a file with this name is not allowed";
             let refusal = Refusal::new(ErrorCode::AccessViolation, message, "write_refused");
             return self.refuse(key, &request.path, &refusal);
         };
@@ -112,7 +112,7 @@ impl Leader {
         if let Some(key) = slow.map(|(key, _)| *key)
             && let Some(running) = self.give_up(key)
         {
-            info!(peer = %key.peer(), file = %running.partial.spec.path, end = "too_slow", "upload given up");
+            info!(peer = %key.peer(), file = %running.partial.spec.path, end = "too_slow", "upload aborted");
             self.context.options.metrics.uploaded("too_slow");
             self.send_error(key, ErrorCode::NotDefined, TOO_SLOW);
         }
@@ -213,7 +213,7 @@ impl Leader {
             if self.incoming.running.contains_key(&spec.key) {
                 continue;
             }
-            info!(peer = %spec.key.peer(), file = %spec.path, bytes = extent.bytes, "going on with an upload");
+            info!(peer = %spec.key.peer(), file = %spec.path, bytes = extent.bytes, "resuming an upload");
             let terms = UploadParams {
                 block_size: spec.block_size,
                 window_size: spec.window_size,
@@ -262,7 +262,7 @@ impl Leader {
         }
         // Only uploads send DATA to a server, so this block belongs to an upload that was lost or has ended.
         if !self.context.options.uploads.rules.is_empty() && open::may_respond(&key) {
-            let message = "this upload is not known here (any more): send the file again";
+            let message = "unknown or expired upload: send the file again";
             self.send_error(key, ErrorCode::UnknownTransferId, message);
         }
     }
@@ -435,10 +435,13 @@ impl Leader {
             ),
             End::BlockTooLong => (
                 "malformed",
-                Some((ErrorCode::IllegalOperation, "the block is longer than agreed")),
+                Some((
+                    ErrorCode::IllegalOperation,
+                    "the block exceeds the negotiated block size",
+                )),
             ),
         };
-        info!(peer = %key.peer(), file = %running.partial.spec.path, bytes = running.upload.bytes(), end = name, "upload given up");
+        info!(peer = %key.peer(), file = %running.partial.spec.path, bytes = running.upload.bytes(), end = name, "upload aborted");
         self.context.options.metrics.uploaded(name);
         if let Some((code, message)) = error {
             self.send_error(key, code, message);
@@ -447,24 +450,23 @@ impl Leader {
 }
 
 fn exists_already() -> Refusal {
-    let message = "there is a file of this name already, and it may not be replaced";
+    let message = "the file already exists and may not be overwritten";
     Refusal::new(ErrorCode::FileExists, message, "exists")
 }
 
 fn not_stored(error: &PutError) -> Refusal {
     let (code, message) = match error {
         PutError::Exists => return exists_already(),
-        PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => (
-            ErrorCode::DiskFull,
-            "there is no room for the file on this server",
-        ),
+        PutError::TooLarge { .. } | PutError::TooManyFiles { .. } => {
+            (ErrorCode::DiskFull, "the server's storage limit is reached")
+        }
         PutError::Store(ContentError::DiskFull { .. }) => (
             ErrorCode::DiskFull,
             "the server's disk is full: free some space there",
         ),
         PutError::SizeDiffers { .. } => (
             ErrorCode::NotDefined,
-            "the file has another size than its tsize said",
+            "the size of the file differs from the declared tsize",
         ),
         PutError::Receive(_)
         | PutError::HashDiffers { .. }

@@ -63,10 +63,10 @@ impl<'a> KeptPort<'a> {
         let mut socket = port.open(open).await;
         match self.relay_to(replica, leader, &mut socket).await {
             RelayError::Leader(reason) => {
-                debug!(reason, "what comes to this member does not reach the leader")
+                debug!(reason, "could not relay TFTP packets to the leader")
             }
             RelayError::Port(error) => {
-                warn!(%error, "the client port failed, and is opened again");
+                warn!(%error, "the TFTP socket failed; reopening it");
                 self.socket = None;
             }
         }

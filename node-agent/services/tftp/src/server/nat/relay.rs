@@ -76,14 +76,14 @@ pub(in crate::server) struct Relayed {
 
 fn encode(request: &Request<'_>) -> Bytes {
     postcard::to_extend(request, vec![REQUEST_VERSION])
-        .expect("a vector takes any bytes")
+        .expect("serializing into a Vec cannot fail")
         .into()
 }
 
 /// Encodes a packet for the member that will send it to the client.
 pub(super) fn encode_response(client: SocketAddr, packet: &[u8]) -> Bytes {
     postcard::to_stdvec(&RelayedPacket(client, packet))
-        .expect("a vector takes any bytes")
+        .expect("serializing into a Vec cannot fail")
         .into()
 }
 
@@ -118,7 +118,7 @@ impl RelayEndpoint {
             Request::Open { from } => {
                 open.retain(|_, back| !back.is_closed());
                 if open.len() >= OPEN_MAX {
-                    return Err(format!("{OPEN_MAX} members pass datagrams on already"));
+                    return Err(format!("{OPEN_MAX} members are already relaying datagrams"));
                 }
                 let (back, responses) = mpsc::channel(RESPONSES_MAX);
                 open.insert(from, back);
@@ -127,16 +127,17 @@ impl RelayEndpoint {
                     .boxed())
             }
             Request::Pass { from, datagrams } => {
-                let back = open.get(&from).cloned().ok_or("nobody waits for the answers")?;
+                let back = open
+                    .get(&from)
+                    .cloned()
+                    .ok_or("the relaying member has no open response stream")?;
                 let datagrams = datagrams.into_iter();
                 let relayed = Relayed {
                     datagrams: datagrams.map(|(peer, bytes)| (peer, bytes.to_vec())).collect(),
                     back,
                 };
                 if self.relayed.try_send(relayed).is_err() {
-                    debug!(
-                        "datagrams from another member dropped: this one does not keep up, or does not lead"
-                    );
+                    debug!("dropped relayed datagrams: this member is overloaded or is not the leader");
                 }
                 Ok(stream::empty().boxed())
             }
@@ -147,9 +148,9 @@ impl RelayEndpoint {
 /// Why relaying to the leader failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RelayError {
-    #[error("the client port failed")]
+    #[error("the TFTP socket failed")]
     Port(#[from] io::Error),
-    #[error("the leader does not take it: {0}")]
+    #[error("could not relay to the leader: {0}")]
     Leader(String),
 }
 
@@ -206,9 +207,9 @@ pub(super) async fn run(
                 }
             }
             response = responses.next() => {
-                let response = response.ok_or_else(|| RelayError::Leader("its answers ended".to_owned()))??;
+                let response = response.ok_or_else(|| RelayError::Leader("the response stream ended".to_owned()))??;
                 let RelayedPacket(client, packet) = postcard::from_bytes(&response)
-                    .map_err(|error| RelayError::Leader(format!("an answer does not decode: {error}")))?;
+                    .map_err(|error| RelayError::Leader(format!("response does not decode: {error}")))?;
                 if passed_at.elapsed() < RESPONSE_AGE_MAX && gets_back() {
                     socket.send(client, unspecified(socket.bound()), packet, packet.len());
                 }
@@ -221,7 +222,7 @@ pub(super) async fn run(
 async fn with_timeout<T>(asked: impl Future<Output = Result<T, AskError>>) -> Result<T, RelayError> {
     match timeout(ACCEPT_TIMEOUT, asked).await {
         Ok(result) => Ok(result?),
-        Err(_) => Err(RelayError::Leader("it is silent".to_owned())),
+        Err(_) => Err(RelayError::Leader("the request timed out".to_owned())),
     }
 }
 

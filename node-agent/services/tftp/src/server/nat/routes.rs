@@ -112,7 +112,7 @@ impl Routes {
         if candidates.next().is_some() || !self.ports.is_retransmitted(heard, number, now) {
             return None;
         }
-        info!(peer = %session.peer(), from = %heard.peer(), "a client is heard from another port than its own");
+        info!(peer = %session.peer(), from = %heard.peer(), "NAT has changed a client's source port; continuing its transfer");
         self.note_direct(session);
         self.ports.assign(heard, session);
         Some(session)
