@@ -295,7 +295,7 @@ impl Transfer {
     /// Queues the first packet (the OACK or DATA 1) without changing any timer.
     fn push_first(&mut self) {
         if self.outputs.contains(&Output::SendOack) {
-            return; // Waits to be sent anyway.
+            return; // It is already queued.
         }
         self.outputs.push_back(if self.terms.has_oack {
             Output::SendOack
@@ -316,7 +316,7 @@ impl Transfer {
     fn handle_ack(&mut self, number: u16, now: Duration) {
         let block = self.block_of(number);
         if block > self.ceiling {
-            return; // Nobody sent that block.
+            return; // No leader can have sent that block.
         }
         let waits = self.has_unsent() || self.is_waiting_client(now);
         self.hear(now);

@@ -44,12 +44,12 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
 
 /// Mocks whether the nodes route clients to a member, and counts the queries.
 #[derive(Clone)]
-struct Led {
+struct MockRouting {
     asked: watch::Sender<usize>,
     times: Arc<AtomicUsize>,
 }
 
-impl Led {
+impl MockRouting {
     fn always() -> Self {
         Self {
             asked: watch::channel(0).0,
@@ -81,7 +81,7 @@ impl Led {
 }
 
 struct Member {
-    led: Led,
+    routing: MockRouting,
     node: Node,
     replica: Replica<TftpState>,
     files: Files,
@@ -267,8 +267,8 @@ async fn start_member(
     };
     let files = Files::new(replica.clone(), store.clone(), limits);
     let listen = SocketAddrV4::new(address(number + 1), port).into();
-    let led = Led::always();
-    let asked = led.clone();
+    let routing = MockRouting::always();
+    let asked = routing.clone();
     let options = Options {
         listen,
         socket: None,
@@ -302,7 +302,7 @@ async fn start_member(
     };
     services.spawn(Tftp::serve(options, replica.clone(), Shutdown::new()));
     Member {
-        led,
+        routing,
         node,
         replica,
         files,
@@ -326,8 +326,8 @@ impl Client {
     /// requests.
     async fn ask(member: &Member, file: &str) -> Self {
         let mut client = Self::ask_once(member, file).await;
-        within("an answer to the request", async {
-            while !client_is_answered(&client.socket).await {
+        within("a response to the request", async {
+            while !gets_response(&client.socket).await {
                 client.repeats_max += 1;
                 send_request(&client.socket, member, file).await;
             }
@@ -370,7 +370,7 @@ impl Client {
             let (length, sender) = within(&what, self.socket.recv_from(&mut buffer)).await.unwrap();
             assert_eq!(
                 sender, from.listen,
-                "an answer from elsewhere does not reach a client"
+                "a response from elsewhere does not reach a client"
             );
             let is_repeat = buffer[..4] == data(number - 1);
             if !is_repeat || self.repeats_max == 0 {
@@ -392,10 +392,10 @@ impl Client {
     }
 
     /// Retransmits the last ACK until a response arrives.
-    async fn acknowledge_until_answered(&self, to: &Member) {
-        within("an answer", async {
+    async fn acknowledge_until_response(&self, to: &Member) {
+        within("a response", async {
             self.acknowledge(to).await;
-            while !client_is_answered(&self.socket).await {
+            while !gets_response(&self.socket).await {
                 self.acknowledge(to).await;
             }
         })
@@ -417,9 +417,9 @@ async fn send_request(socket: &UdpSocket, member: &Member, file: &str) {
 }
 
 /// Whether a packet arrives within [`REPEAT_AFTER`].
-async fn client_is_answered(socket: &UdpSocket) -> bool {
-    let answer = tokio::time::timeout(REPEAT_AFTER, socket.readable());
-    answer.await.is_ok()
+async fn gets_response(socket: &UdpSocket) -> bool {
+    let response = tokio::time::timeout(REPEAT_AFTER, socket.readable());
+    response.await.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -465,15 +465,15 @@ async fn nothing_leaves_from_a_member_that_clients_are_not_led_to() {
     let group = Group::start().await;
     let content = group.put("boot", 5).await;
     let follower = &group.members[2];
-    follower.led.only(1);
+    follower.routing.only(1);
     let held_back = Client::ask_once(follower, "boot").await;
     // The member checks twice: before relaying the request, and before sending the response.
-    follower.led.was_asked(2).await;
+    follower.routing.was_asked(2).await;
     let not_passed_on = Client::ask_once(follower, "boot").await;
-    follower.led.was_asked(3).await;
-    follower.led.only(usize::MAX);
-    let answered = Client::ask(follower, "boot").await.finish(follower).await;
-    assert!(answered == content, "the bytes differ");
+    follower.routing.was_asked(3).await;
+    follower.routing.only(usize::MAX);
+    let downloaded = Client::ask(follower, "boot").await.finish(follower).await;
+    assert!(downloaded == content, "the bytes differ");
     for client in [not_passed_on, held_back] {
         let nothing = client.socket.try_recv(&mut [0; 4]);
         assert_eq!(
@@ -495,7 +495,7 @@ async fn download_continues_from_a_remapped_port_after_a_failover() {
     let mut client = Client::half_way(old, new).await;
     let other = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let own = std::mem::replace(&mut client.socket, other);
-    client.acknowledge_until_answered(new).await;
+    client.acknowledge_until_response(new).await;
     for _ in 0..10 {
         assert!(!client.take(new).await);
         client.acknowledge(new).await;
@@ -529,28 +529,33 @@ async fn ack_that_fits_several_sessions_is_ignored() {
     let stranger = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     for _ in 0..3 {
         stranger.send_to(&[0, 4, 0, 2], new.listen).await.unwrap();
-        assert!(!client_is_answered(&stranger).await);
+        assert!(!gets_response(&stranger).await);
     }
     // Both sessions are still waiting for their own clients.
     for client in clients {
-        client.acknowledge_until_answered(new).await;
+        client.acknowledge_until_response(new).await;
     }
     group.stop().await;
 }
 
 /// Retransmits an upload packet until the member sends this ACK.
 async fn until_acknowledged(socket: &UdpSocket, to: &Member, packet: &[u8], number: u16) {
-    let mut answer = [0; 100];
+    let mut response = [0; 100];
     within("an ACK", async {
         loop {
             socket.send_to(packet, to.listen).await.unwrap();
-            while client_is_answered(socket).await {
-                let (length, sender) = socket.recv_from(&mut answer).await.unwrap();
+            while gets_response(socket).await {
+                let (length, sender) = socket.recv_from(&mut response).await.unwrap();
                 assert_eq!(sender, to.listen);
-                if answer[..length] == [[0, 4], number.to_be_bytes()].concat() {
+                if response[..length] == [[0, 4], number.to_be_bytes()].concat() {
                     return;
                 }
-                assert_eq!(answer[1], 4, "{:?}", String::from_utf8_lossy(&answer[..length]));
+                assert_eq!(
+                    response[1],
+                    4,
+                    "{:?}",
+                    String::from_utf8_lossy(&response[..length])
+                );
             }
         }
     })

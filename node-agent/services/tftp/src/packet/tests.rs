@@ -159,9 +159,9 @@ fn malformed_packets_name_their_error_code() {
         ),
         (&long, Some(ErrorCode::IllegalOperation)),
     ];
-    for (bytes, answer) in table {
+    for (bytes, code) in table {
         let error = Packet::decode(bytes).expect_err("unreadable");
-        assert_eq!(error.error_code(), answer, "{bytes:?}: {error}");
+        assert_eq!(error.error_code(), code, "{bytes:?}: {error}");
     }
 }
 

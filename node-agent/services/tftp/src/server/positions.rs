@@ -213,7 +213,7 @@ mod tests {
         let position_table = PositionTable::default();
         position_table.update(&told(2, &[], true));
         assert!(position_table.is_exact_for(3));
-        assert!(!position_table.is_exact_for(4), "somebody led in between");
+        assert!(!position_table.is_exact_for(4), "another member led in between");
         position_table.update(&told(3, &[], false));
         assert!(!position_table.is_exact_for(5));
     }

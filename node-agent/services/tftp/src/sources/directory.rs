@@ -520,7 +520,11 @@ mod tests {
         let mut directory = Directory::new(&served, "");
         assert_eq!(directory.scan().await.uncertainty, None);
         fs::remove_file(served.join("a")).unwrap();
-        assert_eq!(directory.scan().await.uncertainty, None, "somebody emptied it");
+        assert_eq!(
+            directory.scan().await.uncertainty,
+            None,
+            "the directory was emptied"
+        );
         // A different, empty directory now has this path, as after an unmount.
         fs::rename(&served, root.path().join("before")).unwrap();
         fs::create_dir(&served).unwrap();

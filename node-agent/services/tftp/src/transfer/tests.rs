@@ -613,7 +613,7 @@ fn position_is_exact_once_the_client_has_all_that_a_former_leader_can_have_sent(
     }
     assert!(
         acked > 1001,
-        "the first answer may be one to a block that the client had"
+        "the first response may be one to a block that the client had"
     );
 }
 

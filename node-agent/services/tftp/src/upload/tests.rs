@@ -270,7 +270,7 @@ impl Client {
 }
 
 /// Drains the server's outputs, and returns the numbers of the ACKs that the link does not drop.
-fn answers(upload: &mut Upload, now: Duration, lost: &mut impl Iterator<Item = bool>) -> Vec<u16> {
+fn drain_acks(upload: &mut Upload, now: Duration, lost: &mut impl Iterator<Item = bool>) -> Vec<u16> {
     let mut arrived = Vec::new();
     while let Some(output) = upload.poll_output() {
         let number = match output {
@@ -322,14 +322,14 @@ proptest! {
         let mut lost = losses.into_iter();
         let (mut now, mut taken) = (ms(0), start);
         let mut quiet = 0;
-        answers(&mut upload, now, &mut lost);
+        drain_acks(&mut upload, now, &mut lost);
         while !client.is_done {
             now += ms(10);
             let mut heard = false;
             if client.acked.is_none() && upload.repeated_request(now) {
                 // Without a response, the client retransmits its request and sends no data.
-                let answers = answers(&mut upload, now, &mut lost);
-                client.acked = answers.first().map(|_| 0);
+                let acks = drain_acks(&mut upload, now, &mut lost);
+                client.acked = acks.first().map(|_| 0);
                 continue;
             }
             for block in client.window() {
@@ -340,7 +340,7 @@ proptest! {
                     taken += 1;
                     prop_assert_eq!(block, taken, "blocks are taken in order");
                 }
-                for number in answers(&mut upload, now, &mut lost) {
+                for number in drain_acks(&mut upload, now, &mut lost) {
                     heard |= client.hears(number);
                 }
             }
@@ -349,7 +349,7 @@ proptest! {
                 now += ms(300);
                 if now >= upload.deadline() {
                     upload.fire(now);
-                    for number in answers(&mut upload, now, &mut lost) {
+                    for number in drain_acks(&mut upload, now, &mut lost) {
                         client.hears(number);
                     }
                 }

@@ -55,7 +55,7 @@ enum UploadResponse {
     /// How much of the upload the member has.
     Here(Extent),
     /// The member's uncommitted partial uploads.
-    Drafts(Vec<(UploadId, UploadSpec, Extent)>),
+    Uploads(Vec<(UploadId, UploadSpec, Extent)>),
     /// The member cannot store a copy of this upload.
     Unable { reason: String },
 }
@@ -244,7 +244,7 @@ impl<G: Group> FilesOf<G> {
     async fn uploads_of(&self, peer: NodeId) -> (NodeId, Vec<(UploadId, UploadSpec, Extent)>) {
         loop {
             match self.request(peer, &UploadRequest::List, &[]).await {
-                Ok((UploadResponse::Drafts(partials), _)) => return (peer, partials),
+                Ok((UploadResponse::Uploads(partials), _)) => return (peer, partials),
                 Err(PeerFailure::Unreachable) => sleep(RETRY_AFTER).await,
                 // The member runs an older version without partial uploads.
                 Ok(_) | Err(PeerFailure::Refused(_)) => return (peer, Vec::new()),
@@ -319,7 +319,7 @@ impl<G: Group> FilesOf<G> {
                     .values()
                     .filter(|partial| !partial.is_committed())
                     .map(|partial| (partial.id, partial.spec.clone(), partial.extent()));
-                stream::iter([encode_response(&UploadResponse::Drafts(partials.collect()))]).boxed()
+                stream::iter([encode_response(&UploadResponse::Uploads(partials.collect()))]).boxed()
             }
             UploadRequest::Send { id, offset } => match lock(&self.inner.partials).get(&id).cloned() {
                 Some(partial) => send(partial, offset),
@@ -455,7 +455,7 @@ mod tests {
         for (response, expected) in [
             (UploadResponse::Here(extent), "00ac0201".to_owned()),
             (
-                UploadResponse::Drafts(vec![(id, spec, extent)]),
+                UploadResponse::Uploads(vec![(id, spec, extent)]),
                 format!("0101ac0202{opened}ac0201"),
             ),
             (

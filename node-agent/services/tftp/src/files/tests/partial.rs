@@ -29,7 +29,7 @@ async fn keeping<T>(fixture: &Fixture, test: impl Future<Output = T>) -> T {
     let until = Shutdown::new();
     let kept = fixture.files.values().map(|files| files.run(until.clone()));
     tokio::select! {
-        _ = futures::future::join_all(kept) => panic!("nobody stopped it"),
+        _ = futures::future::join_all(kept) => panic!("the background tasks ended without a shutdown"),
         done = test => done,
     }
 }

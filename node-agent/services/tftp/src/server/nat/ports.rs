@@ -95,7 +95,7 @@ mod tests {
         assert!(!ports.is_retransmitted(at(1), 5, now));
         assert!(!ports.is_retransmitted(at(1), 5, now + ms(99)), "by the link");
         assert!(!ports.is_retransmitted(at(1), 6, now + ms(200)), "another one");
-        assert!(!ports.is_retransmitted(at(2), 6, now + ms(400)), "somebody else");
+        assert!(!ports.is_retransmitted(at(2), 6, now + ms(400)), "another port");
         assert!(ports.is_retransmitted(at(1), 6, now + ms(300)));
         for port in 0..u16::try_from(3 * UNKNOWN_PORTS_MAX).unwrap() {
             ports.is_retransmitted(at(port), 1, now);

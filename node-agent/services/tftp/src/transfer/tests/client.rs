@@ -57,7 +57,7 @@ pub(super) struct Client {
     written: u64,
     /// Whether it still waits for its OACK.
     awaits_oack: bool,
-    answered: bool,
+    responded: bool,
     last_acked: u64,
     /// The last block before the gap for which a duplicate ACK was already sent.
     gap_acked: Option<u64>,
@@ -77,7 +77,7 @@ impl Client {
             block: 0,
             written: 0,
             awaits_oack: has_oack,
-            answered: false,
+            responded: false,
             last_acked: 0,
             gap_acked: None,
             retry_at: Duration::ZERO,
@@ -100,7 +100,7 @@ impl Client {
     pub(super) fn handle_timeout(&mut self, now: Duration) -> ClientPacket {
         self.timeouts += 1;
         self.rearm(now);
-        if self.answered {
+        if self.responded {
             self.ack(self.block)
         } else {
             ClientPacket::Request
@@ -121,7 +121,7 @@ impl Client {
                     return None;
                 }
                 self.awaits_oack = false;
-                self.answered = true;
+                self.responded = true;
                 self.block = 0;
                 self.rearm(now);
                 Some(self.ack(0))
@@ -129,7 +129,7 @@ impl Client {
             Packet::Data { number, payload } => {
                 assert!(
                     !self.awaits_oack,
-                    "DATA {number} before the OACK: taken for an answer without options"
+                    "DATA {number} before the OACK: taken for a response without options"
                 );
                 self.receive_data(*number, payload, now)
             }
@@ -147,13 +147,13 @@ impl Client {
                 if self.kind == Kind::Hpa {
                     self.deaf_until = now + Duration::from_micros(200);
                 }
-                (ahead == 0 && self.answered).then(|| self.ack(self.block))
+                (ahead == 0 && self.responded).then(|| self.ack(self.block))
             }
-            Kind::Grub => (is_old && self.answered).then_some(ClientPacket::Ack(number)),
-            Kind::Uefi => self.answered.then(|| self.ack(self.block)),
+            Kind::Grub => (is_old && self.responded).then_some(ClientPacket::Ack(number)),
+            Kind::Uefi => self.responded.then(|| self.ack(self.block)),
             Kind::Windowed | Kind::Hasty => {
                 let is_due = !is_old || self.kind == Kind::Hasty;
-                let complain = is_due && self.answered && self.gap_acked != Some(self.block);
+                let complain = is_due && self.responded && self.gap_acked != Some(self.block);
                 complain.then(|| {
                     self.gap_acked = Some(self.block);
                     self.ack(self.block)
@@ -170,7 +170,7 @@ impl Client {
             self.written += 1;
         }
         self.block += 1;
-        self.answered = true;
+        self.responded = true;
         self.gap_acked = None;
         self.rearm(now);
         if length < self.block_size {
@@ -190,7 +190,7 @@ impl Client {
             Kind::Curl => Duration::from_secs(72),
             Kind::Uefi => Duration::from_secs(4),
             Kind::Hasty => Duration::from_millis(900),
-            Kind::Grub if self.answered => return self.retry_at = Duration::MAX,
+            Kind::Grub if self.responded => return self.retry_at = Duration::MAX,
             _ => Duration::from_secs(5),
         };
         self.retry_at = now + patience;

@@ -172,16 +172,16 @@ impl Simulation {
         } else if now == server_at {
             self.tell_server(Input::Deadline);
         } else {
-            let answer = self.client.handle_timeout(self.now);
-            self.send(|| Event::ToServer(answer));
+            let response = self.client.handle_timeout(self.now);
+            self.send(|| Event::ToServer(response));
         }
     }
 
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::ToClient(packet) => {
-                if let Some(answer) = self.client.receive(&packet, self.now) {
-                    self.send(|| Event::ToServer(answer));
+                if let Some(response) = self.client.receive(&packet, self.now) {
+                    self.send(|| Event::ToServer(response));
                 }
             }
             Event::ToServer(ClientPacket::Request) => self.tell_server(Input::RepeatedRequest),
