@@ -75,7 +75,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     let naming = Arc::new(naming::naming(tftp)?);
     naming.restrict_caches(&files);
     let options = Options {
-        // In a pod, clients use the address of a Service, which no pod has itself.
+        // In a pod, clients send to a Service's address, which the nodes translate to the leader's.
         address_moves: moving_address(config, route)?,
         absent: cache.clone().map(cache::absent),
         ..options(tftp, socket, (&files, store), (naming.clone(), metrics.clone()))?

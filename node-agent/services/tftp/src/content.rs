@@ -72,7 +72,7 @@ pub enum ContentError {
     /// The data exceeds the writer's size limit.
     #[error("content exceeds the limit of {bytes_max} bytes")]
     TooLarge {
-        /// The limit in bytes.
+        /// The writer's size limit in bytes.
         bytes_max: u64,
     },
     /// The disk is full, or the user's disk quota is exhausted.

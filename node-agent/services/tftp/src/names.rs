@@ -62,7 +62,7 @@ pub struct RuleSettings {
     pub window_size_max: Option<u16>,
     /// Names of options that are treated as if the client had not sent them, in lower case.
     pub ignored_options: Vec<String>,
-    /// Set if the file is a template, with the names of its tables.
+    /// If the file is a template: the paths of the JSON tables that it can use.
     pub tables: Option<Vec<FilePath>>,
     /// The named capture groups of all matching patterns, with the captured text.
     pub groups: Vec<(String, String)>,

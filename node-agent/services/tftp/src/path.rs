@@ -78,10 +78,10 @@ impl FilePath {
         }
     }
 
-    /// [`FilePath::try_new`] for bytes off the wire.
+    /// Like [`FilePath::try_new`], for a name that is still raw bytes.
     ///
     /// # Errors
-    /// As [`FilePath::try_new`], and when the bytes are no UTF-8.
+    /// See [`FilePath::try_new`]; also when the bytes are not UTF-8.
     pub fn try_from_bytes(name: &[u8]) -> Result<Self, PathError> {
         Self::try_new(std::str::from_utf8(name).map_err(|_| PathError::NotUtf8)?)
     }

@@ -13,8 +13,8 @@ use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, escape_
 
 use crate::path::FilePath;
 
-/// The fuel of one rendering. A step is one instruction of the engine, or 64 bytes that it creates. A row of eight lines
-/// with three values each takes about 150, so a table of 10,000 rows needs less than a third.
+/// The engine's fuel limit for one rendering. A step is one instruction, or 64 bytes of created data. A table row that
+/// renders eight lines of three values takes about 150 steps, so 10,000 rows need less than a third of the limit.
 const STEPS_MAX: u64 = 5_000_000;
 /// The largest file that a template may produce, in bytes: four times the largest table.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 16 << 20;

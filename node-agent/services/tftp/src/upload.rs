@@ -39,9 +39,9 @@ pub const LINGER: Duration = Duration::from_secs(20);
 /// The negotiated parameters of an upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UploadParams {
-    /// Bytes of each block but the last.
+    /// The negotiated block size in bytes.
     pub block_size: u16,
-    /// Blocks between two ACKs.
+    /// The negotiated window size: the number of blocks per ACK.
     pub window_size: u16,
     /// The retransmission timeout that the client requested (RFC 2349).
     pub timeout: Option<Duration>,
@@ -73,7 +73,7 @@ pub enum End {
     Complete,
     /// The client aborted with an ERROR.
     ClientError {
-        /// The code as the client sent it; any number is possible.
+        /// The error code that the client sent, which may be any number.
         code: u16,
     },
     /// The client was unresponsive for too long.
@@ -187,7 +187,7 @@ impl Upload {
         self.is_heard = true;
         match self.phase {
             Phase::Receiving => {}
-            // The last ACK was lost.
+            // The client retransmitted its last block, so our final ACK was lost.
             Phase::Stored if number == wire_number(self.received) => {
                 self.push_ack();
                 return false;

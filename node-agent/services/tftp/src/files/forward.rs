@@ -28,7 +28,7 @@ pub(super) struct ForwardedPut {
     path: FilePath,
     content: ContentHash,
     size: u64,
-    /// Whether it may replace a file of the same name.
+    /// Whether the put may overwrite an existing file.
     overwrite: bool,
 }
 

@@ -54,7 +54,7 @@ impl Lag {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "an instant to count from")]
+#[expect(clippy::disallowed_methods, reason = "the tests need an arbitrary starting instant")]
 mod tests {
     use super::*;
 

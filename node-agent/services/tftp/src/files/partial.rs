@@ -56,9 +56,9 @@ pub(crate) struct UploadSpec {
     pub(crate) netascii: bool,
     /// The file size that the client declared, if any.
     pub(crate) declared: Option<u64>,
-    /// Bytes of each block but the last.
+    /// The negotiated block size in bytes.
     pub(crate) block_size: u16,
-    /// Blocks between two ACKs.
+    /// The negotiated window size: the number of blocks per ACK.
     pub(crate) window_size: u16,
     /// The retransmission timeout that the client requested, in milliseconds; 0 if it requested none.
     pub(crate) timeout_ms: u32,

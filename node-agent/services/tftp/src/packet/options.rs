@@ -26,7 +26,7 @@ pub struct Limits {
 /// The negotiated options of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Negotiated {
-    /// Bytes of each block but the last.
+    /// The negotiated block size in bytes. Only the last block is shorter.
     pub block_size: u16,
     /// Number of blocks that may be in flight.
     pub window_size: u16,

@@ -246,7 +246,7 @@ fn version_of(bytes: &Bytes) -> FileVersion {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the driver of the connections: their heads carry the date"
+    reason = "this is the HTTP driver, and responses need the current date"
 )]
 fn now() -> SystemTime {
     SystemTime::now()

@@ -220,7 +220,7 @@ mod tests {
             negotiate(&options, &limits).oack.unwrap_or_default()
         };
         assert!(is_like_atftp(&oack(&[("blksize", "8192"), ("windowsize", "8")])));
-        // curl, busybox, and EDK2, as captured or documented.
+        // The options that curl, busybox and EDK2 request, as captured or documented.
         assert!(!is_like_atftp(&oack(&[
             ("tsize", "0"),
             ("blksize", "512"),

@@ -77,7 +77,7 @@ pub(crate) struct ServerSocket {
     bound: SocketAddr,
     segments_max: usize,
     drained: bool,
-    /// See [`ServerSocket::new`].
+    /// Source addresses for outgoing packets; see [`ServerSocket::new`].
     sources: Vec<IpAddr>,
 }
 
@@ -164,7 +164,7 @@ impl ServerSocket {
         }
         #[expect(
             deprecated,
-            reason = "its successor is unsafe, for descriptors that may be closed by others; std's socket owns its own"
+            reason = "the replacement is unsafe to guard against descriptors closed elsewhere; this socket owns its descriptor"
         )]
         let socket = AsyncFd::with_interest(socket, Interest::READABLE)?;
         Ok(Self {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Minimum upload rate in bytes per second. Even a 9,600 baud serial line exceeds it.
 const RATE_MIN: u64 = 512;
-/// How far an upload may fall behind that rate. TFTP clients retry a lost block after 5 s.
+/// How far an upload may fall behind [`RATE_MIN`]. TFTP clients retransmit a lost block after 5 s.
 const LAG_MAX: Duration = Duration::from_secs(8);
 
 /// The error message for the client of an evicted upload.

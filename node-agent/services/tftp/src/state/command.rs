@@ -47,9 +47,9 @@ pub enum Command {
         source: String,
         /// The file to create or replace.
         file: NewFile,
-        /// As in [`Command::Put`].
+        /// Maximum number of files in the group.
         files_max: u32,
-        /// As in [`Command::Put`].
+        /// Maximum total size of all content, in bytes.
         content_bytes_max: u64,
     },
     /// Removes a file if it came from this source.
@@ -63,21 +63,21 @@ pub enum Command {
     PutNew {
         /// The file to create.
         file: NewFile,
-        /// As in [`Command::Put`].
+        /// Maximum number of files in the group.
         files_max: u32,
-        /// As in [`Command::Put`].
+        /// Maximum total size of all content, in bytes.
         content_bytes_max: u64,
     },
     /// Like [`Command::Open`], for a template rendered for this client, so no file needs to reference the content. A
     /// quorum must already have it.
     OpenMade {
-        /// As in [`Command::Open`].
+        /// The fixed parameters of the session.
         session: NewSession,
         /// The content's length in bytes.
         content_size: u64,
-        /// As in [`Command::Open`].
+        /// Maximum number of running sessions in the group.
         sessions_max: u32,
-        /// As in [`Command::Open`].
+        /// Maximum number of running sessions per client IP address.
         sessions_per_client_max: u32,
     },
 }

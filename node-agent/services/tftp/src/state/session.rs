@@ -45,7 +45,7 @@ pub struct NewSession {
     pub mode: TransferMode,
     /// Bytes that the client will receive; for netascii, the converted length.
     pub size: u64,
-    /// Bytes of each DATA but the last.
+    /// The negotiated block size in bytes.
     pub block_size: u16,
     /// DATA packets per ACK.
     pub window_size: u16,

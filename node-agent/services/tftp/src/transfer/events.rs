@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct DownloadParams {
     /// Size of the file on the wire, in bytes.
     pub length: u64,
-    /// Bytes of each block but the last.
+    /// The negotiated block size in bytes.
     pub block_size: u16,
     /// Blocks that may be sent ahead of the last ACK.
     pub window_size: u16,
@@ -62,7 +62,7 @@ pub enum Input {
     Ack(u16),
     /// The client sent an ERROR.
     PeerError {
-        /// The code as the client sent it; any number is possible.
+        /// The error code that the client sent, which may be any number.
         code: u16,
     },
     /// The client retransmitted its request, so it may have missed the first packet.
@@ -99,12 +99,12 @@ pub enum End {
     /// The client stopped on purpose: it needed only the size (UEFI's ERROR 8 after the OACK), or part of the file
     /// (GRUB's ERROR 0).
     ClientFinishedEarly {
-        /// The code as the client sent it; any number is possible.
+        /// The error code that the client sent: 0 or 8.
         code: u16,
     },
     /// The client aborted with an ERROR.
     ClientError {
-        /// The code as the client sent it; any number is possible.
+        /// The error code that the client sent, which may be any number.
         code: u16,
     },
     /// The retransmission limit was reached.

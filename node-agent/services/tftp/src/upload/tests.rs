@@ -174,7 +174,7 @@ fn window_is_acknowledged_whole_and_a_gap_once() {
     }
     acked_with_room(&mut upload, 4, 10);
     taken(&mut upload, 5, 512, 20);
-    // 6 was lost.
+    // Block 6 was lost.
     assert!(!upload.data(7, 512, ms(21)));
     out(&mut upload, &[Output::SendAck(5)]);
     assert!(!upload.data(8, 512, ms(22)));
