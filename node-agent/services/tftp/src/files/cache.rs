@@ -95,7 +95,7 @@ pub trait FileUpstream: Clone + Send + Sync + 'static {
     }
 }
 
-impl FileUpstream for replication::FileUpstream {
+impl FileUpstream for replication::Line {
     fn ask(
         &self,
         lane: usize,

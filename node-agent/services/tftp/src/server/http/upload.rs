@@ -181,7 +181,7 @@ impl HttpServer {
             }
             Err(declined) => {
                 warn!(%client, file = %path, reason = declined.reason, "upload over HTTP not stored");
-                let end = match declined.why {
+                let end = match declined.kind {
                     DeclineKind::Broken => "client_error",
                     _ => "not_stored",
                 };
@@ -227,7 +227,7 @@ impl HttpServer {
 
 /// Builds the error response for a failed upload.
 fn response_for(declined: &Declined, request: &Request) -> HttpResponse {
-    let status = match declined.why {
+    let status = match declined.kind {
         // RFC 9110 §13.1.2: the client's own `If-None-Match` failed, which is 412 and not 409.
         DeclineKind::Exists if request.upload().is_ok_and(|(_, overwrite)| !overwrite) => {
             Status::PreconditionFailed
