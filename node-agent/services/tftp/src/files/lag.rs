@@ -54,7 +54,10 @@ impl Lag {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the tests need an arbitrary starting instant")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the tests need an arbitrary starting instant"
+)]
 mod tests {
     use super::*;
 

@@ -74,7 +74,7 @@ impl Naming {
             return Err(RenderError::Failed(format!("the table {table} is write-only")));
         }
         self.templates
-            .make((files, &self.memory), path, terms, client)
+            .render_for_client((files, &self.memory), path, terms, client)
             .await
     }
 

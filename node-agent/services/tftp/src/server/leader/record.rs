@@ -48,7 +48,7 @@ impl Leader {
     }
 
     /// Publishes the changed client positions to the other members, at a limited rate.
-    pub(super) fn tell(&mut self) {
+    pub(super) fn publish_positions(&mut self) {
         let now = self.now();
         if self.unpublished.is_empty() || now < self.next_publish_at() {
             return;
