@@ -73,6 +73,41 @@ impl Metrics {
     /// # Errors
     /// When they are already registered.
     pub fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
+        let metrics = Self::new()?;
+        // Export each counter from 0. If it only appeared with its first event, Prometheus' `increase` would miss that
+        // event.
+        for (counter, labels) in [
+            (&metrics.requests, &REQUESTS[..]),
+            (&metrics.transfers, &ENDS),
+            (&metrics.uploads, &UPLOADS),
+            (&metrics.http_requests, &HTTP_STATUSES),
+        ] {
+            for label in labels {
+                counter.with_label_values(&[label]);
+            }
+        }
+        registry.register(Box::new(metrics.requests.clone()))?;
+        registry.register(Box::new(metrics.transfers.clone()))?;
+        registry.register(Box::new(metrics.uploads.clone()))?;
+        registry.register(Box::new(metrics.http_requests.clone()))?;
+        for counter in [
+            &metrics.bytes,
+            &metrics.uploaded_bytes,
+            &metrics.http_bytes,
+            &metrics.packets,
+            &metrics.received,
+            &metrics.relayed,
+            &metrics.resumed,
+        ] {
+            registry.register(Box::new(counter.clone()))?;
+        }
+        registry.register(Box::new(metrics.sessions.clone()))?;
+        registry.register(Box::new(metrics.leading.clone()))?;
+        registry.register(Box::new(metrics.open_seconds.clone()))?;
+        Ok(metrics)
+    }
+
+    fn new() -> Result<Self, prometheus::Error> {
         let counter = |name: &str, help: &str| IntCounter::new(format!("quorate_tftp_{name}"), help);
         let by = |name: &str, help: &str, label: &str| {
             IntCounterVec::new(Opts::new(format!("quorate_tftp_{name}"), help), &[label])
@@ -83,7 +118,7 @@ impl Metrics {
             "Time from a TFTP read request to the commit of its session, in seconds.",
         )
         .buckets(prometheus::exponential_buckets(0.000_25, 2.0, 14)?);
-        let metrics = Self {
+        Ok(Self {
             requests: by(
                 "requests_total",
                 "TFTP read and write requests, by result.",
@@ -126,38 +161,7 @@ impl Metrics {
             http_bytes: counter("http_sent_bytes_total", "File bytes sent over HTTP.")?,
             open_seconds: Histogram::with_opts(open_seconds)?,
             position_table: PositionTable::default(),
-        };
-        // Export each counter from 0. If it only appeared with its first event, Prometheus' `increase` would miss that
-        // event.
-        for (counter, labels) in [
-            (&metrics.requests, &REQUESTS[..]),
-            (&metrics.transfers, &ENDS),
-            (&metrics.uploads, &UPLOADS),
-            (&metrics.http_requests, &HTTP_STATUSES),
-        ] {
-            for label in labels {
-                counter.with_label_values(&[label]);
-            }
-        }
-        registry.register(Box::new(metrics.requests.clone()))?;
-        registry.register(Box::new(metrics.transfers.clone()))?;
-        registry.register(Box::new(metrics.uploads.clone()))?;
-        registry.register(Box::new(metrics.http_requests.clone()))?;
-        for counter in [
-            &metrics.bytes,
-            &metrics.uploaded_bytes,
-            &metrics.http_bytes,
-            &metrics.packets,
-            &metrics.received,
-            &metrics.relayed,
-            &metrics.resumed,
-        ] {
-            registry.register(Box::new(counter.clone()))?;
-        }
-        registry.register(Box::new(metrics.sessions.clone()))?;
-        registry.register(Box::new(metrics.leading.clone()))?;
-        registry.register(Box::new(metrics.open_seconds.clone()))?;
-        Ok(metrics)
+        })
     }
 
     pub(crate) fn request(&self, result: &str) {
