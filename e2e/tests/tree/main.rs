@@ -3,5 +3,6 @@
 mod chart;
 mod harness;
 mod images;
+mod layers;
 mod manual;
 mod tidy;

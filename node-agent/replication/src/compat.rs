@@ -6,3 +6,6 @@ pub use base::pem::{certificate_refused, certificates, private_key};
 pub use base::{
     Reloadable as Followed, blocking, is_disk_full, port_refused, printable, read_text, strip_bom as unmarked,
 };
+
+#[doc(hidden)]
+pub use crate::edge::{Guest, Host, Line};

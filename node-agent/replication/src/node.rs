@@ -1,5 +1,12 @@
 //! The member as the agent program sees it: status, membership steps, shutdown.
 
+mod bootstrap_server;
+mod edge_cache;
+mod lifecycle;
+mod peer_server;
+pub(crate) mod replica;
+pub(crate) mod service;
+
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
@@ -8,23 +15,35 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::backup::TakenBackup;
-use crate::bootstrap::{ask_for_vote, end_when_removed, find_group};
-use crate::founding::{backup, found};
-use crate::identity::{Identity, Stored};
-use crate::line::{Line, follow};
+use crate::contract::errors::{MembershipError, StartError};
+use crate::contract::group::{Identity, LogEnd, NodeId, NodeStatus};
+use crate::contract::health::Health;
+use crate::contract::options::Seeds;
+use crate::contract::state::State;
+use crate::edge::registry::Guest;
+use crate::edge::upstream::Line;
 use crate::member::Member;
-use crate::membership::{add_learner, become_member, promote, record, remove, stop, transfer};
+use crate::member::options::NodeOptions;
+use crate::member::recent::{RecentEntry, recent};
+use crate::member::status::status;
+use crate::member::take_backup::backup;
+use crate::membership::bootstrap::{ask_for_vote, end_when_removed, find_group};
+use crate::membership::changes::{add_learner, promote, record, remove};
+use crate::membership::initialize::initialize;
+use crate::membership::join::become_member;
+use crate::membership::recovery;
+use crate::membership::recovery::disk::take_pending_step;
+use crate::membership::transfer::transfer;
+use crate::node::edge_cache::follow;
+use crate::node::lifecycle::{start, stop};
+use crate::node::replica::Replica;
 use crate::platform::RaftRuntime;
+use crate::raft::leadership::Lease;
 use crate::raft::state_machine::Applied;
-use crate::raft::types::MemberNode;
-use crate::raft::whereabouts::Source;
-use crate::recent::{RecentEntry, recent};
-use crate::recovery::{self, LogEnd};
-use crate::status::status;
-use crate::{
-    Guest, Health, Lease, MembershipError, NodeId, NodeOptions, NodeStatus, Replica, Seeds, StartError, State,
-};
+use crate::storage::backup::{BackupSource, TakenBackup};
+use crate::storage::data_dir::Stored;
+use crate::storage::types::MemberNode;
+use crate::transport::address_book::Source;
 
 /// A running member, whatever service it runs. Cheap to clone.
 #[derive(Clone)]
@@ -42,9 +61,9 @@ impl Node {
     /// When the directory or the port cannot be used, or the log cannot be read for another
     /// reason than corruption.
     pub async fn start<S: State>(options: NodeOptions) -> Result<(Self, Replica<S>), StartError> {
-        let alarm = recovery::take_pending_step::<S>(&options).await?;
+        let alarm = take_pending_step::<S>(&options).await?;
         let state = Applied::<S>::new();
-        let (member, runtime) = Member::start(options, S::SERVICE, state.clone()).await?;
+        let (member, runtime) = start(options, S::SERVICE, state.clone()).await?;
         if let Some(alarm) = alarm {
             member.set_alarm(alarm);
         }
@@ -110,12 +129,12 @@ impl Node {
     /// # Errors
     /// When this member is in a group already, or the backup cannot be used.
     pub async fn initialize(&self, group_id: Uuid) -> Result<Identity, MembershipError> {
-        found(&self.member, group_id).await
+        initialize(&self.member, group_id).await
     }
 
     /// Installs what fetches the backup that the options name. Call it before the group is bootstrapped; only the first
     /// call counts.
-    pub fn fetch_backup_with(&self, source: Arc<dyn crate::BackupSource>) {
+    pub fn fetch_backup_with(&self, source: Arc<dyn BackupSource>) {
         self.member.backup_source.get_or_init(|| source);
     }
 

@@ -1,105 +1,15 @@
-//! What a member needs of the machine that it runs on: clocks, threads, a log on a disk, free space, and TCP.
+//! Layer 2: what a member needs from its machine: clocks, threads, a disk for the WAL, and TCP.
 //!
-//! This is the real machine. With `--cfg simulation`, `simulation.rs` takes its place and has the same items
-//! (see `lib.rs`), so that the rest of this crate need not know which of them it uses.
+//! `real.rs` and `simulated.rs` define the same items. `--cfg simulation` selects the latter, so the layers above need not
+//! know which one they use.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+pub(crate) mod limits;
+#[cfg(not(simulation))]
+mod real;
+#[cfg(simulation)]
+pub(crate) mod simulated;
 
-use base::blocking;
-pub(crate) use openraft::impls::TokioRuntime as AsyncRuntime;
-pub(crate) use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::{Builder, Handle, Runtime};
-use wal::Wal;
-
-use crate::compaction::Limits;
-
-/// The machine of one member.
-#[derive(Clone)]
-pub(crate) struct Platform;
-
-impl Platform {
-    /// The machine on which this code runs.
-    pub(crate) const fn current() -> Self {
-        Self
-    }
-
-    /// The wall clock, in milliseconds since the Unix epoch.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "time enters the log here and nowhere else"
-    )]
-    pub(crate) fn unix_ms(&self) -> u64 {
-        let since = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap_or_default();
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// Opens the log in the directory `path`.
-    pub(crate) async fn open_log(
-        &self,
-        path: PathBuf,
-        options: wal::Options,
-    ) -> Result<(Wal, wal::Recovered), wal::OpenError> {
-        let opened = blocking(move || Wal::open(&path, options)).await;
-        opened.unwrap_or_else(|source| {
-            let doing = "open the log".to_owned();
-            Err(wal::OpenError::Io { doing, source })
-        })
-    }
-
-    /// Bytes that unprivileged programs may still write to the disk that holds the directory `path`;
-    /// `u64::MAX` when the system does not tell.
-    pub(crate) fn free_bytes(&self, path: &Path) -> u64 {
-        rustix::fs::statvfs(path)
-            .map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize))
-            .unwrap_or(u64::MAX)
-    }
-
-    /// How long the log may get.
-    pub(crate) fn log_limits(&self) -> Limits {
-        Limits::default()
-    }
-}
-
-/// Time since this machine was booted, including the time that it was suspended.
-pub(crate) fn uptime() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    Duration::try_from(time).unwrap_or_default()
-}
-
-/// Raft is a chain of tasks that wait for each other: with more threads, each step wakes another
-/// one, which costs a commit a sixth of its processor time and of its latency. What takes long
-/// runs elsewhere ([`blocking`]).
-const RAFT_THREADS: usize = 1;
-
-/// Raft's own threads: a busy service must not delay a heartbeat. Dropping it in another runtime's context
-/// does not block.
-pub(crate) struct RaftRuntime(Option<Runtime>, Handle);
-
-impl RaftRuntime {
-    pub(crate) fn start() -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(RAFT_THREADS)
-            .thread_name("raft")
-            .enable_all()
-            .build()?;
-        let handle = runtime.handle().clone();
-        Ok(Self(Some(runtime), handle))
-    }
-
-    /// Starts tasks on Raft's threads.
-    pub(crate) fn handle(&self) -> Handle {
-        self.1.clone()
-    }
-}
-
-impl Drop for RaftRuntime {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
+#[cfg(not(simulation))]
+pub(crate) use real::{AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime};
+#[cfg(simulation)]
+pub(crate) use simulated::{AsyncRuntime, Platform, RaftRuntime, TcpListener, TcpStream, uptime};

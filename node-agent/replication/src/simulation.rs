@@ -1,215 +1,21 @@
-//! The simulated machine of a member: a disk in memory, a network in memory, clocks, and random numbers from
-//! a seed. Compiled with `--cfg simulation` only; then it takes the place of `platform.rs`, whose items it has.
-//! Below them are what else a simulation needs, and the bugs of this crate that can be planted.
-//!
-//! The disk is our own, because a power cut in turmoil's file system cannot fall between a write and its
-//! sync. openraft has a simulated runtime of its own, which can take the place of `AsyncRuntime` once it is
-//! released.
+//! What a deterministic simulation needs from this crate: the simulated platform, counters, and bugs that can be planted.
+//! Compiled only with `--cfg simulation`.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 #[doc(hidden)]
 pub use base::blocking;
-use bytes::Bytes;
-use tokio::runtime::Handle;
-use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
-use tonic::transport::Endpoint;
-pub(crate) use turmoil::net::{TcpListener, TcpStream};
-use wal::Wal;
 pub use wal::planted::{Bug, is_planted};
-use wal::simulation::{Completion, Disk};
 
-use crate::compaction::Limits;
-use crate::membership::hand_over;
+use crate::contract::errors::MembershipError;
+use crate::contract::options::Timing;
+use crate::membership::transfer::hand_over;
+use crate::node::Node;
+pub use crate::platform::simulated::{Platform, unix_ms, voting_messages, with_seed};
 use crate::raft::elections::Rhythm;
-use crate::raft::peers::Client;
-use crate::raft::proto::Message;
-use crate::timers::{Timers, timers};
-use crate::{AskError, Lease, MembershipError, Node, Timing};
-
-/// openraft draws its random numbers from the seed.
-pub(crate) type AsyncRuntime =
-    openraft_rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
-
-/// The simulated machine of one member.
-#[derive(Clone)]
-pub struct Platform {
-    /// The disk that holds the member's log.
-    pub disk: Disk,
-    /// How far the member's clock is ahead of the simulation's, in milliseconds.
-    pub skew_ms: Arc<AtomicI64>,
-    /// The member takes a snapshot after this many log entries.
-    pub snapshot_every: u64,
-}
-
-tokio::task_local! {
-    static CURRENT: Platform;
-}
-
-/// A commit index that moved is written by itself once nothing else was written for this long.
-const COMMIT_IDLE: Duration = Duration::from_millis(200);
-/// Segments are small, so that a simulation goes through many.
-const SEGMENT_BYTES: u64 = 64 << 10;
-/// Next to nothing, since a simulation's logs are short.
-const KEEP_BYTES: u64 = 4 << 10;
-
-impl Platform {
-    /// Runs `start`, in which [`Node::start`] starts a member on this machine.
-    pub async fn run<T>(self, start: impl Future<Output = T>) -> T {
-        CURRENT.scope(self, start).await
-    }
-
-    pub(crate) fn current() -> Self {
-        CURRENT.get()
-    }
-
-    pub(crate) fn unix_ms(&self) -> u64 {
-        unix_ms(self.skew_ms.load(Ordering::Relaxed))
-    }
-
-    pub(crate) async fn open_log(
-        &self,
-        path: PathBuf,
-        options: wal::Options,
-    ) -> Result<(Wal, wal::Recovered), wal::OpenError> {
-        // The directory stays empty. That it exists says that the member has a log.
-        std::fs::create_dir_all(path).map_err(|source| wal::OpenError::Io {
-            doing: "create the directory".to_owned(),
-            source,
-        })?;
-        let options = wal::Options {
-            segment_bytes: SEGMENT_BYTES,
-            ..options
-        };
-        let work = Arc::new(Notify::new());
-        let wake = work.clone();
-        let opened = Wal::open_simulated(&self.disk, options, Box::new(move || wake.notify_one()))?;
-        let wal = opened.0.clone();
-        let disk = self.disk.clone();
-        let (sender, mut stored) = mpsc::unbounded_channel::<Completion>();
-        tokio::spawn(async move {
-            while let Some(Completion { at, done }) = stored.recv().await {
-                // The disk's clock counts: the member's own may jump.
-                while let Some(left) = at.checked_sub(disk.now()).filter(|left| *left > 0) {
-                    tokio::time::sleep(Duration::from_nanos(left)).await;
-                }
-                done();
-            }
-        });
-        tokio::spawn(async move {
-            loop {
-                let idle = tokio::time::timeout(COMMIT_IDLE, work.notified()).await.is_err();
-                for completion in wal.step(idle) {
-                    if sender.send(completion).is_err() {
-                        return;
-                    }
-                }
-            }
-        });
-        Ok(opened)
-    }
-
-    pub(crate) fn free_bytes(&self, _: &Path) -> u64 {
-        if self.disk.is_full() { 0 } else { u64::MAX }
-    }
-
-    pub(crate) fn log_limits(&self) -> Limits {
-        Limits {
-            entries_max: self.snapshot_every,
-            keep_bytes: KEEP_BYTES,
-        }
-    }
-}
-
-pub(crate) fn uptime() -> Duration {
-    Duration::from_millis(unix_ms(0))
-}
-
-/// A simulation has only one thread, and everything runs in it.
-pub(crate) struct RaftRuntime;
-
-impl RaftRuntime {
-    pub(crate) fn start() -> io::Result<Self> {
-        Ok(Self)
-    }
-
-    pub(crate) fn handle(&self) -> Handle {
-        Handle::current()
-    }
-}
-
-/// The simulation's clock plus `skew_ms`, in milliseconds since the Unix epoch.
-#[must_use]
-pub fn unix_ms(skew_ms: i64) -> u64 {
-    let since = turmoil::since_epoch().unwrap_or_default();
-    u64::try_from(since.as_millis())
-        .unwrap_or(u64::MAX)
-        .saturating_add_signed(skew_ms)
-}
-
-/// Calls `run`, for which openraft draws its random numbers from this seed.
-pub fn with_seed<T>(seed: u64, run: impl FnOnce() -> T) -> T {
-    futures::executor::block_on(AsyncRuntime::scope(seed, async { run() }))
-}
-
-/// Adapts the connections to peers to the simulated network.
-pub(crate) fn adapted(endpoint: Endpoint) -> Endpoint {
-    // Lost packets are not sent again, so connections break more often.
-    endpoint.http2_keep_alive_interval(Duration::from_secs(1))
-}
-
-/// One question in this many is held up, and its caller hears that the connection broke.
-const HELD_UP: u64 = 8;
-/// Such a question arrives up to this many milliseconds later.
-const LATER_MAX: u64 = 400;
-
-/// Holds some questions to a peer up: they arrive although their callers have been told that nobody answers, and perhaps
-/// after the same request on a second try.
-pub(crate) fn hold_up(client: Result<Client, AskError>, request: &Bytes) -> Result<Client, AskError> {
-    static ASKED: AtomicU64 = AtomicU64::new(0);
-    // Random bits from the question's number alone, so that a run can be repeated.
-    let mut chance = ASKED.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-    chance = (chance ^ (chance >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    chance = (chance ^ (chance >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    chance ^= chance >> 31;
-    if !chance.is_multiple_of(HELD_UP) {
-        return client;
-    }
-    let mut client = client?;
-    let later = Duration::from_millis(chance / HELD_UP % LATER_MAX);
-    let message = Message {
-        term: 0,
-        bytes: request.clone(),
-    };
-    tokio::spawn(async move {
-        tokio::time::sleep(later).await;
-        // Nobody waits for this answer; it is read to its end all the same.
-        if let Ok(answer) = client.ask(message).await {
-            let mut parts = answer.into_inner();
-            while let Ok(Some(_)) = parts.message().await {}
-        }
-    });
-    Err(AskError("the connection broke".to_owned()))
-}
-
-/// Questions and answers that candidates and voters have sent each other.
-static VOTING: AtomicU64 = AtomicU64::new(0);
-
-pub(crate) fn count_voting() {
-    VOTING.fetch_add(1, Ordering::Relaxed);
-}
-
-/// How many messages members have sent each other to elect, in this process: each question and each answer, also of
-/// the round in which a member asks whether it would be elected.
-#[must_use]
-pub fn voting_messages() -> u64 {
-    VOTING.load(Ordering::Relaxed)
-}
+use crate::raft::leadership::Lease;
+use crate::raft::timers::{Timers, timers};
 
 /// How long a follower bears the silence of its leader, for models of networks. Times count from any one moment.
 pub struct Patience {
@@ -268,15 +74,6 @@ pub const BUGS: &[Bug] = &[
         "A transfer of leadership ends when its caller goes away, and then the member never serves again.",
     ),
 ];
-
-/// How long a restarted voter keeps the promise of its last run.
-pub(crate) fn remembered(promise: Duration) -> Duration {
-    if is_planted("promise-forgotten") {
-        Duration::ZERO
-    } else {
-        promise
-    }
-}
 
 /// Hands leadership over, as [`Node::transfer`] does.
 ///

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tracing::warn;
 
-use crate::NodeId;
-use crate::timers::Timers;
+use crate::contract::group::NodeId;
+use crate::raft::timers::Timers;
 
 /// The newest format of log entries and snapshots that this build reads.
 pub const LOG_FORMAT: u32 = 3;
@@ -135,7 +135,7 @@ fn text<'a>(metadata: &'a MetadataMap, key: &str) -> &'a str {
 mod tests {
     use super::*;
     use crate::Timing;
-    use crate::timers::timers;
+    use crate::raft::timers::timers;
 
     fn member(id: NodeId, timing: Timing) -> Capabilities {
         Capabilities::new(id, &timers(timing))

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::TypeConfig;
-use crate::timers::Timers;
+use crate::raft::timers::Timers;
+use crate::storage::types::TypeConfig;
 
 type Core = Raft<TypeConfig, StateMachine>;
 type Ended = Result<(), Fatal<TypeConfig>>;
@@ -236,7 +236,7 @@ fn speaks(unheard: Duration, promise: Duration) -> bool {
 mod tests {
     use super::*;
     use crate::Timing;
-    use crate::timers::timers;
+    use crate::raft::timers::timers;
 
     #[test]
     fn a_leader_that_nobody_answers_falls_silent_in_turn() {

@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::contract::group::{Leadership, NodeId};
 use crate::raft::capabilities::Capabilities;
-use crate::raft::types::TypeConfig;
-use crate::{Leadership, NodeId};
+use crate::storage::types::TypeConfig;
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
 

@@ -20,16 +20,15 @@ use tonic::{Code, Status};
 use tracing::warn;
 use wal::Wal;
 
-use crate::NodeId;
+use crate::contract::group::NodeId;
 use crate::raft::capabilities::Capabilities;
-use crate::raft::peers::{Client, Lane, Peers};
 use crate::raft::pipeline::{APPEND_STALL, NoAnswer, Requests};
-use crate::raft::proto::{self, Appended};
-use crate::raft::snapshot::SnapshotData;
-use crate::raft::types::{MemberNode, Snapshot, TypeConfig, Vote};
+use crate::storage::snapshot::{Snapshot, SnapshotData};
+use crate::storage::types::{MemberNode, TypeConfig, Vote};
+use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
+use crate::transport::peers::{Client, Peers};
+use crate::transport::proto::{self, Appended};
 
-/// How long a snapshot may make no progress. There is no limit for the whole snapshot.
-pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 /// Bytes that the slowest link and disk take in a second. Once the last part is sent, the peer still receives
 /// what is on its way, checks the snapshot and stores it, and says nothing meanwhile.
 const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
@@ -190,11 +189,6 @@ fn parts(
     stream::iter([first]).chain(rest)
 }
 
-/// What went wrong with a call, with all causes: tonic's own message for a connection that failed names none.
-pub(crate) fn reason(status: &Status) -> String {
-    base::append_causes(status.message().to_owned(), status)
-}
-
 /// Waits for a call while `moved` shows progress; none when it stalls. `patience` makes a future that ends
 /// after too long a stall; it is told whether `moved` has closed, so that no more progress can be seen.
 async fn while_it_moves<T, P: Future<Output = ()>>(
@@ -296,7 +290,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         #[cfg(simulation)]
-        crate::simulation::count_voting();
+        crate::platform::simulated::count_voting();
         let mut client = self.client()?;
         let reply = self
             .call(
@@ -314,7 +308,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         #[cfg(simulation)]
-        crate::simulation::count_voting();
+        crate::platform::simulated::count_voting();
         let mut client = self.client()?;
         let call = client.pre_vote(proto::VoteRequest::from(rpc));
         converted(VoteResponse::try_from(

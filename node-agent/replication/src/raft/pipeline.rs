@@ -16,8 +16,8 @@ use futures::{Stream, StreamExt as _};
 use openraft::raft::AppendEntriesRequest;
 use tonic::Status;
 
-use crate::raft::proto::{self, Appended};
-use crate::raft::types::{LogId, TypeConfig};
+use crate::storage::types::{LogId, TypeConfig};
+use crate::transport::proto::{self, Appended};
 
 /// How long a pipelined append may stay without an answer before the stream is opened anew. A follower
 /// answers after its disk has synced, so this is generous; heartbeats have their own connection and deadline.
@@ -215,8 +215,8 @@ mod tests {
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
-    use crate::raft::codec;
-    use crate::raft::types::{Entry, EntryPayload, Vote};
+    use crate::storage::codec;
+    use crate::storage::types::{Entry, EntryPayload, Vote};
 
     fn id(index: u64) -> LogId {
         codec::log_id(wal::Position {

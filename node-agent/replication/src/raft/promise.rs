@@ -12,8 +12,8 @@ use openraft::error::Fatal;
 use tokio::time::{Instant, sleep_until};
 
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::TypeConfig;
-use crate::timers::Timers;
+use crate::raft::timers::Timers;
+use crate::storage::types::TypeConfig;
 
 /// How long a started member is bound by the promise of its last run.
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +26,7 @@ impl Promise {
     pub(crate) fn of_former_run() -> Self {
         let lease = Timers::longest_promise();
         #[cfg(simulation)]
-        let lease = crate::simulation::remembered(lease);
+        let lease = crate::platform::simulated::remembered(lease);
         Self {
             until: Instant::now() + lease,
         }

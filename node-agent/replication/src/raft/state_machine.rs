@@ -1,9 +1,8 @@
 //! A service's state under Raft: applies entries in log order, in memory; snapshots are files.
 
-use std::io;
-use std::mem;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Duration;
+use std::{io, mem};
 
 use base::{blocking, is_disk_full};
 use futures::{Stream, TryStreamExt as _};
@@ -11,11 +10,13 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::clock::Clock;
-use crate::raft::codec;
-use crate::raft::snapshot::{SnapshotData, SnapshotFile, TakeOver, View};
-use crate::raft::types::{EntryPayload, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::{Frozen, LogTime, RestoreError, State, StateBytes, Words};
+use crate::contract::state::{Frozen, LogTime, RestoreError, State};
+use crate::contract::summary::Words;
+use crate::raft::clock::Clock;
+use crate::storage::codec;
+use crate::storage::envelope::StateBytes;
+use crate::storage::snapshot::{Snapshot, SnapshotData, SnapshotFile, TakeOver, View};
+use crate::storage::types::{EntryPayload, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How long the builder waits before it retries a snapshot for which there was no space. The pause doubles up to the
 /// maximum, because each attempt fills the disk for a moment.

@@ -24,11 +24,11 @@ mod backup;
 mod bootstrap;
 mod capabilities;
 mod certificates;
-mod line;
 mod promise;
 mod quarantine;
 mod reading;
 mod snapshots;
+mod upstream;
 
 /// Long enough for any machine; reaching it is a failure, not a measurement.
 const PATIENCE: Duration = Duration::from_secs(60);

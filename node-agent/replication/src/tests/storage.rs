@@ -7,11 +7,11 @@ use tempfile::TempDir;
 use wal::Wal;
 
 use super::Ledger;
-use crate::raft::codec;
-use crate::raft::log_store::LogStore;
-use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::{Applied, StateMachine};
-use crate::raft::types::{EntryPayload, TypeConfig};
+use crate::storage::codec;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot::SnapshotFile;
+use crate::storage::types::{EntryPayload, TypeConfig};
 
 struct Builder;
 

@@ -290,7 +290,7 @@ fn a_damaged_authority_is_succeeded_and_trusted_on_if_it_can_be() {
     assert_eq!(blocks(&world.members.unwrap().authorities).len(), 1);
 }
 
-/// Members compute the same digest: `node-agent/replication/src/tls.rs`.
+/// Members compute the same digest: `node-agent/replication/src/transport/tls.rs`.
 #[test]
 fn the_digest_is_what_members_say() {
     assert_eq!(

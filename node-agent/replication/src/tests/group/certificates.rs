@@ -1,7 +1,6 @@
 //! Mutual TLS between members, and certificates that change while the group runs.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

@@ -12,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::*;
-use crate::raft::peers::{Lane, Peers};
-use crate::raft::proto;
-use crate::raft::types::{LeaderId, LogId, TypeConfig, Vote};
+use crate::storage::types::{LeaderId, LogId, TypeConfig, Vote};
+use crate::transport::dial::Lane;
+use crate::transport::peers::Peers;
+use crate::transport::proto;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_answer_heartbeats_while_their_disks_hang() {

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::State as _;
-use crate::raft::codec;
-use crate::raft::snapshot::{SnapshotFile, View};
-use crate::raft::types::SnapshotMeta;
+use crate::storage::codec;
+use crate::storage::snapshot::{SnapshotFile, View};
+use crate::storage::types::SnapshotMeta;
 
 /// The snapshot of an empty ledger that says that it holds everything up to `index`.
 fn snapshot_of(index: u64) -> View {

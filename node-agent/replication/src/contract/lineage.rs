@@ -1,0 +1,92 @@
+//! Lineage: a group, and the groups that began with its backups or with a surviving member's state.
+//!
+//! Each of them has a UUID of its own, so their members never mix. They share its last 6 bytes, which are random in a UUID
+//! of version 4 (RFC 9562 §5.4), so an archive can tell a restored group from an unrelated one.
+
+use uuid::{Builder, Uuid, Version};
+
+use crate::contract::group::Identity;
+
+/// A new random UUID for a group that begins with the state of `predecessor`.
+///
+/// State that comes from no group (the nil UUID, as in an imported etcd snapshot) starts a new lineage.
+#[must_use]
+pub fn successor_id(predecessor: Uuid) -> Uuid {
+    in_lineage_of(predecessor, Uuid::new_v4())
+}
+
+/// Whether two groups are the same, or descend from the same group.
+#[must_use]
+pub fn same_lineage(a: Uuid, b: Uuid) -> bool {
+    a.as_bytes()[LINEAGE_AT..] == b.as_bytes()[LINEAGE_AT..]
+}
+
+/// `id` with the lineage of `predecessor`.
+pub(crate) fn in_lineage_of(predecessor: Uuid, id: Uuid) -> Uuid {
+    if predecessor.is_nil() {
+        return id;
+    }
+    let mut bytes = id.into_bytes();
+    bytes[LINEAGE_AT..].copy_from_slice(&predecessor.as_bytes()[LINEAGE_AT..]);
+    Uuid::from_bytes(bytes)
+}
+
+/// Offset of the bytes that a lineage shares: the last group of digits in a UUID's text.
+const LINEAGE_AT: usize = 10;
+
+/// Whether `group` was recovered from the group of `member`, or from a successor of that group.
+#[must_use]
+pub fn replaces(group: Uuid, member: Identity) -> bool {
+    let start_ms = group.as_u64_pair().0 >> 16;
+    group.get_version() == Some(Version::SortRand)
+        && group != member.group_id
+        && same_lineage(group, member.group_id)
+        && member.node_id < start_ms * 1000
+}
+
+/// The UUID of a group that is recovered from `predecessor` and begins at the log index `start_ms * 1000`.
+pub(crate) fn recovered_id(predecessor: Uuid, start_ms: u64) -> Uuid {
+    let [_, _, _, _, _, _, random @ ..] = successor_id(predecessor).into_bytes();
+    Builder::from_unix_timestamp_millis(start_ms, &random).into_uuid()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn successors_share_the_lineage_and_not_the_id() {
+        let first = Uuid::from_u128(0x1111_1111_2222_4333_8444_5555_6666_7777);
+        let third = successor_id(successor_id(first));
+        assert!(third != first && same_lineage(first, third));
+        assert!(third.to_string().ends_with("-555566667777"), "{third}");
+        assert!(!same_lineage(first, Uuid::from_u128(first.as_u128() ^ (1 << 47))));
+    }
+
+    #[test]
+    fn imports_are_not_related_to_each_other() {
+        assert!(!same_lineage(
+            successor_id(Uuid::nil()),
+            successor_id(Uuid::nil())
+        ));
+    }
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    #[test]
+    fn recovered_group_replaces_all_earlier_groups_of_its_lineage_and_no_others() {
+        let member = |group_id, node_id| Identity { group_id, node_id };
+        let first = Uuid::new_v4();
+        let second = recovered_id(first, NOW_MS);
+        let third = recovered_id(second, NOW_MS + 1);
+        let (of_first, of_second) = (member(first, 3), member(second, NOW_MS * 1000 + 1));
+        assert!(replaces(second, of_first) && replaces(third, of_first) && replaces(third, of_second));
+        assert!(!replaces(second, of_second) && !replaces(first, of_second));
+        assert!(!replaces(second, member(third, NOW_MS * 1000 + 1001)));
+        assert!(!replaces(second, member(Uuid::new_v4(), 3)));
+        // A test restore of a backup must not end the group that the backup came from.
+        let restored = successor_id(third);
+        assert!(!replaces(restored, of_first) && !replaces(restored, of_second));
+        assert!(!replaces(third, member(restored, NOW_MS * 1000 + 5000)));
+    }
+}

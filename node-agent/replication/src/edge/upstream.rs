@@ -1,0 +1,278 @@
+//! The way from a cache to the group that it follows.
+//!
+//! A cache is no member of that group. It is a group of its own with one member, which always leads, so that its service
+//! works whatever the line does. It knows the followed group by seed addresses only, and asks the services there.
+//!
+//! The line may be slow, lose packets, and break for minutes. So its connections have more time than those between
+//! members, and a question goes to the next seed when one does not answer.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Channel;
+use tracing::warn;
+use uuid::Uuid;
+
+use crate::contract::group::NodeId;
+use crate::contract::health::Health;
+use crate::contract::messages::{AskError, ReplyStream};
+use crate::edge::registry::Guest;
+use crate::storage::data_dir::DataDir;
+use crate::transport::dial::{MESSAGE_BYTES_MAX, connection_window, dial_far, plain, reason};
+use crate::transport::proto::bootstrap_client::BootstrapClient;
+use crate::transport::proto::{Introduction, Question};
+use crate::transport::tls::Certificates;
+
+/// How long a member may take to begin its answer: the connection and its handshake, with some lost packets.
+const ANSWER_MAX: Duration = Duration::from_secs(20);
+
+/// The part of the health report that says that the seeds lead to an unrelated group.
+const FOLLOWED: &str = "followed group";
+
+/// The line of one cache. Clones share their connections.
+#[derive(Clone)]
+pub struct Line(Arc<Shared>);
+
+/// The edge cache that owns an upstream link.
+#[derive(Clone)]
+pub(crate) struct LocalCache {
+    /// What the cache reports about itself.
+    pub(crate) guest: Guest,
+    /// See [`Line::cache_id`].
+    pub(crate) cache_id: NodeId,
+    pub(crate) service: &'static str,
+    pub(crate) certificates: Option<Certificates>,
+    pub(crate) data: DataDir,
+    pub(crate) health: Health,
+}
+
+struct Shared {
+    cache: LocalCache,
+    seeds: Vec<String>,
+    /// Bytes that may be under way to the cache on each connection.
+    window: u32,
+    /// Whether `window` holds for each response instead: see [`Line::expect_small_messages`].
+    is_per_stream: AtomicBool,
+    /// The seed that is asked first: the one that answered last.
+    at: AtomicUsize,
+    /// Open connections, by seed and lane.
+    channels: Mutex<BTreeMap<Place, Channel>>,
+    /// The group whose files or keys the cache holds, if it is known.
+    followed: Mutex<Option<Uuid>>,
+}
+
+/// A seed and a lane.
+type Place = (usize, usize);
+
+/// A member of the followed group, as it introduces itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Host {
+    /// The member's configured name.
+    pub name: String,
+    /// `host:port` of its admin port.
+    pub admin_address: String,
+}
+
+impl Line {
+    pub(crate) fn new(cache: LocalCache, seeds: Vec<String>, window: u32, followed: Option<Uuid>) -> Self {
+        // Caches begin with different members, so that no single one has to answer all of them.
+        let first = cache.guest.name.bytes().map(usize::from).sum::<usize>() % seeds.len().max(1);
+        Self(Arc::new(Shared {
+            cache,
+            seeds,
+            window,
+            at: AtomicUsize::new(first),
+            followed: Mutex::new(followed),
+            is_per_stream: AtomicBool::default(),
+            channels: Mutex::default(),
+        }))
+    }
+
+    /// Prepares the line for long streams of small messages, thousands of which may arrive at once after a pause of the link.
+    /// The window then limits each response, and no longer all responses of a connection together.
+    pub fn expect_small_messages(&self) {
+        self.0.is_per_stream.store(true, Ordering::Relaxed);
+        self.channels().clear();
+    }
+
+    /// The id under which the followed group knows what this cache has written. It stays the same as long as the cache
+    /// keeps its data, and no member and no other cache has it.
+    #[must_use]
+    pub fn cache_id(&self) -> NodeId {
+        self.0.cache.cache_id
+    }
+
+    /// Asks the service of a member, or of the next one if that does not answer. Questions on different lanes have
+    /// connections of their own. With `lacks`, the bytes that the cache has yet to fetch, the member lists the cache.
+    ///
+    /// # Errors
+    /// When no seed answers; the text says why, for each of them.
+    pub async fn ask(
+        &self,
+        lane: usize,
+        question: Bytes,
+        lacks: Option<u64>,
+    ) -> Result<ReplyStream, AskError> {
+        let guest = lacks.map(|lacks| Guest {
+            lacks,
+            ..self.0.cache.guest.clone()
+        });
+        let seeds = &self.0.seeds;
+        let first = self.0.at.load(Ordering::Relaxed);
+        let mut refusals = Vec::new();
+        for at in (first..first + seeds.len()).map(|at| at % seeds.len()) {
+            let question = Question {
+                bytes: question.clone(),
+                guest: guest.clone().map(Into::into),
+            };
+            match self.ask_at((at, lane), question).await {
+                Ok(replies) => {
+                    self.0.at.store(at, Ordering::Relaxed);
+                    return Ok(replies);
+                }
+                Err(why) => refusals.push(format!("{}: {why}", seeds[at])),
+            }
+        }
+        Err(AskError(refusals.join("; ")))
+    }
+
+    /// Asks the service of the member that has answered last, and no other one: for what must not be done twice.
+    ///
+    /// # Errors
+    /// When it does not answer. It may have understood the question all the same.
+    pub async fn ask_once(&self, lane: usize, question: Bytes) -> Result<ReplyStream, AskError> {
+        let at = self.0.at.load(Ordering::Relaxed);
+        let question = Question {
+            bytes: question,
+            guest: None,
+        };
+        let asked = self.ask_at((at, lane), question).await;
+        asked.map_err(|why| AskError(format!("{}: {why}", self.0.seeds[at])))
+    }
+
+    /// A line to another cache, at this address.
+    #[must_use]
+    pub fn to(&self, address: String) -> Self {
+        Self::new(self.0.cache.clone(), vec![address], self.0.window, None)
+    }
+
+    /// Asks another member from now on: the present one has no use.
+    pub fn turn(&self) {
+        let next = (self.0.at.load(Ordering::Relaxed) + 1) % self.0.seeds.len();
+        self.0.at.store(next, Ordering::Relaxed);
+    }
+
+    /// The group that was last given to [`Line::accept_group`], also in an earlier run.
+    #[must_use]
+    pub fn followed_group(&self) -> Option<Uuid> {
+        *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the cache takes files or keys from `group`, which older members do not name. Ends the alarm of
+    /// [`Line::refuse_empty_group`].
+    pub fn accept_group(&self, group: Option<Uuid>) {
+        self.0.cache.health.well(FOLLOWED);
+        let former = self.followed_group();
+        let Some(group) = group.filter(|group| Some(*group) != former) else {
+            return;
+        };
+        if let Some(former) = former {
+            warn!(%former, %group, "the seeds are in another group: this cache follows that one now");
+        }
+        *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
+        if let Err(error) = self.0.cache.data.set_followed_group(group) {
+            warn!(%error, "followed.json was not written");
+        }
+    }
+
+    /// Raises the alarm that the seeds lead to an unrelated, empty group, and asks another member next. Returns the alarm.
+    #[must_use]
+    pub fn refuse_empty_group(&self) -> String {
+        let alarm = "the seeds lead to an empty group that is not the one that this cache has copied: the cache keeps \
+                     what it has until that group holds something for it";
+        self.0.cache.health.trouble(FOLLOWED, alarm);
+        self.turn();
+        alarm.to_owned()
+    }
+
+    /// Asks the member at a seed who it is.
+    ///
+    /// # Errors
+    /// When it does not answer, or runs another service; in words for people.
+    pub async fn introduce(&self, seed: &str) -> Result<Host, String> {
+        let channel = self.dial(seed)?;
+        let mut client = BootstrapClient::new(channel);
+        let answer = timeout(ANSWER_MAX, client.introduce(Introduction::default()));
+        let host = answer
+            .await
+            .map_err(|_| late())?
+            .map_err(|status| why(&status))?
+            .into_inner();
+        if host.service != self.0.cache.service {
+            return Err(format!(
+                "it runs the service {}, and this cache {}: is the port right?",
+                host.service, self.0.cache.service
+            ));
+        }
+        Ok(Host {
+            name: host.name,
+            admin_address: host.admin_address,
+        })
+    }
+
+    async fn ask_at(&self, place: Place, question: Question) -> Result<ReplyStream, String> {
+        let channel = match self.channels().get(&place) {
+            Some(channel) => channel.clone(),
+            None => self.dial(&self.0.seeds[place.0])?,
+        };
+        let mut client = BootstrapClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let answered = timeout(ANSWER_MAX, client.ask(question)).await;
+        let answered = answered
+            .map_err(|_| late())
+            .and_then(|answered| answered.map_err(|status| why(&status)));
+        let replies = answered.inspect_err(|_| self.hang_up(place))?.into_inner();
+        self.channels().entry(place).or_insert(channel);
+        let line = self.clone();
+        Ok(replies
+            .map(move |part| {
+                part.map(|part| part.bytes).map_err(|status| {
+                    line.hang_up(place);
+                    AskError(why(&status))
+                })
+            })
+            .boxed())
+    }
+
+    fn dial(&self, seed: &str) -> Result<Channel, String> {
+        let stream = self.0.window;
+        let connection = match self.0.is_per_stream.load(Ordering::Relaxed) {
+            true => connection_window(stream),
+            false => stream,
+        };
+        let dialled = dial_far(seed, self.0.cache.certificates.clone(), (stream, connection));
+        dialled.map_err(|error| format!("{seed} is no address: {error}"))
+    }
+
+    /// Uses a new connection from the next question on. Answers that still come on the old one go on.
+    fn hang_up(&self, place: Place) {
+        self.channels().remove(&place);
+    }
+
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<Place, Channel>> {
+        self.0.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn late() -> String {
+    format!("no answer within {} s", ANSWER_MAX.as_secs())
+}
+
+fn why(status: &Status) -> String {
+    plain(reason(status))
+}

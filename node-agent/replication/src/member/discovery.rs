@@ -1,0 +1,113 @@
+//! Evidence that a group exists although no seed is in it. A reinstalled seed joins that group, and bootstraps no second one.
+//!
+//! Three sources count: Raft calls that are meant for the seed's former node id, gossip, and members that introduce
+//! themselves to seeds which Raft does not call ([`call_seeds`]).
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::contract::group::Identity;
+use crate::contract::lineage::replaces;
+use crate::contract::options::Seeds;
+
+/// How long a started seed listens for an existing group before it takes part in a bootstrap. It covers a connection attempt
+/// that times out (1 s), the longest election pause, and the next attempt. Tests of this crate have no lost packets.
+const LISTEN_FOR: Duration = Duration::from_millis(if cfg!(test) { 1500 } else { 3000 });
+/// How long a sighting counts. Gossip repeats its own every 10 s.
+const KEPT_FOR: Duration = Duration::from_secs(15);
+/// The most addresses that are kept: as many as a group has members.
+const SIGHTINGS_MAX: usize = 64;
+
+/// What a member that was started with seeds keeps for [`Member`].
+pub(crate) struct Bootstrap {
+    pub(crate) seeds: Seeds,
+    /// Why the member is in no group yet.
+    waiting: Mutex<Option<String>>,
+    pub(crate) sightings: Sightings,
+}
+
+impl Bootstrap {
+    pub(crate) fn new(seeds: Seeds) -> Self {
+        Self {
+            seeds,
+            waiting: Mutex::new(None),
+            sightings: Sightings::new(),
+        }
+    }
+
+    /// Why the member is in no group yet, or that members of another group than its own call it.
+    pub(crate) fn alarm(&self, group: Option<Uuid>) -> Option<String> {
+        match group {
+            None => self.held().clone(),
+            Some(group) => self.sightings.other_group(group),
+        }
+    }
+
+    pub(crate) fn held(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The members of groups that this process has heard of lately.
+pub(crate) struct Sightings {
+    started: Instant,
+    /// Group and time of the last sighting, by `host:port` of the member's peer port.
+    seen: Mutex<BTreeMap<String, (Uuid, Instant)>>,
+}
+
+impl Sightings {
+    fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            seen: Mutex::default(),
+        }
+    }
+
+    /// Notes that a member of `group` has its peer port at `address`.
+    pub(crate) fn note(&self, group: Uuid, address: String) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.retain(|_, (_, at)| at.elapsed() < KEPT_FOR);
+        if seen.len() < SIGHTINGS_MAX || seen.contains_key(&address) {
+            seen.insert(address, (group, Instant::now()));
+        }
+    }
+
+    /// The group of each address that was sighted lately.
+    pub(crate) fn recent(&self) -> BTreeMap<String, Uuid> {
+        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = seen.iter().filter(|(_, (_, at))| at.elapsed() < KEPT_FOR);
+        recent
+            .map(|(address, (group, _))| (address.clone(), *group))
+            .collect()
+    }
+
+    /// Allows a bootstrap once this process has listened long enough and has sighted no group. The error says why not.
+    pub(crate) fn allow_bootstrap(&self) -> Result<(), String> {
+        if let Some((address, group)) = self.recent().first_key_value() {
+            return Err(format!(
+                "a member of the group {group} runs at {address}, so this machine bootstraps no other group: it joins \
+                 that one as soon as it can reach it"
+            ));
+        }
+        if self.started.elapsed() < LISTEN_FOR {
+            return Err("listening for an existing group before bootstrapping a new one".to_owned());
+        }
+        Ok(())
+    }
+
+    /// The alarm of a member of the group `own` that members of another group call.
+    fn other_group(&self, own: Uuid) -> Option<String> {
+        // Members of a group that disaster recovery has replaced give way by themselves.
+        let is_replaced = |group_id| replaces(own, Identity { group_id, node_id: 0 });
+        let is_rival = |(_, group): &(String, Uuid)| *group != own && !is_replaced(*group);
+        let (address, group) = self.recent().into_iter().find(is_rival)?;
+        Some(format!(
+            "a member of the group {group} calls from {address}, but this member is in the group {own}: two groups use \
+             the same machines; stop the members of the one that is not wanted"
+        ))
+    }
+}

@@ -1,0 +1,32 @@
+//! The configuration of one member.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use wal::Durability;
+
+use crate::contract::options::{PeerTls, Timing};
+use crate::storage::backup::RestoreFrom;
+
+/// What [`Node::start`] needs to know.
+#[derive(Debug, Clone)]
+pub struct NodeOptions {
+    /// The member's name, unique in its group and stable over restarts.
+    pub name: String,
+    /// Directory for the member's identity, log and snapshot.
+    pub data_dir: PathBuf,
+    /// Address on which the member listens for peers.
+    pub peer_listen: SocketAddr,
+    /// `host:port` where peers reach it.
+    pub peer_advertise: String,
+    /// `host:port` of the member's admin port.
+    pub admin_advertise: String,
+    /// Heartbeat and election timers.
+    pub timing: Timing,
+    /// When an entry counts as stored on this member.
+    pub durability: Durability,
+    /// Mutual TLS between peers; plain TCP without it.
+    pub tls: Option<PeerTls>,
+    /// Backup that the group starts from when this member founds it; without it the group starts empty.
+    pub restore: Option<RestoreFrom>,
+}

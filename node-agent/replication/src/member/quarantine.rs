@@ -1,0 +1,206 @@
+//! Takes a member out of service whose disk does not hold what its node id stands for: the disk was rolled back, or is a
+//! copy of another member's. Such a member could vote twice, or elect a leader that lacks acknowledged entries.
+//!
+//! The member marks its data directory and ends. After the restart it has no node id, like a member with an empty disk, so
+//! that every driver replaces it. Its data is removed only when a leader has admitted it again: until then it may be the
+//! last copy.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Request, Status};
+use tracing::warn;
+use uuid::Uuid;
+
+use crate::contract::group::Identity;
+use crate::contract::lineage::replaces;
+use crate::member::Member;
+use crate::raft::running::Running;
+use crate::storage::data_dir::QUARANTINE;
+use crate::transport::dial::{NOBODY, dial};
+use crate::transport::peers::{FROM, GROUP, TO};
+use crate::transport::proto::Empty;
+use crate::transport::proto::peer_client::PeerClient;
+
+/// Metadata of a probe: [`Member::process_id`] of the caller, who may reach itself under another address.
+const PROBE: &str = "quorate-probe";
+/// How long a probe may take. A member that has moved waits this long at most when it starts.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two probes. It is shorter than the time after which a leader records a move.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// A member that no leader has called for this long yields to another process with its node id that is ready. It is longer
+/// than a copy needs to find its original.
+const UNCALLED_FOR: Duration = Duration::from_secs(5);
+
+/// Why a member must not use its node id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    RolledBack,
+    Cloned,
+}
+
+impl Cause {
+    const ALL: [Self; 2] = [Self::RolledBack, Self::Cloned];
+
+    /// The name of the empty file that marks a data directory. It needs no block of a full disk, and does not apply to any
+    /// later identity.
+    fn mark(self, Identity { group_id, node_id }: Identity) -> String {
+        let cause = match self {
+            Self::RolledBack => "rolled-back",
+            Self::Cloned => "cloned",
+        };
+        format!("{QUARANTINE}{cause}.{group_id}.{node_id}")
+    }
+
+    fn sentence(self, Identity { node_id, .. }: Identity) -> String {
+        match self {
+            Self::RolledBack => {
+                format!(
+                    "the disk of node {node_id} was rolled back: it lacks log entries that it had acknowledged"
+                )
+            }
+            Self::Cloned => {
+                format!("the data directory is a copy: another process runs as node {node_id}")
+            }
+        }
+    }
+}
+
+impl Member {
+    /// The alarm of a member whose data directory is in quarantine for this identity; none if it is not.
+    pub(crate) fn quarantine_alarm(&self, identity: Identity) -> Option<String> {
+        let cause = self.cause(identity)?;
+        Some(format!(
+            "{}. This member keeps its data until a leader admits it as a new member",
+            cause.sentence(identity)
+        ))
+    }
+
+    fn cause(&self, identity: Identity) -> Option<Cause> {
+        let is_marked = |cause: &Cause| self.data.has_mark(&cause.mark(identity));
+        Cause::ALL.into_iter().find(is_marked)
+    }
+
+    /// Prepares [`Member::rebuilding_alarm`]. Call it before the data in quarantine is given up.
+    pub(crate) fn begin_rebuilding(&self) {
+        let why = self
+            .quarantined()
+            .and_then(|kept| Some(self.cause(kept)?.sentence(kept)));
+        if let Some(why) = why {
+            *self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(format!("this member is being rebuilt under a new node id: {why}"));
+        }
+    }
+
+    /// Says why this member is being rebuilt, until it has been ready once.
+    pub(crate) fn rebuilding_alarm(&self, is_ready: bool) -> Option<String> {
+        let mut alarm = self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner);
+        alarm.take_if(|_| is_ready);
+        alarm.clone()
+    }
+
+    /// The identity whose data this member keeps in quarantine.
+    pub(crate) fn quarantined(&self) -> Option<Identity> {
+        let identity = self.data.identity().ok()??.identity;
+        self.quarantine_alarm(identity).map(|_| identity)
+    }
+
+    /// Checks that data in quarantine may be given up for a place in `group`. `None` stands for a group that is still to be
+    /// bootstrapped. The error is the member's alarm.
+    pub(crate) fn may_enter(&self, group: Option<Uuid>) -> Result<(), String> {
+        match self.quarantined() {
+            // That data is set aside, not given up.
+            Some(kept) if group.is_some_and(|group| replaces(group, kept)) => Ok(()),
+            Some(kept) if Some(kept.group_id) != group => Err(format!(
+                "{} holds data of the group {}, which this member does not give up for another group: move the \
+                 directory away if that group is gone",
+                self.data.path().display(),
+                kept.group_id
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Marks the data directory and ends the member. Returns the reason; `evidence` becomes a part of it.
+    pub(crate) fn quarantine(&self, identity: Identity, cause: Cause, evidence: &str) -> String {
+        let sentence = cause.sentence(identity);
+        if cfg!(simulation) {
+            panic!("no simulated disk is rolled back or copied, but {sentence} ({evidence})");
+        }
+        // Without a mark the member would end again at each start. The evidence came from a process that has the data.
+        let marked = self.data.set_mark(&cause.mark(identity));
+        if let Err(error) = marked.or_else(|_| self.data.forget_identity()) {
+            warn!(%error, "the data directory cannot be marked");
+        }
+        let reason = format!("{sentence} ({evidence}); it is rebuilt as a new member from its next start on");
+        self.failure.send_replace(Some(reason.clone()));
+        reason
+    }
+
+    /// Ends this member if its group records another address for it, and a process with its identity runs there. A member
+    /// that has merely moved finds none. Returns the reason.
+    pub(crate) async fn yield_to_original(&self, identity: Identity, recorded: &str) -> Option<String> {
+        let is_copy = recorded != self.options.peer_advertise && self.has_twin_at(identity, recorded).await;
+        let evidence = format!("the original runs at {recorded}");
+        is_copy.then(|| self.quarantine(identity, Cause::Cloned, &evidence))
+    }
+
+    /// Ends this member if no leader calls it, and a process with its identity runs at `address`. The caller knows that
+    /// process to be ready: the group has followed it there while this one was off.
+    pub(crate) async fn yield_to_successor(&self, address: &str) {
+        let Some(running) = self.running() else {
+            return;
+        };
+        let is_uncalled = || !self.lease.is_valid() && running.leader_silent_for() >= UNCALLED_FOR;
+        if is_uncalled() && self.has_twin_at(running.identity, address).await && is_uncalled() {
+            let evidence = format!("the group uses the one at {address}");
+            self.quarantine(running.identity, Cause::Cloned, &evidence);
+        }
+    }
+
+    /// Whether another process at `address` takes calls for this identity.
+    async fn has_twin_at(&self, identity: Identity, address: &str) -> bool {
+        let Ok(channel) = dial(address, self.certificates.clone()) else {
+            return false;
+        };
+        let mut request = Request::new(Empty {});
+        for (key, value) in [
+            (GROUP, identity.group_id.to_string()),
+            (FROM, NOBODY.to_string()),
+            (TO, identity.node_id.to_string()),
+            (PROBE, self.process_id.to_string()),
+        ] {
+            let value = value
+                .parse()
+                .expect("UUIDs and decimal numbers are valid metadata");
+            request.metadata_mut().insert(key, value);
+        }
+        let mut client = PeerClient::new(channel);
+        matches!(timeout(PROBE_TIMEOUT, client.hello(request)).await, Ok(Ok(_)))
+    }
+
+    /// Refuses a probe that this process has sent itself.
+    pub(crate) fn refuse_own_probe<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        match request.metadata().get(PROBE) {
+            Some(caller) if *caller == self.process_id.to_string() => {
+                Err(Status::new(Code::AlreadyExists, "the caller has reached itself"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Keeps looking for the original while the group records another address for this member: the original may start later than
+/// its copy. A leader does not yield, because it may hold entries that the original lacks.
+pub(crate) async fn watch_for_original(member: Arc<Member>, running: Running) {
+    let identity = running.identity;
+    let is_elsewhere = |recorded: &String| *recorded != member.options.peer_advertise;
+    let recorded = || running.node(identity.node_id).map(|node| node.peer_address);
+    while let Some(recorded) = recorded().filter(is_elsewhere) {
+        if !member.lease.is_valid() && member.yield_to_original(identity, &recorded).await.is_some() {
+            return;
+        }
+        sleep(PROBE_PAUSE).await;
+    }
+}

@@ -1,0 +1,103 @@
+//! The youngest log entries in words, for people who look at a member.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use base::blocking;
+use openraft::EntryPayload;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use wal::Wal;
+
+use crate::contract::group::NodeId;
+use crate::contract::summary::Words;
+use crate::member::Member;
+use crate::raft::state_machine::Machine;
+use crate::storage::codec;
+use crate::storage::types::Membership;
+
+/// Bytes of entries that one look reads at most, unless the last entry alone is larger.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// A log entry, for people.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecentEntry {
+    /// The entry's index in the log.
+    pub index: u64,
+    /// The Raft term of the leader that wrote it.
+    pub term: u64,
+    /// When the leader wrote it, in milliseconds since the Unix epoch. Only a service's commands have a time.
+    pub unix_ms: Option<u64>,
+    /// What the entry does.
+    pub words: Words,
+}
+
+/// The youngest entries of the member's log, at most `entries_max`, the newest first.
+pub(crate) async fn recent(member: &Member, entries_max: u64) -> io::Result<Vec<RecentEntry>> {
+    let Some(running) = member.running() else {
+        return Ok(Vec::new());
+    };
+    let names: BTreeMap<NodeId, String> = {
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let nodes = metrics.membership_config.membership().nodes();
+        nodes.map(|(id, node)| (*id, node.name.clone())).collect()
+    };
+    let (wal, machine) = (running.wal.clone(), member.applied.clone());
+    blocking(move || read(&wal, &*machine, &names, entries_max)).await?
+}
+
+fn read(
+    wal: &Wal,
+    machine: &dyn Machine,
+    names: &BTreeMap<NodeId, String>,
+    entries_max: u64,
+) -> io::Result<Vec<RecentEntry>> {
+    let last = wal.last().map_or(0, |last| last.index);
+    let fit = wal.before_youngest(last, BYTES_MAX) + 1;
+    let first = fit.max((last + 1).saturating_sub(entries_max)).min(last);
+    let entries = wal.entries(first..last + 1, usize::MAX)?;
+    let describe = |entry: &wal::Entry| {
+        let unreadable = |error: codec::PayloadUnreadable| io::Error::new(io::ErrorKind::InvalidData, error);
+        let (unix_ms, words) = match codec::decode(&entry.payload).map_err(unreadable)? {
+            EntryPayload::Blank => {
+                let leader = names.get(&entry.position.node);
+                let leader = leader.map_or_else(|| format!("node {}", entry.position.node), Clone::clone);
+                (None, Words::of([("new leader", Some(leader))]))
+            }
+            EntryPayload::Membership(membership) => (None, members(&membership)),
+            EntryPayload::Normal(proposal) => {
+                let (unix_ms, command) = codec::decode_command(proposal.payload()).map_err(unreadable)?;
+                (Some(unix_ms), machine.describe(&command))
+            }
+        };
+        Ok(RecentEntry {
+            index: entry.position.index,
+            term: entry.position.term,
+            unix_ms,
+            words,
+        })
+    };
+    entries.iter().rev().map(describe).collect()
+}
+
+fn members(membership: &Membership) -> Words {
+    // Between two sets of voters, both have a say (Raft, 6: joint consensus).
+    let what = match membership.get_joint_config().len() {
+        0 | 1 => "members are",
+        _ => "voters change among",
+    };
+    let voters: Vec<NodeId> = membership.voter_ids().collect();
+    Words::of([(
+        what,
+        Some(
+            membership
+                .nodes()
+                .map(|(id, node)| match voters.contains(id) {
+                    true => node.name.clone(),
+                    false => format!("{} (learner)", node.name),
+                })
+                .collect::<Vec<_>>()
+                .join(", "),
+        ),
+    )])
+}

@@ -1,0 +1,36 @@
+//! Passes the requests of peers and edge caches to the service's handler.
+
+use std::pin::Pin;
+use std::task::ready;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use tokio_stream::wrappers::WatchStream;
+use tonic::Status;
+
+use crate::member::Member;
+use crate::transport::proto;
+
+pub(crate) type ReplyStreamOf<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Has the service answer a question. That happens on Raft's thread, so it pauses while another thread holds the state.
+pub(crate) async fn answer(
+    member: &Member,
+    question: Bytes,
+) -> Result<impl Stream<Item = Result<proto::Message, Status>> + Send + use<>, Status> {
+    let answerer = member
+        .answerer()
+        .ok_or_else(|| Status::unavailable("the service of this member is not up yet"))?;
+    let mut is_busy = member.applied.is_busy().subscribe();
+    // It cannot fail: the member has the sender.
+    is_busy.wait_for(|is_busy| !is_busy).await.ok();
+    let (mut parts, mut changes) = (answerer(question), WatchStream::from_changes(is_busy.clone()));
+    let parts = futures::stream::poll_fn(move |context| {
+        while *is_busy.borrow() && ready!(changes.poll_next_unpin(context)).is_some() {}
+        parts.poll_next_unpin(context)
+    });
+    Ok(parts.map(|part| match part {
+        Ok(bytes) => Ok(proto::Message { term: 0, bytes }),
+        Err(error) => Err(Status::aborted(error.to_string())),
+    }))
+}

@@ -1,0 +1,156 @@
+//! Builds [`NodeStatus`]: a member's own view of itself and its group.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
+
+use crate::contract::group::{MemberInfo, NodeId, NodeStatus, Role, Succession};
+use crate::edge::identity::{as_cache, is_cache};
+use crate::member::Member;
+use crate::raft::timers::timers;
+use crate::storage::space::no_space_to_join;
+use crate::storage::types::{LogId, TypeConfig};
+use crate::transport::peers::Peers;
+use crate::transport::tls::Certificates;
+
+/// After this many of the longest election time-outs without a sign of the leader, the status shows none: a
+/// group that can elect has done so by then. Raft names the old leader until there is a new one.
+const ELECTIONS_WITHOUT_LEADER: u32 = 5;
+
+type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+pub(crate) fn status(member: &Member) -> NodeStatus {
+    let alarm = alarm(member);
+    let peer_certificates = member.certificates.as_ref().map(Certificates::digest);
+    let Some(running) = member.running() else {
+        return NodeStatus {
+            alarm: no_space_to_join(&member.platform, member.data.path()).or(alarm),
+            peer_certificates,
+            ..NodeStatus::default()
+        };
+    };
+    let metrics = running.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+    let patience =
+        ELECTIONS_WITHOUT_LEADER * Duration::from_millis(timers(member.options.timing).election_max);
+    let leader = metrics.current_leader.filter(|leader| {
+        let silence = if *leader == metrics.id {
+            // No quorum has answered this leader yet, so count from the last call of the previous leader.
+            quorum_silent_for(&metrics).unwrap_or_else(|| running.leader_silent_for())
+        } else {
+            running.leader_silent_for()
+        };
+        silence < patience
+    });
+    let applied_index = index(metrics.last_applied);
+    let commit_index = index(metrics.local_committed);
+    let membership = metrics.membership_config.membership();
+    let own_id = running.identity.node_id;
+    if metrics.state == ServerState::Leader {
+        running.confirm_log();
+    }
+    // A started member names the leader of its last run, but its disk may have been rolled back since.
+    let has_leader =
+        leader.is_some() && *running.is_log_confirmed.borrow() && membership.get_node(&own_id).is_some();
+    let ready = member.readiness.look(has_leader, applied_index, commit_index);
+    let alarm = alarm.or(member.rebuilding_alarm(ready));
+    let status = NodeStatus {
+        group_id: Some(running.identity.group_id),
+        node_id: Some(running.identity.node_id),
+        role: role(metrics.state),
+        term: metrics.current_term,
+        commit_index,
+        applied_index,
+        first_log_index: running.wal.first_index().unwrap_or(0),
+        last_log_index: running.wal.last().map_or(0, |last| last.index),
+        snapshot_index: index(metrics.snapshot),
+        leader,
+        serving: member.lease.is_valid(),
+        ready,
+        cut_off: leader.is_none()
+            && running.leader_silent_for() >= patience
+            && applied_index >= commit_index
+            && membership.voter_ids().any(|voter| voter == own_id),
+        members: members(&metrics, &running.peers),
+        alarm: running.space.alarm().or(alarm),
+        peer_certificates,
+        succession: succession(member, &metrics),
+    };
+    if is_cache(running.identity.group_id) {
+        return as_cache(status);
+    }
+    status
+}
+
+/// What needs the administrator, apart from disk space.
+fn alarm(member: &Member) -> Option<String> {
+    let own = member
+        .alarm
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone();
+    let own = own.or_else(|| member.certificates.as_ref()?.alarm());
+    let group = member.running().map(|running| running.identity.group_id);
+    match (
+        own,
+        member
+            .bootstrap
+            .get()
+            .and_then(|bootstrap| bootstrap.alarm(group)),
+    ) {
+        (Some(own), Some(of_group)) => Some(format!("{own}; {of_group}")),
+        (own, of_group) => own.or(of_group),
+    }
+}
+
+const fn role(state: ServerState) -> Role {
+    match state {
+        ServerState::Leader => Role::Leader,
+        ServerState::Candidate => Role::Candidate,
+        ServerState::Follower => Role::Follower,
+        ServerState::Learner | ServerState::Shutdown => Role::Learner,
+    }
+}
+
+fn succession(member: &Member, metrics: &Metrics) -> Option<Succession> {
+    let succession = member.past().of(metrics.current_term);
+    succession.filter(|_| metrics.state == ServerState::Leader)
+}
+
+/// Time since a quorum last answered this leader; none before the first answer. Zero for the only voter.
+fn quorum_silent_for(metrics: &Metrics) -> Option<Duration> {
+    let membership = metrics.membership_config.membership();
+    if membership.voter_ids().eq([metrics.id]) {
+        return Some(Duration::ZERO);
+    }
+    let acked = metrics.last_quorum_acked.as_ref();
+    acked.map(|acked| acked.elapsed())
+}
+
+fn members(metrics: &Metrics, peers: &Peers) -> Vec<MemberInfo> {
+    let membership = metrics.membership_config.membership();
+    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+    let matched = |id: &NodeId| {
+        let replication = metrics.replication.as_ref()?;
+        replication
+            .get(id)
+            .map(|matched| matched.as_ref().map_or(0, |matched| matched.index))
+    };
+    membership
+        .nodes()
+        .map(|(id, node)| MemberInfo {
+            id: *id,
+            name: node.name.clone(),
+            peer_address: node.peer_address.clone(),
+            admin_address: node.admin_address.clone(),
+            voter: voters.contains(id),
+            matched_index: matched(id),
+            // Only the leader calls the others all the time; what followers know is old.
+            away: peers.away(*id).filter(|_| metrics.state == ServerState::Leader),
+        })
+        .collect()
+}

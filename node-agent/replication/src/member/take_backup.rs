@@ -1,0 +1,67 @@
+//! Takes a backup of a member's applied state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::blocking;
+use tokio::time::timeout;
+
+use crate::contract::errors::MembershipError;
+use crate::member::Member;
+use crate::storage::backup::{BackupHeader, TakenBackup};
+use crate::storage::envelope::STATE_BYTES_MAX;
+
+/// How long a backup waits until this member has applied what it should hold.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Takes a backup of this member's state, once everything up to `at_least` is applied.
+pub(crate) async fn backup(
+    member: &Arc<Member>,
+    service: String,
+    at_least: u64,
+) -> Result<TakenBackup, MembershipError> {
+    let Some(running) = member.running() else {
+        return Err(MembershipError::Invalid(
+            "this member has joined no group yet: it holds nothing".to_owned(),
+        ));
+    };
+    let group_id = running.identity.group_id;
+    let wanted = at_least.max(running.committed_at_start);
+    let mut index = member.applied.index();
+    let caught_up = timeout(CATCH_UP_TIMEOUT, index.wait_for(|index| *index >= wanted));
+    match caught_up.await {
+        Ok(Ok(_)) => {}
+        Ok(Err(_)) => return Err(MembershipError::Stopping),
+        Err(_) => {
+            return Err(MembershipError::Timeout(format!(
+                "this member has not applied entry {wanted} within {} s: ask another one",
+                CATCH_UP_TIMEOUT.as_secs()
+            )));
+        }
+    }
+    let (applied, name) = (member.applied.clone(), member.options.name.clone());
+    let secret = member.keeper().and_then(|keeper| keeper.secret());
+    let take = move || {
+        let view = applied.view();
+        let header = BackupHeader {
+            format: BackupHeader::FORMAT,
+            service,
+            group_id,
+            member: name,
+            index: view.meta.last_log_id.map_or(0, |id| id.index),
+            unix_ms: view.clock_ms,
+            secret,
+        };
+        TakenBackup::new(&header, view.state)
+    };
+    let taken = blocking(take)
+        .await
+        .flatten()
+        .map_err(|error| MembershipError::Invalid(format!("the backup broke: {error}")))?;
+    if taken.length() > STATE_BYTES_MAX {
+        return Err(MembershipError::Invalid(
+            "the state is too large for a backup".to_owned(),
+        ));
+    }
+    Ok(taken)
+}

@@ -1,0 +1,277 @@
+//! How machines that know each other only by seed addresses found a group, and how further ones get into it.
+//!
+//! A member that is in no group introduces itself to all seeds, again and again. `next.rs` decides from their answers:
+//! where a seed is in a group, the member asks its leader for a place. Where none is, and all seeds answer, the first of
+//! them founds the group in two phases:
+//!
+//! 1. Every seed stores the [`Founding`]: the group's UUID, and each founder's node id.
+//! 2. The first seed begins as a member. The others see that, and begin, too.
+//!
+//! So there is one group, whoever is killed and restarted meanwhile. A seed that has stored a founding and not begun may
+//! still store another one: without it, nothing came of the former. A seed that has begun refuses. A machine that has lost
+//! its disk has no founding either. It gets a new place, since its former node id may have voted.
+//!
+//! Seeds that have all lost their disks look like those of a new group. `sightings.rs` tells them that theirs exists.
+//!
+//! All founders begin with the same snapshot, in which all of them vote. No write is ever acknowledged by the first seed
+//! alone.
+//!
+//! A group that begins with a backup is founded by the first seed, which has the backup, and the others get into it.
+
+mod announce;
+pub(crate) mod client;
+mod next;
+mod two_phase;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+use tracing::info;
+use uuid::Uuid;
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::{Identity, NodeId};
+use crate::contract::options::Seeds;
+use crate::edge::identity::is_cache;
+use crate::member::Member;
+use crate::member::discovery::Bootstrap;
+use crate::membership::bootstrap::announce::call_seeds;
+use crate::membership::bootstrap::client::{Client, call_seed, introduction};
+use crate::membership::bootstrap::next::{Next, next};
+use crate::membership::initialize::initialize;
+use crate::membership::join::become_member;
+use crate::raft::running::Running;
+use crate::storage::data_dir::Stored;
+use crate::storage::space::no_space_to_join;
+use crate::transport::dial::{Lane, reason};
+use crate::transport::proto::{self, Introduction, Place};
+
+/// The pause between two rounds of introductions.
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// After this much silence of its leader a member asks whether it still belongs to the group, and then as often.
+const PLACE_LOOK: Duration = Duration::from_secs(3);
+
+/// Founds the group with the other seeds, or gets into it. Resolves once this member is in a group, or stops.
+pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
+    if let Some(running) = member.running()
+        && is_cache(running.identity.group_id)
+    {
+        let dir = member.data.path().display();
+        let reason = format!("{dir} holds the data of a cache: a member needs a directory of its own");
+        member.failure.send_replace(Some(reason));
+        return;
+    }
+    let finding = rounds(member, seeds);
+    member.stop.run_until_cancelled(finding).await;
+}
+
+async fn rounds(member: &Arc<Member>, seeds: Seeds) {
+    let bootstrap = member.bootstrap.get_or_init(|| {
+        let calling = call_seeds(member.clone(), seeds.clone());
+        member
+            .tasks
+            .spawn(member.stop.clone().run_until_cancelled_owned(calling));
+        Bootstrap::new(seeds)
+    });
+    while member.running().is_none() {
+        if let Err(why) = round(member, bootstrap).await {
+            let mut waiting = bootstrap.held();
+            if waiting.as_ref() != Some(&why) {
+                info!(why, "this member is in no group yet");
+                *waiting = Some(why);
+                drop(waiting);
+                member.changed.send_replace(());
+            }
+        }
+        sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// One round: introductions, and the step that follows from the answers. An error says what is waited for.
+async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String> {
+    // Otherwise each round would have the leader admit a member that cannot join.
+    if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
+        return Err(why);
+    }
+    let own = introduction(member, &bootstrap.seeds);
+    let mut answers = introduce(member, &own, bootstrap.seeds.addresses().to_vec()).await;
+    let is_member = |answer: &Result<Introduction, String>| {
+        let answer = answer.as_ref();
+        answer.is_ok_and(|other| !other.group.is_empty() && other.service == own.service)
+    };
+    if !answers.values().any(is_member) {
+        let sighted = bootstrap.sightings.recent().into_keys().collect();
+        let sighted = introduce(member, &own, sighted).await;
+        answers.extend(sighted.into_iter().filter(|(_, answer)| is_member(answer)));
+    }
+    let stored = member.data.founding().map_err(|error| error.to_string())?;
+    let step = next(&own, stored.as_ref().map(|founding| founding.group_id), &answers);
+    if step == Next::Found {
+        bootstrap.sightings.allow_bootstrap()?;
+        member.may_enter(None)?;
+    }
+    match step {
+        Next::Wait(why) => Err(why),
+        Next::Join { at, group } => join(member, own, at, group).await,
+        Next::Begin { group } => two_phase::begin(member, group).await,
+        Next::Found if member.options.restore.is_some() => {
+            let founded = initialize(member, Uuid::new_v4()).await;
+            founded.map(drop).map_err(|error| error.to_string())
+        }
+        Next::Found => {
+            let others = answers
+                .into_iter()
+                .filter_map(|(seed, answer)| Some((seed, answer.ok()?)));
+            two_phase::found(member, own, others.collect()).await
+        }
+    }
+}
+
+/// Introduces this member at these addresses, except its own. Returns the responses, or why there was none.
+async fn introduce(
+    member: &Member,
+    own: &Introduction,
+    addresses: Vec<String>,
+) -> BTreeMap<String, Result<Introduction, String>> {
+    let others = addresses.iter().filter(|address| **address != own.peer_address);
+    let answers = others.map(|address| async {
+        let call = async |mut client: Client| client.introduce(own.clone()).await;
+        (address.clone(), call_seed(member, address, call).await)
+    });
+    join_all(answers).await.into_iter().collect()
+}
+
+/// Notes a Raft call that names a group which this member is not in. The caller's peer port is taken to be the same as this
+/// member's; where it is not, gossip tells the right one.
+pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<SocketAddr>) {
+    if let (Some(bootstrap), Ok(group), Some(from)) = (member.bootstrap.get(), Uuid::parse_str(group), from) {
+        let address = SocketAddr::new(from.ip().to_canonical(), member.options.peer_listen.port());
+        bootstrap.sightings.note(group, address.to_string());
+    }
+}
+
+/// Asks the leader of `group` for a place, beginning with the member at `seed`, and takes it.
+async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid) -> Result<(), String> {
+    member.may_enter(Some(group))?;
+    let ask = async |seed: &str| {
+        let call = async |mut client: Client| client.join(own.clone()).await;
+        call_seed(member, seed, call)
+            .await
+            .map_err(|why| format!("{seed}: {why}"))
+    };
+    let Place { leader, .. } = match ask(&seed).await? {
+        place if place.leader.is_empty() => return take_place(member, &place, group).await,
+        place => place,
+    };
+    match ask(&leader).await? {
+        place if place.leader.is_empty() => take_place(member, &place, group).await,
+        _ => Err("the group elects a leader".to_owned()),
+    }
+}
+
+async fn take_place(member: &Arc<Member>, place: &Place, group: Uuid) -> Result<(), String> {
+    if place.group != group.to_string() {
+        return Err(format!(
+            "the place is one in the group {}, not in {group}",
+            place.group
+        ));
+    }
+    let stored = Stored {
+        identity: Identity {
+            group_id: group,
+            node_id: place.node,
+        },
+        founding: false,
+    };
+    become_member(member, stored, None)
+        .await
+        .map_err(|error| error.to_string())
+}
+
+/// Waits until this member learns that its group has removed it. Then it gives its identity up and fails, so that its next
+/// start makes it a new member. A member that hears a leader is not asked for.
+pub(crate) async fn end_when_removed(member: &Arc<Member>) {
+    let looking = async {
+        loop {
+            sleep(PLACE_LOOK).await;
+            let Some(running) = member.running() else {
+                continue;
+            };
+            // Nobody calls a leader.
+            let is_alone = !member.lease.is_valid() && running.leader_silent_for() >= PLACE_LOOK;
+            if is_alone && is_removed(member, running.identity).await {
+                return running.identity;
+            }
+        }
+    };
+    let Some(Identity { node_id, .. }) = member.stop.run_until_cancelled(looking).await else {
+        return;
+    };
+    let given_up = member.data.forget_identity();
+    let then = given_up.map_or_else(
+        |error| format!("its identity cannot be removed: {error}"),
+        |()| "it is a new member from its next start on".to_owned(),
+    );
+    let reason = format!("node {node_id} was removed from its group; {then}");
+    member.failure.send_replace(Some(reason));
+}
+
+async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -> bool {
+    let place = Place {
+        group: group_id.to_string(),
+        node: node_id,
+        leader: String::new(),
+    };
+    let ask = async |address: &str| {
+        let call = async |mut client: Client| client.check(place.clone()).await;
+        call_seed(member, address, call).await.unwrap_or_default()
+    };
+    let seeds = member
+        .bootstrap
+        .get()
+        .map_or(&[][..], |bootstrap| bootstrap.seeds.addresses());
+    // All seeds may have been replaced by other machines.
+    let members = member.running().map(Running::peer_addresses).unwrap_or_default();
+    let mut others: BTreeSet<&String> = seeds.iter().chain(&members).collect();
+    others.remove(&member.options.peer_advertise);
+    for seed in others {
+        let verdict = ask(seed).await;
+        if verdict.removed || (!verdict.leader.is_empty() && ask(&verdict.leader).await.removed) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Asks the leader to let this member vote.
+pub(crate) async fn ask_for_vote(member: &Arc<Member>) -> Result<(), MembershipError> {
+    use openraft::async_runtime::watch::WatchReceiver as _;
+    let nobody = MembershipError::NotLeader {
+        leader_admin_address: None,
+    };
+    let Some(running) = member.running() else {
+        return Err(nobody);
+    };
+    let leader: Option<NodeId> = running.raft.metrics().borrow_watched().current_leader;
+    let Some((leader, node)) = leader.and_then(|leader| Some((leader, running.node(leader)?))) else {
+        return Err(nobody);
+    };
+    let invalid = |why: String| MembershipError::Invalid(why);
+    let client = running.peers.client(leader, &node.peer_address, Lane::Bulk);
+    let mut client = client.map_err(|error| invalid(error.to_string()))?;
+    match timeout(VOTE_TIMEOUT, client.promote(proto::Empty {})).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(status)) => Err(invalid(reason(&status))),
+        Err(_) => Err(MembershipError::Timeout(format!(
+            "the leader did not let this member vote within {} s",
+            VOTE_TIMEOUT.as_secs()
+        ))),
+    }
+}
+
+/// Longer than the leader waits until a member has caught up.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(30);

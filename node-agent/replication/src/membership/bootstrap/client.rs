@@ -1,0 +1,47 @@
+//! The client side of the `Bootstrap` gRPC service.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tonic::{Response, Status};
+
+use crate::contract::options::Seeds;
+use crate::member::Member;
+use crate::transport::dial::{dial, plain, reason};
+use crate::transport::proto::Introduction;
+use crate::transport::proto::bootstrap_client::BootstrapClient;
+
+/// How long a seed may take to answer. A place in a group is committed first, which may need a removal before it.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) type Client = BootstrapClient<tonic::transport::Channel>;
+
+/// What this member says of itself.
+pub(crate) fn introduction(member: &Member, seeds: &Seeds) -> Introduction {
+    let node = member.own_node();
+    Introduction {
+        service: member.service.to_owned(),
+        name: node.name,
+        peer_address: node.peer_address,
+        admin_address: node.admin_address,
+        seeds: seeds.addresses().to_vec(),
+        group: member
+            .running()
+            .map(|running| running.identity.group_id.to_string())
+            .unwrap_or_default(),
+    }
+}
+
+/// Calls the member at `seed` on a connection of its own. An error says why, for people.
+pub(crate) async fn call_seed<T>(
+    member: &Member,
+    seed: &str,
+    call: impl AsyncFnOnce(Client) -> Result<Response<T>, Status>,
+) -> Result<T, String> {
+    let channel = dial(seed, member.certificates.clone()).map_err(|error| error.to_string())?;
+    match timeout(CALL_TIMEOUT, call(BootstrapClient::new(channel))).await {
+        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Err(status)) => Err(plain(reason(&status))),
+        Err(_) => Err(format!("no answer within {} s", CALL_TIMEOUT.as_secs())),
+    }
+}

@@ -1,0 +1,165 @@
+//! The founding of a group by all its seeds: what they store before, and how they begin.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use tracing::info;
+use uuid::Uuid;
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::Identity;
+use crate::member::Member;
+use crate::membership::bootstrap::client::{Client, call_seed};
+use crate::membership::join::adopt_identity;
+use crate::membership::step::{invalid, take};
+use crate::storage::bootstrap_plan::{FIRST_INDEX, Founder, Founding};
+use crate::storage::data_dir::Stored;
+use crate::storage::snapshot::View;
+use crate::transport::proto::{self, Introduction};
+
+/// A founding by these seeds. The first one has the node id 1.
+fn plan_for(group_id: Uuid, seeds: &BTreeMap<String, Introduction>) -> Founding {
+    let founders = (1..).zip(seeds.values()).map(|(node_id, seed)| Founder {
+        node_id,
+        name: seed.name.clone(),
+        peer_address: seed.peer_address.clone(),
+        admin_address: seed.admin_address.clone(),
+    });
+    Founding {
+        group_id,
+        founders: founders.collect(),
+    }
+}
+
+impl From<&Founding> for proto::Founding {
+    fn from(founding: &Founding) -> Self {
+        let founders = founding.founders.iter().cloned().map(|founder| proto::Founder {
+            node: founder.node_id,
+            name: founder.name,
+            peer_address: founder.peer_address,
+            admin_address: founder.admin_address,
+        });
+        Self {
+            group: founding.group_id.to_string(),
+            founders: founders.collect(),
+        }
+    }
+}
+
+impl TryFrom<proto::Founding> for Founding {
+    type Error = uuid::Error;
+
+    fn try_from(founding: proto::Founding) -> Result<Self, uuid::Error> {
+        let founders = founding.founders.into_iter().map(|founder| Founder {
+            node_id: founder.node,
+            name: founder.name,
+            peer_address: founder.peer_address,
+            admin_address: founder.admin_address,
+        });
+        Ok(Self {
+            group_id: Uuid::parse_str(&founding.group)?,
+            founders: founders.collect(),
+        })
+    }
+}
+
+/// Founds the group: all seeds store the founding, then this member begins. `others` are the other seeds, by address.
+pub(super) async fn found(
+    member: &Arc<Member>,
+    own: Introduction,
+    others: BTreeMap<String, Introduction>,
+) -> Result<(), String> {
+    let mut seeds = others.clone();
+    seeds.insert(own.peer_address.clone(), own);
+    let stored = take(member, |member| async move {
+        // After a restart in the middle this is the same founding as before, unless a seed has changed its name.
+        let of = |group_id| plan_for(group_id, &seeds);
+        let known = member.data.founding().map_err(|error| invalid(&error))?;
+        let founding = match known {
+            Some(known) if known == of(known.group_id) => return Ok(known),
+            _ => of(Uuid::new_v4()),
+        };
+        member
+            .data
+            .set_founding(&founding)
+            .map_err(|error| invalid(&error))?;
+        Ok(founding)
+    });
+    let founding = stored.await.map_err(|error| error.to_string())?;
+    let sent = &proto::Founding::from(&founding);
+    let asked = others.keys().map(|seed| async move {
+        let call = async |mut client: Client| client.prepare(sent.clone()).await;
+        let stored = call_seed(member, seed, call).await;
+        stored.map_err(|why| format!("{seed} cannot take part in the founding: {why}"))
+    });
+    join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    info!(group = %founding.group_id, "all seeds are ready: the group begins");
+    begin(member, founding.group_id).await
+}
+
+/// Begins as a founder of `group`, if its founding is still the one that is stored here.
+pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), String> {
+    let begun = take(member, |member| async move {
+        let stored = member.data.founding().map_err(|error| invalid(&error))?;
+        let own = member.own_node();
+        let founding = stored.filter(|founding| founding.group_id == group);
+        let Some((founding, node_id)) = founding.and_then(|founding| {
+            let node_id = founding.node_id(&own)?;
+            Some((founding, node_id))
+        }) else {
+            return Err(MembershipError::Invalid(format!(
+                "this member takes no part in the founding of {group} any more"
+            )));
+        };
+        // Nothing was applied yet, so this is the state with which every member begins.
+        let View { clock_ms, state, .. } = member.applied.view();
+        let snapshot = View::of_new_group(FIRST_INDEX, clock_ms, state, founding.voters());
+        let stored = Stored {
+            identity: Identity {
+                group_id: group,
+                node_id,
+            },
+            founding: true,
+        };
+        adopt_identity(&member, stored, Some(snapshot.map_err(|error| invalid(&error))?)).await
+    });
+    begun.await.map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn founding() -> Founding {
+        let seed = |name: &str| Introduction {
+            name: name.to_owned(),
+            peer_address: format!("{name}:1"),
+            admin_address: format!("{name}:2"),
+            ..Introduction::default()
+        };
+        let seeds = ["a", "b"].map(|name| (format!("{name}:1"), seed(name)));
+        plan_for(Uuid::from_u128(7), &seeds.into())
+    }
+
+    #[test]
+    fn stored_text() {
+        assert_eq!(
+            serde_json::to_string(&founding()).unwrap(),
+            r#"{"groupId":"00000000-0000-0000-0000-000000000007","founders":[{"nodeId":1,"name":"a","peerAddress":"a:1","adminAddress":"a:2"},{"nodeId":2,"name":"b","peerAddress":"b:1","adminAddress":"b:2"}]}"#
+        );
+        let sent = proto::Founding::from(&founding());
+        assert_eq!(Founding::try_from(sent).unwrap(), founding());
+    }
+
+    #[test]
+    fn founders_have_ids_that_no_later_member_gets() {
+        assert!(founding().is_sound());
+        let mut twice = founding();
+        twice.founders[1].node_id = 1;
+        assert!(!twice.is_sound());
+        let mut late = founding();
+        late.founders[1].node_id = FIRST_INDEX + 1;
+        assert!(!late.is_sound());
+    }
+}

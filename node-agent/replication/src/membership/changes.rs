@@ -1,0 +1,179 @@
+//! The membership steps of a group: found, admit, join, promote, remove, hand over, stop. They run one
+//! at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::{ChangeMembers, ServerState};
+use tokio::time::timeout;
+use tracing::info;
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::{Identity, NodeId};
+use crate::edge::identity::is_cache;
+use crate::member::Member;
+use crate::membership::step::{STEP_TIMEOUT, Step, committed, not_leader, running, take};
+use crate::raft::running::Running;
+use crate::storage::types::MemberNode;
+
+/// How far behind the leader's last entry a learner may be when it becomes a voter.
+const PROMOTE_LAG_MAX: u64 = 50;
+
+pub(crate) async fn add_learner(member: &Arc<Member>, node: MemberNode) -> Step<Identity> {
+    take(member, |member| async move { admit(&member, node).await }).await
+}
+
+pub(crate) async fn admit(member: &Member, node: MemberNode) -> Step<Identity> {
+    let running = running(member)?;
+    if is_cache(running.identity.group_id) {
+        return Err(MembershipError::Invalid(
+            "this is a cache, which nobody can join: ask a member of its group".to_owned(),
+        ));
+    }
+    // The index of a committed entry is unique for ever, so it can name the member.
+    let blank = committed(member, running.raft.write_blank()).await?;
+    let node_id = blank.log_id.index;
+    info!(node = node_id, name = node.name, "admitting a learner");
+    committed(member, running.raft.add_learner(node_id, node, false)).await?;
+    Ok(Identity {
+        group_id: running.identity.group_id,
+        node_id,
+    })
+}
+
+pub(crate) async fn promote(member: &Arc<Member>, id: NodeId) -> Step<()> {
+    // Catching up takes long and changes nothing, so other steps need not wait for it.
+    if catch_up(running(member)?, id).await? == Part::Voter {
+        return Ok(());
+    }
+    take(member, move |member| async move {
+        info!(node = id, "promoting a learner");
+        let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+        committed(&member, running(&member)?.raft.change_membership(change, true)).await?;
+        Ok(())
+    })
+    .await
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Learner,
+    Voter,
+}
+
+/// Waits until a member holds about as much of the log as the leader, and says whether it votes already.
+async fn catch_up(running: &Running, id: NodeId) -> Step<Part> {
+    // The learner was called before it had joined, so replication to it may be pausing.
+    running
+        .raft
+        .trigger()
+        .reset_backoff([id])
+        .await
+        .map_err(|_| MembershipError::Stopping)?;
+    // The metrics are a moment behind, and a learner is often promoted right after it was added:
+    // ask Raft itself.
+    let is_known = running
+        .raft
+        .with_raft_state(move |state| state.membership_state.effective().get_node(&id).is_some());
+    if !is_known.await.map_err(|_| MembershipError::Stopping)? {
+        return Err(MembershipError::Invalid(format!(
+            "node {id} is not a member: add it as a learner first"
+        )));
+    }
+    let mut metrics = running.raft.metrics();
+    let caught_up = async {
+        loop {
+            {
+                let now = metrics.borrow_and_update();
+                let membership = now.membership_config.membership();
+                if membership.voter_ids().any(|voter| voter == id) {
+                    return Ok(Part::Voter);
+                }
+                let Some(replication) = &now.replication else {
+                    return Err(not_leader(&now));
+                };
+                let matched = replication
+                    .get(&id)
+                    .and_then(|id| id.as_ref())
+                    .map_or(0, |id| id.index);
+                if matched > 0 && matched + PROMOTE_LAG_MAX >= now.last_log_index.unwrap_or(0) {
+                    return Ok(Part::Learner);
+                }
+            }
+            metrics.changed().await.map_err(|_| MembershipError::Stopping)?;
+        }
+    };
+    timeout(STEP_TIMEOUT, caught_up).await.unwrap_or_else(|_| {
+        let seconds = STEP_TIMEOUT.as_secs();
+        let mut late = format!("node {id} did not catch up within {seconds} s");
+        if let Some(away) = running.peers.away(id) {
+            let node = running.node(id).unwrap_or_default();
+            late.push_str(&format!(
+                ": {} cannot be reached at {}: {}",
+                node.name, node.peer_address, away.why
+            ));
+        }
+        Err(MembershipError::Timeout(late))
+    })
+}
+
+pub(crate) async fn record(member: &Arc<Member>, id: NodeId, node: MemberNode) -> Step<()> {
+    take(member, move |member| async move {
+        let running = running(&member)?;
+        let recorded = running
+            .raft
+            .with_raft_state(move |state| state.membership_state.effective().get_node(&id).cloned());
+        match recorded.await.map_err(|_| MembershipError::Stopping)? {
+            None => return Err(MembershipError::Invalid(format!("node {id} is not a member"))),
+            Some(recorded) if recorded == node => return Ok(()),
+            Some(_) => {}
+        }
+        info!(
+            node = id,
+            name = node.name,
+            address = node.peer_address,
+            "a member has moved"
+        );
+        let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
+        committed(&member, running.raft.change_membership(change, false)).await?;
+        Ok(())
+    })
+    .await
+}
+
+pub(crate) async fn remove(member: &Arc<Member>, id: NodeId) -> Step<()> {
+    take(member, move |member| async move { dismiss(&member, id).await }).await
+}
+
+pub(crate) async fn dismiss(member: &Member, id: NodeId) -> Step<()> {
+    let running = running(member)?;
+    let (known, voter) = {
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state != ServerState::Leader {
+            return Err(not_leader(&metrics));
+        }
+        let membership = metrics.membership_config.membership();
+        (
+            membership.get_node(&id).is_some(),
+            membership.voter_ids().any(|voter| voter == id),
+        )
+    };
+    if id == running.identity.node_id {
+        return Err(MembershipError::Invalid(format!(
+            "node {id} leads: transfer leadership first, then remove it"
+        )));
+    }
+    if !known {
+        return Ok(());
+    }
+    info!(node = id, "removing a member");
+    let change = if voter {
+        ChangeMembers::RemoveVoters(BTreeSet::from([id]))
+    } else {
+        ChangeMembers::RemoveNodes(BTreeSet::from([id]))
+    };
+    committed(member, running.raft.change_membership(change, false)).await?;
+    Ok(())
+}

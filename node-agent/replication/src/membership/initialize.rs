@@ -1,0 +1,103 @@
+//! How a group begins, from nothing or from a backup, and how a backup is taken.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use base::blocking;
+use tracing::info;
+use uuid::Uuid;
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::{Identity, NodeId};
+use crate::contract::lineage::in_lineage_of;
+use crate::contract::state::Frozen;
+use crate::member::Member;
+use crate::membership::join::become_member;
+use crate::raft::state_machine::Machine;
+use crate::storage::backup::{Backup, BackupHeader, Fetched, Keeper, RestoreFrom};
+use crate::storage::data_dir::Stored;
+use crate::storage::snapshot::View;
+
+/// The founder's node id where there is no backup. Every other id is the index of a later log entry, and
+/// those are greater.
+const FOUNDER: NodeId = 1;
+
+/// Makes this member the only voter of a new group.
+pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<Identity, MembershipError> {
+    let (group_id, node_id, snapshot) = match fetch_backup(member).await? {
+        None => (group_id, FOUNDER, None),
+        Some(from) => {
+            let now = member.platform.unix_ms();
+            let (header, state) = read(member.applied.clone(), member.keeper(), from.clone(), now).await?;
+            info!(
+                file = %from.file.display(),
+                from_group = %header.group_id,
+                index = header.index,
+                "founding a group from a backup"
+            );
+            let voters = BTreeMap::from([(header.founder(), member.own_node())]);
+            let snapshot = View::of_new_group(header.index, header.unix_ms, state, voters)
+                .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
+            let group_id = in_lineage_of(header.group_id, group_id);
+            (group_id, header.founder(), Some(snapshot))
+        }
+    };
+    let stored = Stored {
+        identity: Identity { group_id, node_id },
+        founding: true,
+    };
+    become_member(member, stored, snapshot).await?;
+    if let Some(source) = member.backup_source.get() {
+        source.discard();
+    }
+    Ok(stored.identity)
+}
+
+/// The backup that the group begins with, once its file is there; none if the group begins empty or exists.
+async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, MembershipError> {
+    let fetched = match member.backup_source.get() {
+        _ if member.running().is_some() => Fetched::Nothing,
+        Some(source) => source.fetch().await.map_err(MembershipError::Invalid)?,
+        None => Fetched::Backup,
+    };
+    Ok(member
+        .options
+        .restore
+        .as_ref()
+        .filter(|_| fetched == Fetched::Backup))
+}
+
+/// Reads a backup and prepares its state for a group that is founded at `now_ms`: numbers go on beyond those
+/// of the old group, and the new group's members can read it.
+async fn read(
+    machine: Arc<dyn Machine>,
+    keeper: Option<Arc<dyn Keeper>>,
+    from: RestoreFrom,
+    now_ms: u64,
+) -> Result<(BackupHeader, Frozen), MembershipError> {
+    let checked = move || {
+        let unusable = |why: &dyn Display| format!("the backup cannot be used: {why}");
+        let Backup { mut header, state } =
+            (from.read)(&from.file, now_ms).map_err(|error| error.to_string())?;
+        header
+            .check_service(&from.service)
+            .map_err(|error| error.to_string())?;
+        header.index = header.next_index(now_ms);
+        let state = machine.renumber(&state, header.index);
+        let state = state.map_err(|error| unusable(&error))?;
+        let Some(keeper) = keeper else {
+            return Ok((header, state));
+        };
+        let mut bytes = Vec::new();
+        state(&mut bytes).map_err(|error| unusable(&error))?;
+        let adopted = keeper.adopt(bytes.into(), header.secret.as_deref());
+        let adopted = adopted.map_err(|why| unusable(&why))?;
+        let state: Frozen = Box::new(move |to| to.write_all(&adopted));
+        Ok((header, state))
+    };
+    blocking(checked)
+        .await
+        .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?
+        .map_err(MembershipError::Invalid)
+}

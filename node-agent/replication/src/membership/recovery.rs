@@ -1,0 +1,153 @@
+//! Disaster recovery: one surviving member of a group that has lost its quorum becomes a new group with its data.
+//!
+//! 1. [`recover`] stores a [`Pending`] step and ends the member.
+//! 2. The next start takes the step before Raft runs (`disk.rs`). The member applies its whole log and becomes the only
+//!    voter of a new group. Members with empty disks join it as they join any group.
+//! 3. A member of the old group that calls a member of the new one is refused, and the refusal names the new group.
+//!    The caller ends, sets its data aside at its next start, and joins with an empty disk.
+//!
+//! The new group's UUID says which members it replaces, so no member has to keep a list of former groups. It is a
+//! version 7 UUID (RFC 9562 §5.7) of the old group's lineage, whose timestamp, in microseconds, is the log index at
+//! which the new group begins. Node ids are log indexes: those of all earlier groups are below it, all later ones above.
+
+pub(crate) mod disk;
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+use uuid::Uuid;
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::{LogEnd, NodeId};
+use crate::contract::lineage::replaces;
+use crate::edge::identity::is_cache;
+use crate::member::Member;
+use crate::member::status::status;
+use crate::raft::running::Running;
+use crate::storage::data_dir::Pending;
+use crate::transport::dial::Lane;
+use crate::transport::peers::GROUP;
+use crate::transport::proto;
+
+/// How long a member waits for its peers to say which group they are in. A member that starts serves nobody meanwhile.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two probes of a member that has no leader, or of a leader that cannot reach a member.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) fn log_end(member: &Member) -> LogEnd {
+    let last = member.running().and_then(|running| running.wal.last());
+    last.map_or_else(LogEnd::default, |last| LogEnd {
+        term: last.term,
+        leader: last.node,
+        index: last.index,
+    })
+}
+
+/// Ends this member of `group`, so that its next start makes it the only voter of a new group.
+pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipError> {
+    let refuse = |why: String| Err(MembershipError::Invalid(why));
+    let status = status(member);
+    let Some(running) = member.running().filter(|_| !status.members.is_empty()) else {
+        return refuse("this member holds no data: recover from a member that does".to_owned());
+    };
+    let identity = running.identity;
+    if is_cache(identity.group_id) {
+        return refuse("this is an edge cache: recover from a member of its group".to_owned());
+    }
+    if identity.group_id != group {
+        return refuse(format!(
+            "this member is in the group {}, not in {group}",
+            identity.group_id
+        ));
+    }
+    if status.leader.is_some() {
+        return refuse("this member had a leader a moment ago: its group may still have a quorum".to_owned());
+    }
+    let pending = Pending::Recover { member: identity };
+    if let Err(error) = member.data.set_pending(&pending) {
+        return refuse(format!("cannot write recovery.json: {error}"));
+    }
+    // The alarm of an earlier attempt would be taken for the outcome of this one.
+    *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    end(
+        member,
+        format!("it becomes a new group with the data of the group {group}"),
+    );
+    Ok(())
+}
+
+/// Asks all peers for their groups. If one of those has replaced this member's group, ends the member and returns true.
+pub(crate) async fn end_if_replaced(member: &Member) -> bool {
+    let Some(running) = member.running() else {
+        return false;
+    };
+    let Ok(Some(successor)) = timeout(PROBE_TIMEOUT, find_successor(running)).await else {
+        return false;
+    };
+    let identity = running.identity;
+    // Without the note the member still ends, and learns the same at its next start.
+    if let Err(error) = member.data.set_pending(&Pending::SetAside { member: identity }) {
+        warn!(%error, "cannot write recovery.json");
+    }
+    let reason = format!(
+        "disaster recovery has replaced its group {} by the group {successor}",
+        identity.group_id
+    );
+    end(member, reason);
+    true
+}
+
+/// Probes the peers whenever this member has no leader, or leads and cannot reach one of them. Members of a replaced
+/// group are always in one of these states, or follow a leader that is: the survivor refuses their calls.
+pub(crate) async fn end_when_replaced(member: &Arc<Member>) {
+    let probing = async {
+        loop {
+            sleep(PROBE_PAUSE).await;
+            let status = status(member);
+            let misses_peers =
+                status.leader.is_none() || status.members.iter().any(|peer| peer.away.is_some());
+            if misses_peers && end_if_replaced(member).await {
+                return;
+            }
+        }
+    };
+    member.stop.run_until_cancelled(probing).await;
+}
+
+/// The group that has replaced this member's, if a peer is in one.
+async fn find_successor(running: &Running) -> Option<Uuid> {
+    let own = running.identity;
+    let peers = running.raft.with_raft_state(move |state| {
+        let nodes = state.membership_state.effective().membership().nodes();
+        let others = nodes.filter(|(id, _)| **id != own.node_id);
+        others
+            .map(|(id, node)| (*id, node.peer_address.clone()))
+            .collect::<Vec<_>>()
+    });
+    let peers = peers.await.ok()?.into_iter();
+    let mut groups: FuturesUnordered<_> = peers
+        .map(|(id, address)| other_group(running, id, address))
+        .collect();
+    while let Some(group) = groups.next().await {
+        if group.is_some_and(|group| replaces(group, own)) {
+            return group;
+        }
+    }
+    None
+}
+
+/// The group of the member at `address`, if it refuses a call because it is in another one.
+async fn other_group(running: &Running, id: NodeId, address: String) -> Option<Uuid> {
+    let mut client = running.peers.client(id, &address, Lane::Bulk).ok()?;
+    let refusal = client.hello(proto::Empty {}).await.err()?;
+    refusal.metadata().get(GROUP)?.to_str().ok()?.parse().ok()
+}
+
+fn end(member: &Member, reason: String) {
+    member.lease.give_away(u64::MAX);
+    member.failure.send_replace(Some(reason));
+}

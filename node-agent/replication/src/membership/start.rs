@@ -1,0 +1,238 @@
+//! Starts Raft under a member's stored identity, together with its background tasks.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::error::Fatal;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::info;
+
+use crate::contract::errors::{StartError, start_error};
+use crate::contract::group::{Identity, NodeId};
+use crate::member::Member;
+use crate::member::quarantine::watch_for_original;
+use crate::membership::joint::finish_changes;
+use crate::raft::capabilities::Capabilities;
+use crate::raft::elections::{self, Rhythm};
+use crate::raft::leadership;
+use crate::raft::network::Network;
+use crate::raft::promise::Promise;
+use crate::raft::running::Running;
+use crate::raft::state_machine::StateMachine;
+use crate::raft::timers::{Timers, config, timers};
+use crate::storage::compaction::Compaction;
+use crate::storage::data_dir::Stored;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot::SnapshotFile;
+use crate::storage::space::DiskSpace;
+use crate::storage::types::TypeConfig;
+use crate::transport::peers::Peers;
+
+/// Starts Raft under a stored identity.
+pub(crate) async fn start_raft(member: &Arc<Member>, stored: Stored) -> Result<(), StartError> {
+    let Some(wal) = member.open_log(&stored).await? else {
+        return Ok(());
+    };
+    let identity = stored.identity;
+    let committed_at_start = wal.committed().map_or(0, |position| position.index);
+    let peers = Peers::new(
+        identity,
+        member.certificates.clone(),
+        member.tasks.clone(),
+        member.stop.clone(),
+    );
+    let timers = timers(member.options.timing);
+    let capabilities = Arc::new(Capabilities::new(identity.node_id, &timers));
+    let network = Network::new(peers.clone(), capabilities.clone(), identity.node_id, wal.clone());
+    let log_store = LogStore::new(wal.clone());
+    let snapshots = SnapshotFile::new(member.data.path());
+    snapshots
+        .clear()
+        .map_err(start_error("cannot clear the data directory"))?;
+    let platform = member.platform.clone();
+    let space = DiskSpace::new(platform, member.data.path(), wal.clone(), snapshots.clone());
+    let state_machine = StateMachine::new(member.applied.clone(), snapshots);
+    let config = Arc::new(config(member.options.timing, &identity.group_id)?);
+    let promise = Promise::of_former_run();
+    let start = Raft::new(identity.node_id, config, network, log_store, state_machine);
+    let raft = member
+        .runtime
+        .spawn(start)
+        .await
+        .map_err(|error| StartError(format!("Raft did not start: {error}")))?
+        .map_err(|error| member.unreadable(&error))?;
+    member.note_service();
+    let promise = promise
+        .to_others(&raft)
+        .await
+        .map_err(|error| StartError(format!("Raft did not start: {error}")))?;
+    refuse_copy(member, identity, &raft).await?;
+    let running = Running {
+        identity,
+        raft,
+        peers,
+        capabilities,
+        wal,
+        committed_at_start,
+        catch_up: member.catch_up.clone(),
+        freshness: Arc::default(),
+        is_log_confirmed: watch::Sender::new(false),
+        heard_leader: Arc::new(Mutex::new(Instant::now())),
+        rhythm: Rhythm::new(&timers),
+        promise,
+        space,
+    };
+    spawn_elections(member, &running, timers);
+    if stored.founding {
+        write_first_entry(member, &running).await?;
+    }
+    info!(node = identity.node_id, group = %identity.group_id, "joined");
+    spawn_watchers(member, &running);
+    announce(member, &running);
+    member
+        .running
+        .set(running)
+        .map_err(|_| StartError("the member runs already".to_owned()))?;
+    member.changed.send_replace(());
+    Ok(())
+}
+
+/// Stops Raft before it stands for election or responds to a peer, if the data directory is a copy.
+async fn refuse_copy(
+    member: &Member,
+    identity: Identity,
+    raft: &Raft<TypeConfig, StateMachine>,
+) -> Result<(), StartError> {
+    let recorded = raft.with_raft_state(move |state| {
+        let own = state.membership_state.effective().get_node(&identity.node_id);
+        own.map(|node| node.peer_address.clone())
+    });
+    if let Ok(Some(recorded)) = recorded.await
+        && let Some(reason) = member.yield_to_original(identity, &recorded).await
+    {
+        raft.shutdown().await.ok();
+        return Err(StartError(reason));
+    }
+    Ok(())
+}
+
+fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
+    let (raft, rhythm) = (running.raft.clone(), running.rhythm.clone());
+    let stand = elections::stand(raft.clone(), running.promise, rhythm.clone(), timers);
+    keep(member, stand);
+    keep(
+        member,
+        elections::lead(raft, rhythm, timers, running.capabilities.clone()),
+    );
+}
+
+/// Runs a part of Raft until the member stops. Raft's own end is told by its metrics.
+fn keep(member: &Member, part: impl Future<Output = Result<(), Fatal<TypeConfig>>> + Send + 'static) {
+    let part = member.stop.clone().run_until_cancelled_owned(part);
+    member.tasks.spawn_on(part, &member.runtime);
+}
+
+/// Writes the first entry of a new group, of which this member is the only voter.
+async fn write_first_entry(member: &Member, running: &Running) -> Result<(), StartError> {
+    let fail = |error: String| StartError(format!("founding the group: {error}"));
+    if !running
+        .raft
+        .is_initialized()
+        .await
+        .map_err(|error| fail(error.to_string()))?
+    {
+        let members = std::collections::BTreeMap::from([(running.identity.node_id, member.own_node())]);
+        running
+            .raft
+            .initialize(members)
+            .await
+            .map_err(|error| fail(error.to_string()))?;
+    }
+    let stored = Stored {
+        identity: running.identity,
+        founding: false,
+    };
+    member
+        .data
+        .set_identity(&stored)
+        .map_err(start_error("cannot store the member's identity"))
+}
+
+fn spawn_watchers(member: &Arc<Member>, running: &Running) {
+    let follow = leadership::follow(
+        running.raft.metrics(),
+        running.capabilities.clone(),
+        member.lease.clone(),
+        member.leadership.clone(),
+        member.stop.clone(),
+    );
+    member.tasks.spawn_on(follow, &member.runtime);
+    let original = watch_for_original(member.clone(), running.clone());
+    let original = member.stop.clone().run_until_cancelled_owned(original);
+    member.tasks.spawn_on(original, &member.runtime);
+    let finish = finish_changes(member.clone(), running.clone());
+    let finish = member.stop.clone().run_until_cancelled_owned(finish);
+    member.tasks.spawn_on(finish, &member.runtime);
+    member
+        .tasks
+        .spawn_on(watch_metrics(member.clone(), running.clone()), &member.runtime);
+}
+
+/// Reacts to each change of Raft's metrics: reports a fatal error, forgets removed members, and compacts the log.
+async fn watch_metrics(member: Arc<Member>, running: Running) {
+    let mut metrics = running.raft.metrics();
+    let snapshot = SnapshotFile::new(member.data.path());
+    let mut membership = None;
+    let mut compaction = None;
+    loop {
+        let seen = {
+            let metrics = metrics.borrow_and_update();
+            if let Err(error) = &metrics.running_state
+                && !member.stop.is_cancelled()
+            {
+                member.failure.send_replace(Some(error.to_string()));
+            }
+            if membership != Some(*metrics.membership_config.log_id()) {
+                membership = Some(*metrics.membership_config.log_id());
+                let nodes = metrics.membership_config.membership().nodes();
+                let members: BTreeSet<NodeId> = nodes.map(|(id, _)| *id).collect();
+                running.peers.retain(|id| members.contains(&id));
+                running.capabilities.retain(|id| members.contains(&id));
+            }
+            if let Some(leader) = metrics.current_leader.filter(|leader| *leader != metrics.id) {
+                member.past().led_by(leader);
+            }
+            running.seen(&metrics)
+        };
+        let compaction = compaction.get_or_insert_with(|| {
+            let found = running.wal.bytes_after(seen.snapshot);
+            Compaction::new(seen.snapshot, snapshot.bytes(), found).with_limits(member.platform.log_limits())
+        });
+        if let Some(step) = compaction.step(seen, || snapshot.bytes()) {
+            running.compact(step).await;
+        }
+        member.changed.send_replace(());
+        tokio::select! {
+            () = member.stop.cancelled() => return,
+            changed = metrics.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Calls all peers in the background, so that they learn this member's address: its name may still lead
+/// them to its former one.
+fn announce(member: &Member, running: &Running) {
+    let metrics = running.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    for (id, node) in metrics.membership_config.membership().nodes() {
+        if *id == running.identity.node_id {
+            continue;
+        }
+        let (id, address, peers) = (*id, node.peer_address.clone(), running.peers.clone());
+        let announce = async move { peers.announce(id, &address).await };
+        member.tasks.spawn_on(announce, &member.runtime);
+    }
+}

@@ -1,0 +1,78 @@
+//! Runs membership changes one at a time, and waits until they are committed.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::error::{ClientWriteError, RaftError};
+use tokio::time::timeout;
+
+use crate::contract::errors::MembershipError;
+use crate::member::Member;
+use crate::raft::running::Running;
+use crate::storage::types::TypeConfig;
+
+/// How long a membership step may take: a change that waits for a quorum longer than this is
+/// reported as unknown.
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+pub(crate) type Step<T> = Result<T, MembershipError>;
+
+/// Runs a membership step in a task of its own, so that it is finished even when the caller goes away. Steps
+/// wait for each other; a caller that goes away before its turn has started nothing.
+pub(crate) async fn take<T, F>(member: &Arc<Member>, step: impl FnOnce(Arc<Member>) -> F) -> Step<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Step<T>> + Send + 'static,
+{
+    let turn = member.step.clone().lock_owned().await;
+    let (step, stop) = (step(member.clone()), member.stop.clone());
+    let task = member.tasks.spawn(async move {
+        let _turn = turn;
+        let taken = stop.run_until_cancelled_owned(step).await;
+        taken.unwrap_or(Err(MembershipError::Stopping))
+    });
+    let broke = |error| MembershipError::Invalid(format!("the step broke off: {error}"));
+    task.await.unwrap_or_else(|error| Err(broke(error)))
+}
+
+pub(crate) fn running(member: &Member) -> Step<&Running> {
+    member.running().ok_or(MembershipError::NotLeader {
+        leader_admin_address: None,
+    })
+}
+
+/// Waits until a change is committed, for [`STEP_TIMEOUT`] at most, and converts its errors.
+pub(crate) async fn committed<T>(
+    member: &Member,
+    change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
+) -> Step<T> {
+    match timeout(STEP_TIMEOUT, change).await {
+        Ok(Ok(done)) => Ok(done),
+        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+            Err(MembershipError::NotLeader {
+                leader_admin_address: forward.leader_node.map(|node| node.admin_address),
+            })
+        }
+        Ok(Err(RaftError::Fatal(_))) if member.stop.is_cancelled() => Err(MembershipError::Stopping),
+        Ok(Err(error)) => Err(MembershipError::Invalid(error.to_string())),
+        Err(_) => Err(MembershipError::Timeout(format!(
+            "the change was not committed within {} s and may yet be: look at the members before trying again",
+            STEP_TIMEOUT.as_secs()
+        ))),
+    }
+}
+
+pub(crate) fn not_leader(metrics: &Metrics) -> MembershipError {
+    let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
+    let node = leader.and_then(|leader| metrics.membership_config.membership().get_node(&leader).cloned());
+    MembershipError::NotLeader {
+        leader_admin_address: node.map(|node| node.admin_address),
+    }
+}
+
+pub(crate) fn invalid(error: &std::io::Error) -> MembershipError {
+    MembershipError::Invalid(error.to_string())
+}

@@ -1,0 +1,179 @@
+//! Leadership transfer (Raft dissertation, §3.10).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::{Leadership, NodeId};
+use crate::member::Member;
+use crate::membership::step::{Metrics, STEP_TIMEOUT, Step, not_leader, running, take};
+use crate::raft::running::Running;
+use crate::storage::codec;
+use crate::storage::types::TypeConfig;
+
+/// How long a transfer of leadership may take before the next candidate is tried.
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(300);
+/// A transfer is given up when too few members for a quorum have answered for this long. A busy member is
+/// late now and then.
+const ALONE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often a transfer checks whether a quorum still answers.
+const ALONE_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+type MetricsReceiver = openraft::alias::WatchReceiverOf<TypeConfig, Metrics>;
+
+pub(crate) async fn transfer(member: &Arc<Member>, to: Option<NodeId>) -> Step<()> {
+    take(member, move |member| async move { hand_over(&member, to).await }).await
+}
+
+pub(crate) async fn hand_over(member: &Member, to: Option<NodeId>) -> Step<()> {
+    let running = running(member)?;
+    let me = running.identity.node_id;
+    let mut metrics = running.raft.metrics();
+    let candidates = {
+        let metrics = metrics.borrow_and_update();
+        if metrics.state != ServerState::Leader {
+            return Err(not_leader(&metrics));
+        }
+        let all = candidates(&metrics);
+        match to {
+            Some(to) if to == me => return Ok(()),
+            Some(to) if all.contains(&to) => vec![to],
+            Some(to) => {
+                return Err(MembershipError::Invalid(format!(
+                    "node {to} is not a voter of this group"
+                )));
+            }
+            None => all,
+        }
+    };
+    if candidates.is_empty() {
+        return Err(MembershipError::Invalid(
+            "there is no other voter to hand leadership to".to_owned(),
+        ));
+    }
+    let mut term = 0;
+    for candidate in candidates {
+        info!(to = candidate, "handing leadership over");
+        term = give_away(member, running, candidate).await?;
+        if is_over_within(TRANSFER_TIMEOUT, running, &mut metrics, term).await? {
+            return Ok(());
+        }
+        warn!(to = candidate, "leadership was not taken over in time");
+    }
+    // openraft cannot take a transfer back, and `elect` does nothing on a leader. But this member sends no
+    // more heartbeats, so the others elect.
+    if is_over_within(STEP_TIMEOUT, running, &mut metrics, term).await? {
+        return Ok(());
+    }
+    Err(MembershipError::Timeout("nobody took leadership over".to_owned()))
+}
+
+/// Voters that could take leadership over, the one with the furthest log first.
+fn candidates(metrics: &Metrics) -> Vec<NodeId> {
+    let Some(replication) = &metrics.replication else {
+        return Vec::new();
+    };
+    let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().collect();
+    let others = replication
+        .iter()
+        .filter(|(id, _)| **id != metrics.id && voters.contains(id));
+    let mut furthest: BTreeMap<(u64, NodeId), NodeId> = BTreeMap::new();
+    for (id, matched) in others {
+        furthest.insert((matched.as_ref().map_or(0, |matched| matched.index), *id), *id);
+    }
+    furthest.into_values().rev().collect()
+}
+
+/// Stops serving clients and asks `to` to lead. Returns the term in which this member led.
+async fn give_away(member: &Member, running: &Running, to: NodeId) -> Step<u64> {
+    // Serving stops first, so that two leaders never answer clients at the same time. Raft may be in a later
+    // term than its metrics say: the lease ends for all terms until it is known which one was given away.
+    member.lease.give_away(u64::MAX);
+    member
+        .leadership
+        .send_replace(Leadership::Follower { leader: None });
+    let stopping = |_| MembershipError::Stopping;
+    running
+        .raft
+        .trigger()
+        .transfer_leader(to)
+        .await
+        .map_err(stopping)?;
+    let me = running.identity.node_id;
+    let led = running.raft.with_raft_state(move |state| {
+        let vote = codec::stored_vote(state.vote_ref());
+        let leads = vote.committed && vote.node == me;
+        // This member does not lead in its present term but may still win it, and that term was
+        // not given away.
+        if leads {
+            vote.term
+        } else {
+            vote.term.saturating_sub(1)
+        }
+    });
+    let term = led.await.map_err(stopping)?;
+    member.lease.give_away(term);
+    Ok(term)
+}
+
+/// Whether [`is_over`] resolves in time. An error when too few members answer to elect a new leader.
+async fn is_over_within(
+    time: Duration,
+    running: &Running,
+    metrics: &mut MetricsReceiver,
+    term: u64,
+) -> Step<bool> {
+    tokio::select! {
+        biased;
+        over = timeout(time, is_over(metrics, term)) => Ok(over.is_ok()),
+        () = is_alone(running) => Err(MembershipError::Timeout(
+            "nobody took leadership over: too few members answer".to_owned(),
+        )),
+    }
+}
+
+/// Resolves when this member and those that answer it have been no quorum for [`ALONE_TIMEOUT`].
+async fn is_alone(running: &Running) {
+    let mut since = None;
+    loop {
+        let now = Instant::now();
+        if reaches_quorum(running) {
+            since = None;
+        } else if now.duration_since(*since.get_or_insert(now)) >= ALONE_TIMEOUT {
+            return;
+        }
+        sleep(ALONE_LOOK_INTERVAL).await;
+    }
+}
+
+fn reaches_quorum(running: &Running) -> bool {
+    let metrics = running.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let configs = metrics.membership_config.membership().get_joint_config();
+    configs.iter().all(|voters| {
+        let there = |id: &&NodeId| **id == metrics.id || !running.peers.is_away(**id);
+        2 * voters.iter().filter(there).count() > voters.len()
+    })
+}
+
+/// Resolves when this member's leadership in `term` is over and there is a leader again, or Raft has stopped.
+async fn is_over(metrics: &mut MetricsReceiver, term: u64) {
+    loop {
+        {
+            let now = metrics.borrow_and_update();
+            let others = |leader| leader != now.id || now.current_term > term;
+            if now.current_leader.is_some_and(others) {
+                return;
+            }
+        }
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}

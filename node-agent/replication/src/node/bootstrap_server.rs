@@ -1,0 +1,238 @@
+//! Answers members that are in no group: who this one is, whether it takes part in a founding, and a place in the
+//! group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tonic::{Request, Response, Status};
+use tracing::info;
+use uuid::Uuid;
+
+use crate::contract::errors::MembershipError;
+use crate::contract::group::NodeId;
+use crate::member::Member;
+use crate::member::discovery::Bootstrap;
+use crate::member::requests::{ReplyStreamOf, answer};
+use crate::membership::bootstrap::client::introduction;
+use crate::membership::changes::{admit, dismiss};
+use crate::membership::step::{invalid, not_leader, running, take};
+use crate::storage::bootstrap_plan::Founding;
+use crate::storage::types::MemberNode;
+use crate::transport::proto::{self, Introduction, Place, Verdict, bootstrap_server};
+
+/// The most members of a group that was founded by seeds.
+const MEMBERS_MAX: usize = 64;
+
+pub(crate) struct BootstrapServer {
+    member: Arc<Member>,
+}
+
+impl BootstrapServer {
+    pub(crate) fn new(member: Arc<Member>) -> Self {
+        Self { member }
+    }
+
+    fn bootstrap(&self) -> Result<&Bootstrap, Status> {
+        let bootstrap = self.member.bootstrap.get();
+        bootstrap.ok_or_else(|| Status::failed_precondition("this member was started without seeds"))
+    }
+}
+
+/// The service's answer to a cache.
+type Answer = ReplyStreamOf<proto::Message>;
+
+fn refused(error: MembershipError) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+#[tonic::async_trait]
+impl bootstrap_server::Bootstrap for BootstrapServer {
+    async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
+        let (bootstrap, caller) = (self.bootstrap()?, request.into_inner());
+        if caller.service == self.member.service
+            && let Ok(group) = Uuid::parse_str(&caller.group)
+        {
+            bootstrap.sightings.note(group, caller.peer_address);
+        }
+        Ok(Response::new(introduction(&self.member, &bootstrap.seeds)))
+    }
+
+    async fn prepare(&self, request: Request<proto::Founding>) -> Result<Response<proto::Empty>, Status> {
+        let seeds = &self.bootstrap()?.seeds;
+        let founding = Founding::try_from(request.into_inner())
+            .map_err(|error| Status::invalid_argument(format!("the group is no UUID: {error}")))?;
+        let is_ours = founding.node_id(&self.member.own_node()).is_some();
+        if !is_ours || !founding.is_sound() || seeds.addresses().len() != founding.founders() {
+            return Err(Status::invalid_argument("the founding does not fit this seed"));
+        }
+        if self.member.options.restore.is_some() {
+            let first = &seeds.addresses()[0];
+            return Err(Status::failed_precondition(format!(
+                "it is to begin with a backup, which only the first seed can, {first}: restore the backup there"
+            )));
+        }
+        let allowed = self.bootstrap()?.sightings.allow_bootstrap();
+        let allowed = allowed.and_then(|()| self.member.may_enter(None));
+        allowed.map_err(Status::failed_precondition)?;
+        let stored = take(&self.member, |member| async move {
+            if let Some(running) = member.running() {
+                let group = running.identity.group_id;
+                return Err(MembershipError::Invalid(format!(
+                    "it is in the group {group} already"
+                )));
+            }
+            member
+                .data
+                .set_founding(&founding)
+                .map_err(|error| invalid(&error))
+        });
+        stored.await.map_err(refused)?;
+        Ok(Response::new(proto::Empty {}))
+    }
+
+    async fn join(&self, request: Request<Introduction>) -> Result<Response<Place>, Status> {
+        self.bootstrap()?;
+        let newcomer = request.into_inner();
+        if newcomer.service != self.member.service {
+            return Err(Status::failed_precondition("this group runs another service"));
+        }
+        if let Some(leader) = other_leader(&self.member) {
+            return Ok(Response::new(Place {
+                leader,
+                ..Place::default()
+            }));
+        }
+        let node = MemberNode {
+            name: newcomer.name,
+            peer_address: newcomer.peer_address,
+            admin_address: newcomer.admin_address,
+        };
+        let admitted = take(&self.member, |member| async move {
+            make_room(&member, &node).await?;
+            admit(&member, node).await
+        });
+        let identity = admitted.await.map_err(|error| match error {
+            MembershipError::NotLeader { .. } => Status::failed_precondition(
+                "its group has no leader; `quorate-agent status` on that machine says what to do",
+            ),
+            error => refused(error),
+        })?;
+        Ok(Response::new(Place {
+            group: identity.group_id.to_string(),
+            node: identity.node_id,
+            leader: String::new(),
+        }))
+    }
+
+    async fn check(&self, request: Request<Place>) -> Result<Response<Verdict>, Status> {
+        self.bootstrap()?;
+        Ok(Response::new(Verdict {
+            removed: is_removed(&self.member, &request.into_inner()),
+            leader: other_leader(&self.member).unwrap_or_default(),
+        }))
+    }
+
+    type AskStream = Answer;
+
+    async fn ask(&self, request: Request<proto::Question>) -> Result<Response<Answer>, Status> {
+        // TLS lets in only those whom the group's authority vouches for. Without it, whoever may ask may also join.
+        let certificates = self.member.certificates.as_ref();
+        if certificates.is_none_or(|certificates| certificates.are_optional) {
+            self.bootstrap()?;
+        }
+        let proto::Question { bytes, guest } = request.into_inner();
+        let parts = answer(&self.member, bytes).await?;
+        let visit = guest.and_then(|guest| self.member.guests.receive(guest.into()));
+        let parts = parts.map(move |part| {
+            // Kept until the answer ends.
+            let _ = &visit;
+            part
+        });
+        Ok(Response::new(Box::pin(parts)))
+    }
+}
+
+/// Whether the group that this member leads has removed a node for good.
+fn is_removed(member: &Member, place: &Place) -> bool {
+    let Some(running) = member.running() else {
+        return false;
+    };
+    let metrics = running.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let is_known = metrics
+        .membership_config
+        .membership()
+        .get_node(&place.node)
+        .is_some();
+    // A node id is the index of an entry. Whoever leads and has applied that entry knows the node, unless it was removed.
+    member.lease.is_valid()
+        && place.group == running.identity.group_id.to_string()
+        && metrics
+            .last_applied
+            .is_some_and(|applied| place.node <= applied.index)
+        && !is_known
+}
+
+/// `host:port` where peers reach the leader; none if this member leads, or knows no leader.
+fn other_leader(member: &Member) -> Option<String> {
+    let running = member.running()?;
+    let leader = running.raft.metrics().borrow_watched().current_leader;
+    let leader = leader.filter(|leader| *leader != running.identity.node_id)?;
+    Some(running.node(leader)?.peer_address)
+}
+
+/// Removes the places that a newcomer's name or address had before: its disk is empty, so nobody can use them again.
+async fn make_room(member: &Member, newcomer: &MemberNode) -> Result<(), MembershipError> {
+    let running = running(member)?;
+    let own = running.identity.node_id;
+    let (former, voters, count) = {
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state != ServerState::Leader {
+            return Err(not_leader(&metrics));
+        }
+        let membership = metrics.membership_config.membership();
+        let former: Vec<NodeId> = membership
+            .nodes()
+            .filter(|(_, node)| node.name == newcomer.name || node.peer_address == newcomer.peer_address)
+            .map(|(id, _)| *id)
+            .collect();
+        let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+        (former, voters, membership.nodes().count())
+    };
+    let answers = |id: NodeId| id == own || running.peers.away(id).is_none();
+    if former.is_empty() && count >= MEMBERS_MAX {
+        return Err(MembershipError::Invalid(format!(
+            "the group has {MEMBERS_MAX} members, which is the most"
+        )));
+    }
+    for id in former {
+        if answers(id) {
+            return Err(MembershipError::Invalid(format!(
+                "node {id} answers, and has the name {} or the address {}: each member needs its own",
+                newcomer.name, newcomer.peer_address
+            )));
+        }
+        let stay = voters.iter().filter(|voter| **voter != id);
+        let (live, all) = (
+            stay.clone().filter(|voter| answers(**voter)).count(),
+            stay.count(),
+        );
+        if voters.contains(&id) && 2 * live <= all {
+            return Err(MembershipError::Invalid(format!(
+                "{} was node {id}, which cannot be removed now: only {live} of the other {all} voters answer",
+                newcomer.name
+            )));
+        }
+        info!(
+            node = id,
+            name = newcomer.name,
+            "a member comes back with an empty disk"
+        );
+        dismiss(member, id).await?;
+    }
+    Ok(())
+}

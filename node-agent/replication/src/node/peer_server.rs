@@ -1,0 +1,355 @@
+//! The gRPC server of one member: checks that a call is meant for it, hands it to Raft or to the service.
+
+use std::sync::Arc;
+
+use base::blocking;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use openraft::Instant as _;
+use openraft::alias::InstantOf;
+use openraft::error::RaftError;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteRequest,
+};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::contract::group::NodeId;
+use crate::contract::messages::Told;
+use crate::contract::options::Seeds;
+use crate::member::Member;
+use crate::member::quarantine::Cause;
+use crate::member::requests::{ReplyStreamOf, answer};
+use crate::membership::bootstrap::note_foreign_call;
+use crate::membership::changes::promote;
+use crate::raft::elections::caught_up;
+use crate::raft::running::Running;
+use crate::storage::snapshot::{Arriving, Snapshot, SnapshotFile};
+use crate::storage::types::TypeConfig;
+use crate::transport::address_book::Source;
+use crate::transport::peers::{FROM, GROUP, TO};
+use crate::transport::proto::{self, Appended, peer_server};
+
+type Reply<T> = Result<Response<T>, Status>;
+
+pub(crate) struct PeerServer {
+    member: Arc<Member>,
+}
+
+impl PeerServer {
+    pub(crate) fn new(member: Arc<Member>) -> Self {
+        Self { member }
+    }
+
+    /// The running member and the caller's id, when the call is meant for this member of this group.
+    fn accept<T>(&self, request: &Request<T>) -> Result<(&Running, NodeId), Status> {
+        let text = |key: &str| {
+            request
+                .metadata()
+                .get(key)
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default()
+        };
+        let note_foreign = || note_foreign_call(&self.member, text(GROUP), request.remote_addr());
+        let Some(running) = self.member.running() else {
+            note_foreign();
+            return Err(Status::failed_precondition(
+                "this member has not joined a group yet",
+            ));
+        };
+        if let Some(reason) = &*self.member.failure.borrow() {
+            return Err(Status::unavailable(format!("this member ends: {reason}")));
+        }
+        let identity = &running.identity;
+        if text(GROUP) != identity.group_id.to_string() {
+            note_foreign();
+            let mut refusal = Status::permission_denied("the call is for another group");
+            // From this a caller learns that disaster recovery has replaced its group.
+            if let Ok(group) = identity.group_id.to_string().parse() {
+                refusal.metadata_mut().insert(GROUP, group);
+            }
+            return Err(refusal);
+        }
+        if text(TO) != identity.node_id.to_string() {
+            return Err(Status::permission_denied(format!(
+                "the call is for node {}, and this is node {}",
+                text(TO),
+                identity.node_id
+            )));
+        }
+        let from = text(FROM)
+            .parse()
+            .map_err(|_| Status::invalid_argument("the caller's node id is no number"))?;
+        if let Some(address) = request.remote_addr() {
+            running.peers.heard(from, Source::Call, address.ip());
+        }
+        Ok((running, from))
+    }
+}
+
+/// The leader tries again until there is space.
+fn disk_full() -> Status {
+    Status::resource_exhausted("the disk of this member is full")
+}
+
+/// Hands entries or a heartbeat to Raft. A heartbeat is answered as soon as this member follows its leader. Raft itself would
+/// also wait until the disk has all that came before, and a disk that hangs would end the leader's lease. What the answer
+/// promises needs no disk: see [`Promise`](super::promise::Promise).
+async fn append(
+    running: &Running,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+    let (vote, last, came) = (request.vote, request.prev_log_id, InstantOf::<TypeConfig>::now());
+    let is_heartbeat = request.entries.is_empty();
+    let answer = running.raft.append_entries(request);
+    let follows = async {
+        let (say, follows) = oneshot::channel();
+        // Raft looks at this after it has taken the heartbeat.
+        let look = running.raft.external_request(move |state| {
+            let heard = state.vote_last_modified().is_some_and(|heard| heard >= came);
+            let follows = heard && *state.vote_ref() == vote && state.log_ids.last() >= last.as_ref();
+            // Nobody listens any more when Raft's own answer was as quick.
+            say.send(follows).ok();
+        });
+        look.await.is_ok() && follows.await.is_ok_and(|follows| follows)
+    };
+    tokio::select! {
+        biased;
+        answer = answer => answer,
+        true = follows, if is_heartbeat => Ok(AppendEntriesResponse::Success),
+    }
+}
+
+fn with_capabilities<T>(running: &Running, reply: T) -> Response<T> {
+    let mut response = Response::new(reply);
+    running.capabilities.write_response(response.metadata_mut());
+    response
+}
+
+/// Stores a part of a snapshot.
+async fn store(mut arriving: Arriving, part: Bytes) -> Result<Arriving, Status> {
+    let stored = blocking(move || arriving.take(&part).map(|()| arriving));
+    stored.await.flatten().map_err(unwritten)
+}
+
+fn unwritten(error: impl std::fmt::Display) -> Status {
+    Status::resource_exhausted(format!("the snapshot cannot be written: {error}"))
+}
+
+fn stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(format!("this member is stopping: {error}"))
+}
+
+#[tonic::async_trait]
+impl peer_server::Peer for PeerServer {
+    async fn append(&self, request: Request<proto::AppendRequest>) -> Reply<proto::AppendReply> {
+        let (running, leader) = self.accept(&request)?;
+        running.hear_leader();
+        running.capabilities.read_heartbeat(leader, request.metadata());
+        // Entries come in a stream: only heartbeats take this call.
+        running.rhythm.heard(Instant::now());
+        let request = AppendEntriesRequest::try_from(request.into_inner())?;
+        running.hear_committed(&request);
+        let _reserved = running
+            .space
+            .reserve_entries(&request.entries)
+            .ok_or_else(disk_full)?;
+        let (acknowledged, leader) = (request.prev_log_id, request.vote.leader_id.node_id);
+        let appended: Appended = match append(running, request).await.map_err(stopped)? {
+            AppendEntriesResponse::Success => Ok(None),
+            AppendEntriesResponse::PartialSuccess(id) => Ok(id),
+            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+            // A heartbeat names the last entry that this member has acknowledged to this leader.
+            AppendEntriesResponse::Conflict => {
+                let index = acknowledged.map_or(0, |id| id.index);
+                let evidence = format!("its leader, node {leader}, knows of entry {index}");
+                let reason = self
+                    .member
+                    .quarantine(running.identity, Cause::RolledBack, &evidence);
+                return Err(Status::failed_precondition(reason));
+            }
+        };
+        if appended.is_ok() && running.confirm_log() {
+            self.member.changed.send_replace(());
+        }
+        Ok(with_capabilities(running, appended.into()))
+    }
+
+    type AppendStreamStream = ReplyStreamOf<proto::AppendReply>;
+
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<proto::AppendRequest>>,
+    ) -> Reply<Self::AppendStreamStream> {
+        let (running, _) = self.accept(&request)?;
+        let checked = running.clone();
+        // One for each request until its reply. Raft bounds their number.
+        let (reserve, reserved) = std::sync::mpsc::channel();
+        // A request that cannot be read, or has no space, ends the stream: the leader begins a new one.
+        let requests = futures::stream::unfold(request.into_inner(), move |mut requests| {
+            let (checked, reserve) = (checked.clone(), reserve.clone());
+            async move {
+                let request = AppendEntriesRequest::try_from(requests.message().await.ok()??).ok()?;
+                checked.hear_leader();
+                reserve
+                    .send(checked.space.reserve_entries(&request.entries)?)
+                    .ok()?;
+                Some((request, requests))
+            }
+        });
+        let replies = running.raft.stream_append(requests);
+        let replies = replies.inspect(move |_| drop(reserved.try_recv()));
+        let confirmed = running.is_log_confirmed.subscribe();
+        let replies = replies.then(move |reply| {
+            let mut confirmed = confirmed.clone();
+            async move {
+                // A leader must never see a conflict at an entry that was acknowledged. The first heartbeat rules that out.
+                if matches!(reply, Ok(Err(StreamAppendError::Conflict { .. }))) {
+                    confirmed
+                        .wait_for(|is_confirmed| *is_confirmed)
+                        .await
+                        .map_err(stopped)?;
+                }
+                reply.map(proto::AppendReply::from).map_err(stopped)
+            }
+        });
+        Ok(with_capabilities(running, Box::pin(replies)))
+    }
+
+    async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
+        let (running, _) = self.accept(&request)?;
+        let request = VoteRequest::try_from(request.into_inner())?;
+        // When the leader hands over, it asks for the election itself: the promise made to it does not count.
+        if !request.leadership_transfer {
+            running.promise.is_over().await;
+            caught_up().await;
+        }
+        let response = running.raft.vote(request).await.map_err(stopped)?;
+        #[cfg(simulation)]
+        crate::platform::simulated::count_voting();
+        Ok(Response::new(response.into()))
+    }
+
+    async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
+        let (running, _) = self.accept(&request)?;
+        let request = VoteRequest::try_from(request.into_inner())?;
+        running.promise.is_over().await;
+        caught_up().await;
+        let response = running.raft.pre_vote(request).await.map_err(stopped)?;
+        #[cfg(simulation)]
+        crate::platform::simulated::count_voting();
+        Ok(Response::new(response.into()))
+    }
+
+    async fn snapshot(&self, request: Request<Streaming<proto::SnapshotPart>>) -> Reply<proto::VoteValue> {
+        let (running, _) = self.accept(&request)?;
+        let mut parts = request.into_inner();
+        let first = parts
+            .message()
+            .await?
+            .ok_or_else(|| Status::invalid_argument("an empty snapshot call"))?;
+        let vote = first
+            .vote
+            .ok_or_else(|| Status::invalid_argument("the snapshot call lacks its vote"))?;
+        let file = SnapshotFile::new(self.member.data.path());
+        let mut arriving = file.receive().map_err(unwritten)?;
+        let mut next = Some(first);
+        while let Some(part) = next {
+            if !arriving.has_room_for(part.bytes.len()) {
+                return Err(Status::out_of_range(
+                    "the snapshot is larger than this member takes",
+                ));
+            }
+            if !running.space.has_room_for(part.bytes.len() as u64) {
+                return Err(disk_full());
+            }
+            arriving = store(arriving, part.bytes).await?;
+            next = parts.message().await?;
+        }
+        // A snapshot that is damaged or of an unknown version is refused here, where it harms nobody.
+        let applied = self.member.applied.clone();
+        let checked = blocking(move || {
+            let snapshot = arriving.end().map_err(|error| error.to_string())?;
+            let take_over = applied.prepare(&snapshot).map_err(|error| error.to_string())?;
+            snapshot.prepare(take_over);
+            Ok::<_, String>(snapshot)
+        });
+        let snapshot = checked.await.map_err(stopped)?.map_err(Status::data_loss)?;
+        let snapshot = Snapshot {
+            meta: snapshot.meta.clone(),
+            snapshot,
+        };
+        let response = running
+            .raft
+            .install_full_snapshot(vote.into(), snapshot)
+            .await
+            .map_err(stopped)?;
+        Ok(Response::new((&response.vote).into()))
+    }
+
+    async fn transfer_leader(&self, request: Request<proto::TransferRequest>) -> Reply<proto::TransferReply> {
+        let (running, sender) = self.accept(&request)?;
+        let request = request.into_inner();
+        let from = request
+            .from
+            .ok_or_else(|| Status::invalid_argument("the transfer lacks its vote"))?;
+        // All voters are told of a transfer; only one of them is to lead.
+        if request.to == running.identity.node_id {
+            self.member.note_handed_over(from.term, sender);
+        }
+        let request = TransferLeaderRequest::new(from.into(), request.to, request.last.map(Into::into));
+        let answer = running
+            .raft
+            .handle_transfer_leader(request)
+            .await
+            .map_err(stopped)?;
+        let refused = answer.err().map(|error| error.to_string()).unwrap_or_default();
+        Ok(Response::new(proto::TransferReply { refused }))
+    }
+
+    async fn tell(&self, request: Request<Streaming<proto::Message>>) -> Reply<proto::Empty> {
+        let (_, from) = self.accept(&request)?;
+        let mut messages = request.into_inner();
+        while let Some(message) = messages.message().await? {
+            self.member.hear(Told {
+                from,
+                term: message.term,
+                message: message.bytes,
+            });
+        }
+        Ok(Response::new(proto::Empty {}))
+    }
+
+    type AskStream = ReplyStreamOf<proto::Message>;
+
+    async fn ask(&self, request: Request<proto::Message>) -> Reply<Self::AskStream> {
+        self.accept(&request)?;
+        let parts = answer(&self.member, request.into_inner().bytes).await?;
+        Ok(Response::new(Box::pin(parts)))
+    }
+
+    async fn promote(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {
+        let (running, from) = self.accept(&request)?;
+        if self.member.bootstrap.get().is_none() {
+            return Err(Status::failed_precondition(
+                "others decide who votes in this group",
+            ));
+        }
+        if running.voters() >= Seeds::MAX {
+            return Err(Status::failed_precondition(format!(
+                "{} members vote, which is the most",
+                Seeds::MAX
+            )));
+        }
+        let promoted = promote(&self.member, from).await;
+        promoted.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(proto::Empty {}))
+    }
+
+    async fn hello(&self, request: Request<proto::Empty>) -> Reply<proto::Empty> {
+        self.member.refuse_own_probe(&request)?;
+        self.accept(&request)?;
+        Ok(Response::new(proto::Empty {}))
+    }
+}

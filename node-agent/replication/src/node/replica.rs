@@ -1,0 +1,422 @@
+//! A service's handle on its replicated state.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::error::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::{Instant as _, LinearizerOption, ServerState};
+use tokio::sync::{mpsc, watch};
+
+use crate::contract::errors::{MembershipError, ProposeError, ReadError};
+use crate::contract::group::{Leadership, NodeId, Peer};
+use crate::contract::health::Health;
+use crate::contract::messages::{Answerer, AskError, ReplyStream, Told};
+use crate::contract::state::State;
+use crate::member::Member;
+use crate::member::status::status;
+use crate::membership::transfer::transfer;
+use crate::platform::uptime;
+use crate::raft::capabilities::UNSTATED_FORMAT;
+use crate::raft::leadership::Lease;
+use crate::raft::running::Running;
+use crate::raft::state_machine::{Applied, Machine as _};
+use crate::storage::backup::Keeper;
+use crate::storage::codec;
+use crate::storage::log_store::stored;
+use crate::transport::proto::Message;
+
+/// The largest encoded command; a larger one is a bug of the service.
+const COMMAND_BYTES_MAX: usize = 8 << 20;
+
+/// A service's handle on its replicated state: cheap to clone, usable before the member has joined its group.
+pub struct Replica<S: State> {
+    member: Arc<Member>,
+    state: Arc<Applied<S>>,
+}
+
+impl<S: State> Clone for Replica<S> {
+    fn clone(&self) -> Self {
+        Self {
+            member: self.member.clone(),
+            state: self.state.clone(),
+        }
+    }
+}
+
+impl<S: State> Replica<S> {
+    pub(crate) fn new(member: Arc<Member>, state: Arc<Applied<S>>) -> Self {
+        let replica = Self { member, state };
+        // The first call reads the wall clock; from then on the log's time follows the uptime.
+        let _: u64 = replica.unix_ms();
+        replica
+    }
+
+    /// This member's node id; 0 before it has joined.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.member
+            .running()
+            .map_or(0, |running| running.identity.node_id)
+    }
+
+    /// The UUID of this member's group as a number; 0 before it has joined.
+    #[must_use]
+    pub fn group(&self) -> u128 {
+        self.member
+            .running()
+            .map_or(0, |running| running.identity.group_id.as_u128())
+    }
+
+    /// Orders a command and waits until it is applied here. Only the leader can.
+    ///
+    /// Cancelling the future does not take the command back.
+    ///
+    /// # Errors
+    /// [`ProposeError::OutcomeUnknown`] is no failure: the command may have been or may yet be applied.
+    pub async fn propose(&self, command: S::Command) -> Result<S::Outcome, ProposeError> {
+        self.propose_until(u64::MAX, command).await
+    }
+
+    /// Like [`Replica::propose`], but stamps the entry with `latest_ms` at most (milliseconds since the Unix
+    /// epoch), or with the time of the entry before if that is later. With it a service holds time back until
+    /// it has checked what would expire.
+    ///
+    /// # Errors
+    /// As [`Replica::propose`].
+    pub async fn propose_until(
+        &self,
+        latest_ms: u64,
+        command: S::Command,
+    ) -> Result<S::Outcome, ProposeError> {
+        let running = self
+            .member
+            .running()
+            .ok_or(ProposeError::NotLeader { leader: None })?;
+        let command = postcard::to_allocvec(&command).expect("a command in memory always serialises");
+        debug_assert!(
+            command.len() <= COMMAND_BYTES_MAX,
+            "a command of {} bytes",
+            command.len()
+        );
+        let reserved = running.space.reserve_command(command.len());
+        let _reserved = reserved.ok_or(ProposeError::StorageFull)?;
+        let proposal = codec::proposal(self.unix_ms().min(latest_ms), &command);
+        match running.raft.client_write(proposal).await {
+            Ok(response) => {
+                let outcome = response
+                    .data
+                    .0
+                    .and_then(|outcome| outcome.downcast::<S::Outcome>().ok());
+                Ok(*outcome.expect("apply answers a command with the outcome of its own service"))
+            }
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
+                Err(ProposeError::NotLeader {
+                    leader: forward.leader_id,
+                })
+            }
+            Err(RaftError::Fatal(Fatal::Stopped)) if self.member.stop.is_cancelled() => {
+                Err(ProposeError::Stopping)
+            }
+            Err(_) => Err(ProposeError::OutcomeUnknown),
+        }
+    }
+
+    /// The log's time as far as this member knows it, in milliseconds since the Unix epoch: the stamp that an
+    /// entry would get if it were proposed here now. It passes as real time does, even when this machine's
+    /// clock jumps. Compare it with deadlines that were made from [`LogTime`](crate::LogTime).
+    #[must_use]
+    pub fn unix_ms(&self) -> u64 {
+        self.state.unix_ms(uptime(), self.member.platform.unix_ms())
+    }
+
+    /// Reads linearizably (ReadIndex): sees every command that was acknowledged before the call. Only the
+    /// leader can.
+    ///
+    /// # Errors
+    /// When this member does not lead, or no quorum confirms that it does.
+    pub async fn read<T>(&self, read: impl FnOnce(&S) -> T) -> Result<T, ReadError> {
+        let index = self.read_index(Duration::ZERO, None).await?;
+        self.applied_to(index).await;
+        Ok(self.local(read))
+    }
+
+    /// The index up to which a member must have applied the log to see every command that was acknowledged
+    /// before the call. With it and [`Replica::applied_to`] any member reads linearizably.
+    ///
+    /// Only the leader knows the index, once a quorum has confirmed that it leads by answering something that
+    /// it sent at most `age_max` before the call (zero: after it). It waits for that answer for at most
+    /// `wait`, or as long as a lease if `wait` is none.
+    ///
+    /// # Errors
+    /// When this member does not lead, or no quorum confirms that it does.
+    pub async fn read_index(&self, age_max: Duration, wait: Option<Duration>) -> Result<u64, ReadError> {
+        let running = self
+            .member
+            .running()
+            .ok_or(ReadError::NotLeader { leader: None })?;
+        let option = LinearizerOption::new(Some(age_max), true);
+        let option = match wait {
+            Some(wait) => option.with_wait_timeout(wait),
+            None => option,
+        };
+        match running.raft.get_read_linearizer(option).await {
+            Ok(linearizer) => Ok(linearizer.read_log_id().index()),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
+                Err(ReadError::NotLeader {
+                    leader: forward.leader_id,
+                })
+            }
+            Err(RaftError::APIError(_)) => Err(ReadError::NotLeader { leader: None }),
+            Err(RaftError::Fatal(_)) => Err(ReadError::Stopping),
+        }
+    }
+
+    /// Whether a quorum has answered something that this member sent as the leader at most `age_max` ago.
+    /// Sends nothing and does not wait.
+    #[must_use]
+    pub fn is_confirmed(&self, age_max: Duration) -> bool {
+        self.member.running().is_some_and(|running| {
+            let metrics = running.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let acked = metrics.last_quorum_acked.map(|acked| acked.into_inner());
+            metrics.state == ServerState::Leader && acked.is_some_and(|acked| acked.elapsed() < age_max)
+        })
+    }
+
+    /// Waits until this member has applied the log up to `index`.
+    pub async fn applied_to(&self, index: u64) {
+        // It cannot fail: the sender lives as long as this handle.
+        let _ = self.applied().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Waits until this member has applied all that was acknowledged before it started, or leads. Ten seconds after the start
+    /// it waits no longer: without a quorum, nobody brings what it lacks.
+    pub async fn caught_up(&self) {
+        let catch_up = &self.member.catch_up;
+        let caught_up = async { self.applied_to(catch_up.index().await).await };
+        let mut leadership = self.leadership();
+        tokio::select! {
+            biased;
+            () = caught_up => {}
+            // It cannot fail: the sender lives as long as this handle.
+            _ = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader { .. })) => {}
+            () = catch_up.is_over() => {}
+        }
+    }
+
+    /// Whether this member leads, or has heard its leader lately: what it holds is as new as that of the others, but for
+    /// what is on its way.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        status(&self.member).leader.is_some()
+    }
+
+    /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds ago.
+    /// Only such a member may tell an edge cache what the group holds.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
+        self.member.lease.is_valid() || self.member.running().is_some_and(follows)
+    }
+
+    /// Whether this member has joined and has applied all that it knew to be committed when it started.
+    #[must_use]
+    pub fn has_recovered(&self) -> bool {
+        self.member
+            .running()
+            .is_some_and(|running| *self.applied().borrow() >= running.committed_at_start)
+    }
+
+    /// Reads this member's applied state, which may be behind the leader's. A lock is held meanwhile, so
+    /// `read` must be short.
+    pub fn local<T>(&self, read: impl FnOnce(&S) -> T) -> T {
+        self.state.read(read)
+    }
+
+    /// Waits until this member's disk holds everything that is applied here now, and the commit index for it.
+    /// After a restart the member then shows at least as much, even when it is alone. Without this call, a
+    /// member that is alone after a power cut may show what it had applied up to a fifth of a second before.
+    ///
+    /// # Errors
+    /// When the log has failed; the process is about to end.
+    pub async fn keep_applied(&self) -> io::Result<()> {
+        match self.member.running() {
+            Some(running) => stored(&running.wal, wal::Wal::flush_then).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Who leads; see [`Leadership`].
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.member.leadership.subscribe()
+    }
+
+    /// The newest format of log entries and snapshots that every voter and learner is known to read: at most
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT), and 2 while a member is older or has not been heard yet. A service proposes
+    /// a command only if this is at least the format that introduced it.
+    #[must_use]
+    pub fn group_format(&self) -> u32 {
+        self.member.running().map_or(UNSTATED_FORMAT, |running| {
+            let metrics = running.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            let members = metrics.membership_config.membership().nodes();
+            running.capabilities.common_format(members.map(|(id, _)| *id))
+        })
+    }
+
+    /// Whether members speak TLS with each other.
+    #[must_use]
+    pub fn has_peer_tls(&self) -> bool {
+        self.member.options.tls.is_some()
+    }
+
+    /// The Raft term that this member knows; 0 before it has joined.
+    #[must_use]
+    pub fn term(&self) -> u64 {
+        let running = self.member.running();
+        running.map_or(0, |running| running.raft.metrics().borrow_watched().current_term)
+    }
+
+    /// Hands leadership to `to`. Only the leader can.
+    ///
+    /// # Errors
+    /// When this member does not lead, or the other one does not take over.
+    pub async fn transfer(&self, to: NodeId) -> Result<(), MembershipError> {
+        transfer(&self.member, Some(to)).await
+    }
+
+    /// Tells the member that the service's listener is open to clients in `term`, or closed (`None`). Whoever
+    /// routes clients to the leader waits for this: see [`Node::listening`](crate::Node::listening).
+    pub fn set_listening(&self, term: Option<u64>) {
+        self.member.set_listening(term);
+    }
+
+    /// Where the service reports what keeps it from working.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.member.health.clone()
+    }
+
+    /// Whether this member may answer clients; see [`Lease::is_valid`].
+    #[must_use]
+    pub fn lease(&self) -> Lease {
+        self.member.lease.clone()
+    }
+
+    /// The last applied index; changes when commands were applied or a snapshot was installed.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.state.index()
+    }
+
+    /// The other members, voters and learners.
+    #[must_use]
+    pub fn peers(&self) -> Vec<Peer> {
+        let mut members = self.members();
+        members.retain(|member| member.id != self.id());
+        members
+    }
+
+    /// All members, this one included, as far as this one knows; none before it has joined.
+    #[must_use]
+    pub fn members(&self) -> Vec<Peer> {
+        let Some(running) = self.member.running() else {
+            return Vec::new();
+        };
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.membership_config.membership();
+        let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
+        membership
+            .nodes()
+            .map(|(id, node)| Peer {
+                id: *id,
+                name: node.name.clone(),
+                address: node.peer_address.clone(),
+                voter: voters.contains(id),
+            })
+            .collect()
+    }
+
+    /// Whether `ids` (this member's own included, when it is among them) are a majority of the voters; in a
+    /// joint membership, of both sets.
+    #[must_use]
+    pub fn is_quorum(&self, ids: &BTreeSet<NodeId>) -> bool {
+        let Some(running) = self.member.running() else {
+            return false;
+        };
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        !configs.is_empty()
+            && configs
+                .iter()
+                .all(|voters| 2 * voters.intersection(ids).count() > voters.len())
+    }
+
+    /// Sends a message to every other member, outside the log. Best effort: it is dropped when the peer is
+    /// slow or away.
+    pub fn tell(&self, message: Bytes) {
+        let Some(running) = self.member.running() else {
+            return;
+        };
+        let (term, addresses) = {
+            let metrics = running.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let nodes = metrics.membership_config.membership().nodes();
+            let others = nodes.filter(|(id, _)| **id != running.identity.node_id);
+            (
+                metrics.current_term,
+                others
+                    .map(|(id, node)| (*id, node.peer_address.clone()))
+                    .collect::<Vec<_>>(),
+            )
+        };
+        for (id, address) in addresses {
+            running.peers.tell(
+                id,
+                &address,
+                Message {
+                    term,
+                    bytes: message.clone(),
+                },
+            );
+        }
+    }
+
+    /// The messages that other members sent with [`Replica::tell`]. Only the first call gets the receiver.
+    #[must_use]
+    pub fn told(&self) -> Option<mpsc::Receiver<Told>> {
+        self.member.take_told()
+    }
+
+    /// Asks the service of one peer. The answer is a stream of chunks; an error ends it.
+    ///
+    /// # Errors
+    /// When the peer is not a member, cannot be reached, or refuses.
+    pub fn ask(&self, peer: NodeId, request: Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> {
+        let running: Option<&Running> = self.member.running();
+        let found = running.and_then(|running| Some((running, running.node(peer)?)));
+        match found {
+            Some((running, node)) => Box::pin(running.peers.ask(peer, &node.peer_address, request)),
+            None => Box::pin(async move { Err(AskError(format!("node {peer} is not a member"))) }),
+        }
+    }
+
+    /// Installs the keeper of what members share outside of the state (see [`Keeper`]). Call it at most once,
+    /// and before the group is founded.
+    pub fn keep_with(&self, keeper: Arc<dyn Keeper>) {
+        self.member.set_keeper(keeper);
+    }
+
+    /// Installs the callback that answers [`Replica::ask`] of other members. Call it at most once.
+    pub fn answer_with(&self, answerer: Answerer) {
+        self.member.set_answerer(answerer);
+    }
+}

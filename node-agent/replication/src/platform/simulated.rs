@@ -1,0 +1,177 @@
+//! The simulated machine of a member: a disk in memory, a network in memory, clocks, and random numbers from
+//! a seed. Compiled with `--cfg simulation` only; then it takes the place of `platform.rs`, whose items it has.
+//! Below them are what else a simulation needs, and the bugs of this crate that can be planted.
+//!
+//! The disk is our own, because a power cut in turmoil's file system cannot fall between a write and its
+//! sync. openraft has a simulated runtime of its own, which can take the place of `AsyncRuntime` once it is
+//! released.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc};
+use tonic::transport::Endpoint;
+pub(crate) use turmoil::net::{TcpListener, TcpStream};
+use wal::Wal;
+use wal::planted::is_planted;
+use wal::simulation::{Completion, Disk};
+
+use crate::platform::limits::Limits;
+
+/// openraft draws its random numbers from the seed.
+pub(crate) type AsyncRuntime =
+    openraft_rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
+
+/// The simulated machine of one member.
+#[derive(Clone)]
+pub struct Platform {
+    /// The disk that holds the member's log.
+    pub disk: Disk,
+    /// How far the member's clock is ahead of the simulation's, in milliseconds.
+    pub skew_ms: Arc<AtomicI64>,
+    /// The member takes a snapshot after this many log entries.
+    pub snapshot_every: u64,
+}
+
+tokio::task_local! {
+    static CURRENT: Platform;
+}
+
+/// A commit index that moved is written by itself once nothing else was written for this long.
+const COMMIT_IDLE: Duration = Duration::from_millis(200);
+/// Segments are small, so that a simulation goes through many.
+const SEGMENT_BYTES: u64 = 64 << 10;
+/// Next to nothing, since a simulation's logs are short.
+const KEEP_BYTES: u64 = 4 << 10;
+
+impl Platform {
+    /// Runs `start`, in which [`Node::start`] starts a member on this machine.
+    pub async fn run<T>(self, start: impl Future<Output = T>) -> T {
+        CURRENT.scope(self, start).await
+    }
+
+    pub(crate) fn current() -> Self {
+        CURRENT.get()
+    }
+
+    pub(crate) fn unix_ms(&self) -> u64 {
+        unix_ms(self.skew_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) async fn open_log(
+        &self,
+        path: PathBuf,
+        options: wal::Options,
+    ) -> Result<(Wal, wal::Recovered), wal::OpenError> {
+        // The directory stays empty. That it exists says that the member has a log.
+        std::fs::create_dir_all(path).map_err(|source| wal::OpenError::Io {
+            doing: "create the directory".to_owned(),
+            source,
+        })?;
+        let options = wal::Options {
+            segment_bytes: SEGMENT_BYTES,
+            ..options
+        };
+        let work = Arc::new(Notify::new());
+        let wake = work.clone();
+        let opened = Wal::open_simulated(&self.disk, options, Box::new(move || wake.notify_one()))?;
+        let wal = opened.0.clone();
+        let disk = self.disk.clone();
+        let (sender, mut stored) = mpsc::unbounded_channel::<Completion>();
+        tokio::spawn(async move {
+            while let Some(Completion { at, done }) = stored.recv().await {
+                // The disk's clock counts: the member's own may jump.
+                while let Some(left) = at.checked_sub(disk.now()).filter(|left| *left > 0) {
+                    tokio::time::sleep(Duration::from_nanos(left)).await;
+                }
+                done();
+            }
+        });
+        tokio::spawn(async move {
+            loop {
+                let idle = tokio::time::timeout(COMMIT_IDLE, work.notified()).await.is_err();
+                for completion in wal.step(idle) {
+                    if sender.send(completion).is_err() {
+                        return;
+                    }
+                }
+            }
+        });
+        Ok(opened)
+    }
+
+    pub(crate) fn free_bytes(&self, _: &Path) -> u64 {
+        if self.disk.is_full() { 0 } else { u64::MAX }
+    }
+
+    pub(crate) fn log_limits(&self) -> Limits {
+        Limits {
+            entries_max: self.snapshot_every,
+            keep_bytes: KEEP_BYTES,
+        }
+    }
+}
+
+pub(crate) fn uptime() -> Duration {
+    Duration::from_millis(unix_ms(0))
+}
+
+/// A simulation has only one thread, and everything runs in it.
+pub(crate) struct RaftRuntime;
+
+impl RaftRuntime {
+    pub(crate) fn start() -> io::Result<Self> {
+        Ok(Self)
+    }
+
+    pub(crate) fn handle(&self) -> Handle {
+        Handle::current()
+    }
+}
+
+/// The simulation's clock plus `skew_ms`, in milliseconds since the Unix epoch.
+#[must_use]
+pub fn unix_ms(skew_ms: i64) -> u64 {
+    let since = turmoil::since_epoch().unwrap_or_default();
+    u64::try_from(since.as_millis())
+        .unwrap_or(u64::MAX)
+        .saturating_add_signed(skew_ms)
+}
+
+/// Calls `run`, for which openraft draws its random numbers from this seed.
+pub fn with_seed<T>(seed: u64, run: impl FnOnce() -> T) -> T {
+    futures::executor::block_on(AsyncRuntime::scope(seed, async { run() }))
+}
+
+/// Adapts the connections to peers to the simulated network.
+pub(crate) fn adapted(endpoint: Endpoint) -> Endpoint {
+    // Lost packets are not sent again, so connections break more often.
+    endpoint.http2_keep_alive_interval(Duration::from_secs(1))
+}
+
+/// Questions and answers that candidates and voters have sent each other.
+static VOTING: AtomicU64 = AtomicU64::new(0);
+
+pub(crate) fn count_voting() {
+    VOTING.fetch_add(1, Ordering::Relaxed);
+}
+
+/// How many messages members have sent each other to elect, in this process: each question and each answer, also of
+/// the round in which a member asks whether it would be elected.
+#[must_use]
+pub fn voting_messages() -> u64 {
+    VOTING.load(Ordering::Relaxed)
+}
+
+/// How long a restarted voter keeps the promise of its last run.
+pub(crate) fn remembered(promise: Duration) -> Duration {
+    if is_planted("promise-forgotten") {
+        Duration::ZERO
+    } else {
+        promise
+    }
+}

@@ -1,0 +1,14 @@
+//! Layer 6: connects openraft to our storage, our transport and a service's state, and decides on elections and leases.
+
+pub(crate) mod capabilities;
+pub(crate) mod catch_up;
+pub(crate) mod clock;
+pub(crate) mod elections;
+pub(crate) mod freshness;
+pub(crate) mod leadership;
+pub(crate) mod network;
+mod pipeline;
+pub(crate) mod promise;
+pub(crate) mod running;
+pub(crate) mod state_machine;
+pub(crate) mod timers;

@@ -1,0 +1,12 @@
+//! Layer 3: a member's data directory and the formats in it: identity, log entries, snapshots and backups.
+
+pub(crate) mod backup;
+pub(crate) mod bootstrap_plan;
+pub(crate) mod codec;
+pub(crate) mod compaction;
+pub(crate) mod data_dir;
+pub(crate) mod envelope;
+pub(crate) mod log_store;
+pub(crate) mod snapshot;
+pub(crate) mod space;
+pub(crate) mod types;

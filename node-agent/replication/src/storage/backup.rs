@@ -1,0 +1,410 @@
+//! A backup: a group's whole state at one log index, in one file that is checked when it is read.
+//!
+//! ```text
+//!  8 bytes      4 bytes   4 bytes
+//! | "QRBACK01" | crc32c  | header length | header (JSON, BackupHeader) | state (the service's snapshot) |
+//!                         |<------------------- the crc covers this -------------------------------->|
+//! ```
+//!
+//! Numbers are little-endian. A group that is founded from a backup never uses a number again that the old
+//! group used, also after the backup was taken: log indexes, and with them node ids and versions, begin at
+//! the time of the restore in microseconds since the Unix epoch. No group orders a million entries a second,
+//! so that this is beyond all that groups gave out before, however many of them began with the same backup.
+//! Programs that read numbers as IEEE 754 doubles read these exactly, until the year 2255.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::contract::group::NodeId;
+use crate::contract::state::Frozen;
+use crate::storage::envelope::{Check, Content, STATE_BYTES_MAX, StateBytes};
+
+/// The header of a backup: what it holds and where it comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupHeader {
+    /// The version of this format: [`BackupHeader::FORMAT`].
+    pub format: u32,
+    /// Name of the service whose state the backup holds.
+    pub service: String,
+    /// UUID of the group that the backup was taken from.
+    pub group_id: Uuid,
+    /// Name of the member that wrote the backup.
+    pub member: String,
+    /// Index of the last log entry that is applied in the state.
+    pub index: u64,
+    /// The newest time stamp that was applied, in milliseconds since the Unix epoch.
+    pub unix_ms: u64,
+    /// The secret that members need to read the state, from [`Keeper::secret`]; none if the service has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+}
+
+/// Looks after the secret that a service's members share outside of the replicated state, and without which a
+/// part of the state cannot be read.
+pub trait Keeper: Send + Sync {
+    /// The secret that goes into a backup beside the state; none when there is none.
+    fn secret(&self) -> Option<String>;
+
+    /// Converts the state of a backup so that the members of this group can read it. `secret` comes
+    /// from the backup.
+    ///
+    /// # Errors
+    /// When they could not read it; the sentence says what is missing.
+    fn adopt(&self, state: Bytes, secret: Option<&str>) -> Result<Bytes, String>;
+}
+
+impl BackupHeader {
+    /// The version of the backup format that this program writes and reads.
+    pub const FORMAT: u32 = 1;
+
+    /// Refuses a backup of another service.
+    ///
+    /// # Errors
+    /// When the backup belongs to another service than `wanted`.
+    pub fn check_service(&self, wanted: &str) -> Result<(), BackupError> {
+        if self.service == wanted {
+            return Ok(());
+        }
+        Err(BackupError::OfAnother {
+            found: self.service.clone(),
+            wanted: wanted.to_owned(),
+        })
+    }
+
+    /// The log index at which a group begins that is founded from this backup at `unix_ms`: that time in
+    /// microseconds. Where the clock is behind that of the old group, it is at least beyond the backup.
+    pub(crate) fn next_index(&self, unix_ms: u64) -> u64 {
+        let micros = unix_ms.max(self.unix_ms).saturating_mul(1000);
+        micros.max(self.index + 1)
+    }
+
+    /// The node id of the member that founds a group from this backup: the index after the backup's last one.
+    /// Later members get the indexes of later entries, which are greater.
+    pub(crate) const fn founder(&self) -> NodeId {
+        self.index + 1
+    }
+}
+
+/// A backup that was found to be whole.
+#[derive(Debug, Clone)]
+pub struct Backup {
+    /// What the backup holds and where it comes from.
+    pub header: BackupHeader,
+    /// The service's snapshot.
+    pub state: StateBytes,
+}
+
+/// A backup that was just taken and is not written yet. It shares its large parts with the state, which goes on.
+pub struct TakenBackup {
+    header: Vec<u8>,
+    state: Frozen,
+    crc: u32,
+    length: u64,
+}
+
+impl TakenBackup {
+    /// Makes a backup of a state. This takes a while: all of its bytes are looked at.
+    ///
+    /// # Errors
+    /// When `state` fails.
+    pub fn new(header: &BackupHeader, state: Frozen) -> io::Result<Self> {
+        let header = serde_json::to_vec(header)?;
+        let mut taken = Self {
+            header,
+            state,
+            crc: 0,
+            length: 0,
+        };
+        (taken.crc, taken.length) = taken.content().measure()?;
+        Ok(taken)
+    }
+
+    const fn content(&self) -> Content<'_> {
+        Content {
+            mark: &Backup::MARK,
+            header: self.header.as_slice(),
+            state: &self.state,
+        }
+    }
+
+    /// The length of the backup's file in bytes.
+    #[must_use]
+    pub const fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// Writes the bytes of the backup's file.
+    ///
+    /// # Errors
+    /// When `to` fails.
+    pub fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+        self.content().write(self.crc, to)
+    }
+}
+
+/// Checks the bytes of a backup's file while they pass, in parts of any length.
+#[derive(Debug, Default)]
+pub struct BackupCheck(Check);
+
+impl BackupCheck {
+    /// Takes the next bytes.
+    pub fn take(&mut self, part: &[u8]) {
+        self.0.take(part);
+    }
+
+    /// What the backup holds, once all bytes have passed.
+    ///
+    /// # Errors
+    /// When anything in the bytes is not as it was written.
+    pub fn end(&self) -> Result<BackupHeader, BackupError> {
+        self.read().map(|(header, _)| header)
+    }
+
+    /// What the backup says it holds, once its first bytes have passed. The checksum is not verified.
+    ///
+    /// # Errors
+    /// When the bytes so far do not begin with a whole header of this format.
+    pub fn unverified_header(&self) -> Result<BackupHeader, BackupError> {
+        self.header().map(|(header, _)| header)
+    }
+
+    /// The header of a whole backup, and where the state begins.
+    fn read(&self) -> Result<(BackupHeader, u64), BackupError> {
+        if self.0.begins_with(&Backup::MARK) && !self.0.is_whole() {
+            let what = "its checksum differs, so it was changed or cut since it was written";
+            return Err(BackupError::Damaged(what.to_owned()));
+        }
+        self.header()
+    }
+
+    fn header(&self) -> Result<(BackupHeader, u64), BackupError> {
+        let damaged = |what: &str| BackupError::Damaged(what.to_owned());
+        if !self.0.begins_with(&Backup::MARK) {
+            return Err(damaged("it does not begin with QRBACK01, so it is no backup"));
+        }
+        let (header, state_at) = self
+            .0
+            .header()
+            .ok_or_else(|| damaged("its header has no sensible length"))?;
+        // The version first: a newer header has fields that are not known here.
+        let Format { format } =
+            serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
+        if format != BackupHeader::FORMAT {
+            return Err(BackupError::Format(format));
+        }
+        let header = serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
+        Ok((header, state_at))
+    }
+}
+
+/// The backup that a new group is founded from.
+#[derive(Debug, Clone)]
+pub struct RestoreFrom {
+    /// Path of a file that `read` takes.
+    pub file: PathBuf,
+    /// Name of the service that the backup must belong to.
+    pub service: String,
+    /// Reads the file.
+    pub read: ReadBackup,
+}
+
+/// Reads the file that a new group begins with, at a time in milliseconds since the Unix epoch: [`Backup::read`], or a function
+/// that also makes backups of other programs' files.
+pub type ReadBackup = fn(&Path, u64) -> Result<Backup, BackupError>;
+
+/// Fetches the file of [`RestoreFrom`], for the one member that bootstraps the group.
+pub trait BackupSource: Send + Sync {
+    /// Fetches the file unless it is there. Returns within seconds; a longer download goes on in the background.
+    ///
+    /// # Errors
+    /// When the download is still running or has failed; the sentence says which. The caller retries.
+    fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>>;
+
+    /// Removes what was fetched, because the group exists.
+    fn discard(&self);
+}
+
+/// What a [`BackupSource`] found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fetched {
+    /// The backup is in the file.
+    Backup,
+    /// There is no backup, and the group may bootstrap empty.
+    Nothing,
+}
+
+/// Why a backup file is not used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BackupError {
+    /// The file cannot be read, or is too large for a backup.
+    #[error("the backup {file} cannot be read: {reason}")]
+    Unreadable {
+        /// Path of the file.
+        file: String,
+        /// The system's error message, or the file's size.
+        reason: String,
+    },
+    /// The file is no backup, or was changed or cut since it was written.
+    #[error("the backup is damaged: {0}")]
+    Damaged(String),
+    /// The backup has this format version, which this program cannot read.
+    #[error("the backup has format {0}: this program reads format {expected}", expected = BackupHeader::FORMAT)]
+    Format(u32),
+    /// The backup belongs to another service than the group.
+    #[error("the backup is one of a {found} group: a {wanted} group cannot begin with it")]
+    OfAnother {
+        /// The service in the header.
+        found: String,
+        /// The service of the group that is to be founded.
+        wanted: String,
+    },
+}
+
+impl Backup {
+    /// The first bytes of every backup's file.
+    pub const MARK: [u8; 8] = *b"QRBACK01";
+
+    /// Reads the bytes of a backup's file.
+    ///
+    /// # Errors
+    /// When anything in the bytes is not as it was written.
+    pub fn decode(bytes: &Bytes) -> Result<Self, BackupError> {
+        let mut check = BackupCheck::default();
+        check.take(bytes);
+        let (header, state_at) = check.read()?;
+        let state_at = usize::try_from(state_at).unwrap_or(usize::MAX);
+        Ok(Self {
+            header,
+            state: bytes.slice(state_at..).into(),
+        })
+    }
+
+    /// Reads a backup file. Its state stays there: the file must not be changed before that was read, too.
+    ///
+    /// # Errors
+    /// When it cannot be read, or is not whole.
+    pub fn read(file: &Path) -> Result<Self, BackupError> {
+        let unreadable = |reason: String| BackupError::Unreadable {
+            file: file.display().to_string(),
+            reason,
+        };
+        let failed = |error: io::Error| unreadable(error.to_string());
+        let opened = File::open(file).map_err(failed)?;
+        let length = opened.metadata().map_err(failed)?.len();
+        if length > STATE_BYTES_MAX {
+            return Err(unreadable(format!(
+                "it has {length} bytes, more than any backup of ours"
+            )));
+        }
+        let mut check = BackupCheck::default();
+        check.0.take_file(&opened).map_err(failed)?;
+        let (header, state_at) = check.read()?;
+        Ok(Self {
+            header,
+            state: StateBytes::in_file(Arc::new(opened), state_at),
+        })
+    }
+}
+
+#[derive(Deserialize)]
+struct Format {
+    format: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn header() -> BackupHeader {
+        BackupHeader {
+            format: BackupHeader::FORMAT,
+            service: "kv".to_owned(),
+            group_id: Uuid::from_u128(7),
+            member: "kv-0".to_owned(),
+            index: 9,
+            unix_ms: 5,
+            secret: None,
+        }
+    }
+
+    fn encode(header: &BackupHeader) -> Bytes {
+        let taken = TakenBackup::new(header, Box::new(|to| to.write_all(b"state"))).unwrap();
+        let mut bytes = Vec::new();
+        taken.write(&mut bytes).unwrap();
+        assert_eq!(bytes.len() as u64, taken.length());
+        bytes.into()
+    }
+
+    /// What a backup of these bytes holds.
+    fn read(bytes: &Bytes) -> (BackupHeader, String) {
+        let Backup { header, state } = Backup::decode(bytes).unwrap();
+        (header, io::read_to_string(state.open()).unwrap())
+    }
+
+    #[test]
+    fn golden_bytes() {
+        let bytes = encode(&header());
+        let text = r#"{"format":1,"service":"kv","groupId":"00000000-0000-0000-0000-000000000007","member":"kv-0","index":9,"unixMs":5}"#;
+        assert_eq!(&bytes[..8], b"QRBACK01");
+        assert_eq!(bytes[8..12], crc32c::crc32c(&bytes[12..]).to_le_bytes());
+        assert_eq!(bytes[12..16], u32::try_from(text.len()).unwrap().to_le_bytes());
+        assert_eq!(&bytes[16..16 + text.len()], text.as_bytes());
+        assert_eq!(&bytes[16 + text.len()..], b"state");
+        assert_eq!(read(&bytes), (header(), "state".to_owned()));
+        let mut sealed = header();
+        sealed.secret = Some("key".to_owned());
+        let bytes = encode(&sealed);
+        let text = text.replace('}', r#","secret":"key"}"#);
+        assert_eq!(&bytes[16..16 + text.len()], text.as_bytes());
+        assert_eq!(read(&bytes), (sealed, "state".to_owned()));
+    }
+
+    #[test]
+    fn a_later_restore_begins_beyond_all_that_an_earlier_one_can_have_reached() {
+        const NOW: u64 = 1_800_000_000_000;
+        let first = header().next_index(NOW);
+        assert!(first > 9);
+        assert!(header().next_index(NOW + 1000) >= first + 1_000_000);
+        // An IEEE 754 double holds it exactly.
+        assert!(first < 1 << 53);
+        // The clock of this machine was never set.
+        let mut late = header();
+        late.index = first + 7;
+        assert_eq!(late.next_index(0), first + 8);
+    }
+
+    #[test]
+    fn every_flipped_bit_and_every_cut_is_noticed() {
+        let bytes = encode(&header());
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            let error = Backup::decode(&damaged.into()).unwrap_err();
+            assert!(matches!(error, BackupError::Damaged(_)), "bit {bit}: {error}");
+        }
+        for length in 0..bytes.len() {
+            assert!(Backup::decode(&bytes.slice(..length)).is_err(), "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn a_backup_of_a_newer_format_or_another_service_says_so() {
+        let mut newer = header();
+        newer.format = 2;
+        let error = Backup::decode(&encode(&newer)).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "the backup has format 2: this program reads format 1"
+        );
+        let error = header().check_service("tftp").unwrap_err();
+        assert!(error.to_string().contains("one of a kv group"), "{error}");
+    }
+}

@@ -1,0 +1,195 @@
+//! Decides when a snapshot takes the place of the log, and how much of the log is kept all the same. It goes
+//! by bytes, since entries differ: one of a busy service holds a thousand requests, one of an idle service a
+//! single one. Counting entries would either let the log fill the disk, or write a snapshot for every few
+//! kilobytes.
+
+use crate::platform::limits::Limits;
+
+/// The log may grow to this many bytes before a snapshot is taken, however small the state is. Tests use
+/// less, so that they get there sooner.
+const LOG_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 16 << 20 };
+/// The log may also grow to this many times the size of the last snapshot, so that writing snapshots costs a
+/// fraction of writing the log.
+const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
+/// There may be more behind a large snapshot: one for so many of its bytes. Otherwise a store of some gigabytes would be written
+/// anew every minute. A member that gets it meanwhile would come too late for the log, and get the next one, for ever.
+const SNAPSHOT_BYTES_PER_LOG_ENTRY: u64 = 16 << 10;
+/// When the disk has no room for another segment, a snapshot is taken as soon as the log has this many bytes,
+/// so that a segment becomes free and the log can go on.
+const TIGHT_LOG_BYTES: u64 = 1 << 20;
+/// Takes the place of [`KEEP_BYTES`] when the disk has no room for another segment.
+const TIGHT_KEEP_BYTES: u64 = 256 << 10;
+
+/// What the member should do with its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Take a snapshot.
+    Fold,
+    /// Purge entries that the snapshot covers.
+    Purge {
+        /// The last entry of the snapshot.
+        upto: u64,
+        /// Bytes of the youngest entries up to `upto` that stay in the log.
+        keep: u64,
+    },
+}
+
+/// The present state of a member's log and snapshot, by which [`Compaction`] decides.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Seen {
+    /// The last entry that the snapshot covers; 0 without one.
+    pub(crate) snapshot: u64,
+    /// The last entry that is applied.
+    pub(crate) applied: u64,
+    /// Bytes that were written to the log since it was opened.
+    pub(crate) written: u64,
+    /// Whether the disk has no room for another segment.
+    pub(crate) is_tight: bool,
+}
+
+/// Decides when to take a snapshot and when to purge the log. Pure.
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    snapshot: u64,
+    snapshot_bytes: u64,
+    /// The last entry that was applied when a snapshot was asked for, or that an installed one covers.
+    folded: u64,
+    /// [`Seen::written`] as of `folded`. It begins below zero, so that the bytes that the log held when it
+    /// was opened count.
+    written: i128,
+    limits: Limits,
+}
+
+impl Compaction {
+    /// `snapshot` is the last entry that the member's snapshot covers, `snapshot_bytes` the snapshot's size,
+    /// and `found` the bytes that the log holds behind it.
+    pub(crate) fn new(snapshot: u64, snapshot_bytes: u64, found: u64) -> Self {
+        Self {
+            snapshot,
+            snapshot_bytes,
+            folded: snapshot,
+            written: -i128::from(found),
+            limits: Limits::default(),
+        }
+    }
+
+    /// Sets other limits than the usual ones.
+    pub(crate) fn with_limits(self, limits: Limits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// The next step, if there is one; `snapshot_bytes` tells the size of the present snapshot.
+    pub(crate) fn step(&mut self, seen: Seen, snapshot_bytes: impl FnOnce() -> u64) -> Option<Step> {
+        let written = i128::from(seen.written);
+        if seen.snapshot != self.snapshot {
+            self.snapshot = seen.snapshot;
+            self.snapshot_bytes = snapshot_bytes();
+            if seen.snapshot > self.folded {
+                (self.folded, self.written) = (seen.snapshot, written);
+            }
+            return Some(Step::Purge {
+                upto: seen.snapshot,
+                keep: if seen.is_tight {
+                    TIGHT_KEEP_BYTES
+                } else {
+                    self.limits.keep_bytes
+                },
+            });
+        }
+        let entries = seen.applied.saturating_sub(self.folded);
+        let bytes_max = if seen.is_tight {
+            TIGHT_LOG_BYTES
+        } else {
+            LOG_BYTES_MIN.max(LOG_BYTES_PER_SNAPSHOT_BYTE * self.snapshot_bytes)
+        };
+        let entries_max = self.snapshot_bytes / SNAPSHOT_BYTES_PER_LOG_ENTRY;
+        let is_large =
+            written - self.written > bytes_max.into() || entries > entries_max.max(self.limits.entries_max);
+        if entries == 0 || !is_large {
+            return None;
+        }
+        (self.folded, self.written) = (seen.applied, written);
+        Some(Step::Fold)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::platform::limits::{KEEP_BYTES, LOG_ENTRIES_MAX};
+
+    /// A sixteenth of the bytes that the log may have before a snapshot is taken.
+    const PART: u64 = LOG_BYTES_MIN / 16;
+
+    fn seen(snapshot: u64, applied: u64, written: u64) -> Seen {
+        Seen {
+            snapshot,
+            applied,
+            written,
+            is_tight: false,
+        }
+    }
+
+    const fn purge(upto: u64) -> Step {
+        Step::Purge {
+            upto,
+            keep: KEEP_BYTES,
+        }
+    }
+
+    fn step(compaction: &mut Compaction, seen: Seen) -> Option<Step> {
+        compaction.step(seen, || 20 * PART)
+    }
+
+    #[test]
+    fn a_log_is_folded_once_when_it_is_large_and_then_purged() {
+        let mut log = Compaction::new(0, 0, 0);
+        assert_eq!(step(&mut log, seen(0, 10, 16 * PART)), None);
+        assert_eq!(step(&mut log, seen(0, 11, 17 * PART)), Some(Step::Fold));
+        assert_eq!(step(&mut log, seen(0, 12, 18 * PART)), None);
+        assert_eq!(step(&mut log, seen(11, 12, 18 * PART)), Some(purge(11)));
+        // The snapshot has 20 parts, so that the log may have 40 behind entry 11.
+        assert_eq!(step(&mut log, seen(11, 13, 57 * PART)), None);
+        assert_eq!(step(&mut log, seen(11, 14, 58 * PART)), Some(Step::Fold));
+    }
+
+    #[test]
+    fn many_small_entries_are_folded_too() {
+        let mut log = Compaction::new(5, 0, 0);
+        assert_eq!(step(&mut log, seen(5, 5 + LOG_ENTRIES_MAX, 1)), None);
+        assert_eq!(step(&mut log, seen(5, 6 + LOG_ENTRIES_MAX, 1)), Some(Step::Fold));
+        let mut log = Compaction::new(5, 2 * LOG_ENTRIES_MAX * SNAPSHOT_BYTES_PER_LOG_ENTRY, 0);
+        assert_eq!(step(&mut log, seen(5, 5 + 2 * LOG_ENTRIES_MAX, 1)), None);
+        assert_eq!(
+            step(&mut log, seen(5, 6 + 2 * LOG_ENTRIES_MAX, 1)),
+            Some(Step::Fold)
+        );
+    }
+
+    #[test]
+    fn what_the_log_held_at_the_start_counts_and_what_an_installed_snapshot_covers_does_not() {
+        let mut log = Compaction::new(5, 0, 15 * PART);
+        assert_eq!(step(&mut log, seen(900, 900, PART)), Some(purge(900)));
+        assert_eq!(step(&mut log, seen(900, 901, 2 * PART)), None);
+        let mut log = Compaction::new(5, 0, 16 * PART);
+        assert_eq!(step(&mut log, seen(5, 6, 1)), Some(Step::Fold));
+    }
+
+    #[test]
+    fn without_room_for_another_segment_the_log_is_folded_early_and_little_is_kept() {
+        let mut log = Compaction::new(5, 0, 0);
+        let tight = |snapshot| Seen {
+            is_tight: true,
+            ..seen(snapshot, 6, TIGHT_LOG_BYTES + 1)
+        };
+        assert_eq!(step(&mut log, tight(5)), Some(Step::Fold));
+        let keep = TIGHT_KEEP_BYTES;
+        assert_eq!(step(&mut log, tight(6)), Some(Step::Purge { upto: 6, keep }));
+    }
+
+    #[test]
+    fn nothing_new_is_not_folded() {
+        let mut log = Compaction::new(5, 0, 99 * PART);
+        assert_eq!(step(&mut log, seen(5, 5, 1)), None);
+    }
+}

@@ -1,0 +1,339 @@
+//! What snapshots and backups have in common: a header and a state behind a checksum.
+//!
+//! ```text
+//!  8 bytes  4 bytes   4 bytes
+//! | mark   | crc32c  | header length | header | state |
+//!                     |<--- the crc covers this ---->|
+//! ```
+//!
+//! Numbers are little-endian. A state may have gigabytes, so it is written and read in small parts, and never in memory as a
+//! whole.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::contract::state::Frozen;
+
+const PREFIX_BYTES: usize = 16;
+/// The checksum covers everything behind it.
+const CRC_AT: usize = 8;
+const CRC_END: usize = 12;
+/// The largest header that is read, in bytes; ours have a few hundred.
+const HEADER_BYTES_MAX: usize = 64 << 10;
+/// How much of a file is read or written at once.
+pub(crate) const PART_BYTES: usize = 256 << 10;
+/// A file is synced each time it has grown by so many bytes. Gigabytes that are synced at the end would hold up the log, which is
+/// on the same disk.
+const SYNC_BYTES: usize = 32 << 20;
+/// The largest state that members send to each other and take from a backup, in bytes. A key-value store counts most of its state
+/// in a quota of up to 8 GiB, and keeps old revisions in a quarter more.
+pub const STATE_BYTES_MAX: u64 = 12 << 30;
+
+/// The bytes of a state, in memory or at the end of a file that nobody changes. Clones share them.
+#[derive(Debug, Clone)]
+pub struct StateBytes(Place);
+
+#[derive(Debug, Clone)]
+enum Place {
+    Memory(Bytes),
+    File { file: Arc<File>, from: u64 },
+}
+
+impl StateBytes {
+    /// What follows `from` in a file.
+    pub(crate) const fn in_file(file: Arc<File>, from: u64) -> Self {
+        Self(Place::File { file, from })
+    }
+
+    /// Reads them from the first one on.
+    #[must_use]
+    pub fn open(&self) -> Box<dyn Read + Send + '_> {
+        match &self.0 {
+            Place::Memory(bytes) => Box::new(&bytes[..]),
+            Place::File { file, from } => {
+                let rest = Rest { file, at: *from };
+                Box::new(BufReader::with_capacity(PART_BYTES, rest))
+            }
+        }
+    }
+}
+
+impl<T: Into<Bytes>> From<T> for StateBytes {
+    fn from(bytes: T) -> Self {
+        Self(Place::Memory(bytes.into()))
+    }
+}
+
+/// Reads a file from some place on. It has its own place in the file, so that others can read the same one.
+struct Rest<'a> {
+    file: &'a File,
+    at: u64,
+}
+
+impl Read for Rest<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(into, self.at)?;
+        self.at += read as u64;
+        Ok(read)
+    }
+}
+
+/// Looks at the bytes of such a file while they pass, in parts of any length.
+#[derive(Debug, Default)]
+pub(crate) struct Check {
+    /// What stands before the state, as far as it has come.
+    head: Vec<u8>,
+    crc: u32,
+    length: u64,
+}
+
+impl Check {
+    /// Takes the next bytes.
+    pub(crate) fn take(&mut self, part: &[u8]) {
+        let before = usize::try_from(self.length).unwrap_or(usize::MAX);
+        let covered = CRC_END.saturating_sub(before).min(part.len());
+        self.crc = crc32c::crc32c_append(self.crc, &part[covered..]);
+        self.length += part.len() as u64;
+        let mut rest = part;
+        // The prefix says how long the header is.
+        loop {
+            let missing = self.head_bytes().saturating_sub(self.head.len());
+            let (more, left) = rest.split_at(missing.min(rest.len()));
+            if more.is_empty() {
+                return;
+            }
+            self.head.extend_from_slice(more);
+            rest = left;
+        }
+    }
+
+    /// Takes all bytes of a file.
+    pub(crate) fn take_file(&mut self, file: &File) -> io::Result<()> {
+        let (mut part, mut file) = (vec![0; PART_BYTES], Rest { file, at: 0 });
+        loop {
+            match file.read(&mut part)? {
+                0 => return Ok(()),
+                read => self.take(&part[..read]),
+            }
+        }
+    }
+
+    /// How many bytes have come.
+    pub(crate) const fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn number(&self, at: usize) -> Option<u32> {
+        let bytes = self.head.get(at..at + 4)?;
+        bytes.try_into().ok().map(u32::from_le_bytes)
+    }
+
+    /// How long the part before the state is, as far as that is known.
+    fn head_bytes(&self) -> usize {
+        self.number(CRC_END).map_or(PREFIX_BYTES, |header| {
+            PREFIX_BYTES + HEADER_BYTES_MAX.min(header as usize)
+        })
+    }
+
+    /// Whether the bytes begin so.
+    pub(crate) fn begins_with(&self, mark: &[u8]) -> bool {
+        self.head.len() >= PREFIX_BYTES && self.head.starts_with(mark)
+    }
+
+    /// The first bytes, up to the end of the header.
+    pub(crate) fn head(&self) -> &[u8] {
+        &self.head
+    }
+
+    /// Whether the bytes are as they were written.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.number(CRC_AT) == Some(self.crc)
+    }
+
+    /// The header, and where the state begins. None if the header is cut off, or is too long for one.
+    pub(crate) fn header(&self) -> Option<(&[u8], u64)> {
+        let length = self.number(CRC_END)? as usize;
+        let header = self.head.get(PREFIX_BYTES..)?;
+        (header.len() == length).then_some((header, self.head.len() as u64))
+    }
+}
+
+/// A writer that looks at what passes.
+struct Watched<W> {
+    to: W,
+    check: Check,
+}
+
+impl<W: Write> Write for Watched<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.to.write(bytes)?;
+        self.check.take(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+/// A writer that keeps its last error. Serialisers replace it with one of their own, which hides that the disk is full.
+struct KeepsError<'a> {
+    to: &'a mut dyn Write,
+    error: Option<io::Error>,
+}
+
+impl KeepsError<'_> {
+    fn keep(&mut self, error: io::Error) -> io::Error {
+        let kind = error.kind();
+        self.error = Some(error);
+        kind.into()
+    }
+}
+
+impl Write for KeepsError<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.to.write(bytes).map_err(|error| self.keep(error))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush().map_err(|error| self.keep(error))
+    }
+}
+
+/// A file that is synced again and again while it grows: see [`SYNC_BYTES`].
+#[derive(Debug)]
+pub(crate) struct Steady {
+    file: File,
+    unsynced: usize,
+}
+
+impl Steady {
+    pub(crate) const fn new(file: File) -> Self {
+        Self { file, unsynced: 0 }
+    }
+
+    /// Syncs the rest.
+    pub(crate) fn end(self) -> io::Result<File> {
+        self.file.sync_all()?;
+        Ok(self.file)
+    }
+}
+
+impl Write for Steady {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.file.write(bytes)?;
+        self.unsynced += written;
+        if self.unsynced >= SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced = 0;
+        }
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+/// A header and a state, ready to be written.
+pub(crate) struct Content<'a> {
+    pub(crate) mark: &'a [u8; 8],
+    pub(crate) header: &'a [u8],
+    pub(crate) state: &'a Frozen,
+}
+
+impl Content<'_> {
+    /// Writes everything. `crc` is what [`Content::measure`] returns.
+    pub(crate) fn write(&self, crc: u32, to: &mut dyn Write) -> io::Result<()> {
+        let header_length = u32::try_from(self.header.len()).map_err(io::Error::other)?;
+        to.write_all(self.mark)?;
+        to.write_all(&crc.to_le_bytes())?;
+        to.write_all(&header_length.to_le_bytes())?;
+        to.write_all(self.header)?;
+        let mut to = KeepsError { to, error: None };
+        (self.state)(&mut to).map_err(|error| to.error.unwrap_or(error))
+    }
+
+    /// The checksum, and the length of the whole in bytes.
+    pub(crate) fn measure(&self) -> io::Result<(u32, u64)> {
+        let (_, check) = self.write_watched(io::sink())?;
+        Ok((check.crc, check.length))
+    }
+
+    /// Writes everything into an empty file, and syncs it. Returns it with its length.
+    pub(crate) fn write_file(&self, file: File) -> io::Result<(File, u64)> {
+        let (file, check) = self.write_watched(Steady::new(file))?;
+        file.file.write_all_at(&check.crc.to_le_bytes(), CRC_AT as u64)?;
+        Ok((file.end()?, check.length))
+    }
+
+    /// Writes everything with a checksum of 0, and returns what passed.
+    fn write_watched<W: Write>(&self, to: W) -> io::Result<(W, Check)> {
+        let check = Check::default();
+        let mut to = BufWriter::with_capacity(PART_BYTES, Watched { to, check });
+        self.write(0, &mut to)?;
+        let Watched { to, check } = to.into_inner().map_err(io::IntoInnerError::into_error)?;
+        Ok((to, check))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_reported_whatever_the_serialiser_makes_of_it() {
+        let state: Frozen = Box::new(|to| {
+            let written = postcard::to_io(&"x".repeat(2 * PART_BYTES), to);
+            written.map(drop).map_err(io::Error::other)
+        });
+        let content = Content {
+            mark: b"QRTEST01",
+            header: b"",
+            state: &state,
+        };
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        let error = content.write_file(full).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
+    }
+
+    #[test]
+    fn parts_of_any_length_tell_the_same() {
+        let state: Frozen = Box::new(|to| to.write_all(b"state"));
+        let content = Content {
+            mark: b"QRTEST01",
+            header: b"header",
+            state: &state,
+        };
+        let (crc, length) = content.measure().unwrap();
+        let mut bytes = Vec::new();
+        content.write(crc, &mut bytes).unwrap();
+        assert_eq!(&bytes[12..], b"\x06\0\0\0headerstate");
+        assert_eq!(bytes.len() as u64, length);
+        let file = tempfile::tempfile().unwrap();
+        let (file, written) = content.write_file(file).unwrap();
+        assert_eq!(written, length);
+        for part in 1..=bytes.len() {
+            let mut check = Check::default();
+            for part in bytes.chunks(part) {
+                check.take(part);
+            }
+            assert!(check.begins_with(b"QRTEST01") && check.is_whole());
+            let (header, state_at) = check.header().unwrap();
+            assert_eq!((header, state_at), (&b"header"[..], 22));
+            let mut state = String::new();
+            let place = StateBytes::in_file(Arc::new(file.try_clone().unwrap()), state_at);
+            place.open().read_to_string(&mut state).unwrap();
+            assert_eq!(state, "state");
+        }
+        let mut check = Check::default();
+        check.take_file(&file).unwrap();
+        assert!(check.is_whole());
+        check.take(b"more");
+        assert!(!check.is_whole());
+    }
+}

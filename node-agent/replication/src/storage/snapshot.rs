@@ -1,0 +1,485 @@
+//! The snapshot file. Each member has one. It is written under another name, then renamed, and checked when
+//! it is read.
+//!
+//! ```text
+//!  8 bytes      4 bytes   4 bytes
+//! | "QRSNAP01" | crc32c  | header length | header (postcard, HeaderV1) | state (the service's bytes) |
+//!                         |<------------------- the crc covers this ------------------------------->|
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use base::atomic::{FileMode, Fsync, StagedFile};
+use base::is_disk_full;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use crate::contract::group::NodeId;
+use crate::contract::state::Frozen;
+use crate::storage::codec;
+use crate::storage::envelope::{Check, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, Steady};
+use crate::storage::types::{
+    LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, TypeConfig,
+};
+
+const MAGIC: &[u8; 8] = b"QRSNAP01";
+const PREFIX_BYTES: usize = 16;
+/// This many bytes at the start of a snapshot hold its last log id, which has at most 31 bytes.
+const HEAD_BYTES: u64 = PREFIX_BYTES as u64 + 31;
+
+#[derive(Serialize, Deserialize)]
+struct HeaderV1 {
+    last: Option<(u64, NodeId, u64)>,
+    membership_at: Option<(u64, NodeId, u64)>,
+    membership: Vec<u8>,
+    /// The newest stamp that was applied, so that time never goes back after a restore.
+    clock_ms: u64,
+}
+
+/// A member's state at one log index, ready to be written.
+pub(crate) struct View {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) clock_ms: u64,
+    pub(crate) state: Frozen,
+}
+
+pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+
+/// Makes a decoded snapshot the present state.
+pub(crate) type TakeOver = Box<dyn FnOnce() + Send>;
+
+/// A snapshot in a file, found to be whole. Its bytes stay as long as somebody has it, also when a newer one takes its place.
+/// Clones share them.
+#[derive(Clone)]
+pub(crate) struct SnapshotData {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) clock_ms: u64,
+    pub(crate) state: StateBytes,
+    file: Arc<File>,
+    /// The file's name until the snapshot is in its place.
+    staged: Arc<Mutex<Option<StagedFile>>>,
+    /// Its decoded state, if somebody has decoded it before it is installed.
+    ready: Arc<Mutex<Option<TakeOver>>>,
+}
+
+fn to_tuple(id: &LogId) -> (u64, NodeId, u64) {
+    (id.leader_id.term, id.leader_id.node_id, id.index)
+}
+
+fn to_log_id((term, node_id, index): (u64, NodeId, u64)) -> LogId {
+    LogId::new(LeaderId { term, node_id }, index)
+}
+
+impl View {
+    /// The snapshot with which a new group begins: a state as of the log index `last`, and its voters. Term 0 is below that
+    /// of any leader to come.
+    pub(crate) fn of_new_group(
+        last: u64,
+        clock_ms: u64,
+        state: Frozen,
+        voters: BTreeMap<NodeId, MemberNode>,
+    ) -> io::Result<Self> {
+        let last = to_log_id((0, 0, last));
+        let membership = Membership::new(vec![voters.keys().copied().collect()], voters)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.to_string()))?;
+        let meta = SnapshotMeta {
+            last_log_id: Some(last),
+            last_membership: StoredMembership::new(Some(last), membership),
+        };
+        Ok(Self {
+            meta,
+            clock_ms,
+            state,
+        })
+    }
+
+    fn header(&self) -> Vec<u8> {
+        let header = HeaderV1 {
+            last: self.meta.last_log_id.as_ref().map(to_tuple),
+            membership_at: self.meta.last_membership.log_id().as_ref().map(to_tuple),
+            membership: codec::encode_membership(self.meta.last_membership.membership()),
+            clock_ms: self.clock_ms,
+        };
+        postcard::to_allocvec(&header).expect("numbers and bytes in memory always serialise")
+    }
+}
+
+impl SnapshotData {
+    /// Takes a file whose bytes have all passed `check`. An error says what is wrong with them.
+    fn new(file: File, check: &Check, staged: Option<StagedFile>) -> io::Result<Self> {
+        if !check.begins_with(MAGIC) {
+            return Err(unknown(check.head()));
+        }
+        if !check.is_whole() {
+            return Err(bad("its checksum differs"));
+        }
+        let (header, state_at) = check.header().ok_or_else(|| bad("its header is cut off"))?;
+        let header: HeaderV1 = postcard::from_bytes(header).map_err(|error| bad(&error.to_string()))?;
+        let membership =
+            codec::decode_membership(&header.membership).map_err(|error| bad(&error.to_string()))?;
+        let file = Arc::new(file);
+        Ok(Self {
+            meta: SnapshotMeta {
+                last_log_id: header.last.map(to_log_id),
+                last_membership: StoredMembership::new(header.membership_at.map(to_log_id), membership),
+            },
+            clock_ms: header.clock_ms,
+            state: StateBytes::in_file(file.clone(), state_at),
+            file,
+            staged: Arc::new(Mutex::new(staged)),
+            ready: Arc::default(),
+        })
+    }
+
+    /// The index of the last entry that it covers; 0 if it covers none.
+    fn last_index(&self) -> u64 {
+        self.meta.last_log_id.map_or(0, |id| id.index)
+    }
+
+    /// The length of the file in bytes.
+    pub(crate) fn length(&self) -> io::Result<u64> {
+        self.file.metadata().map(|metadata| metadata.len())
+    }
+
+    /// Up to [`PART_BYTES`] of the file, from a place on. They are empty at its end.
+    pub(crate) fn part(&self, at: u64) -> io::Result<Bytes> {
+        let mut part = vec![0; PART_BYTES];
+        let read = std::os::unix::fs::FileExt::read_at(&*self.file, &mut part, at)?;
+        part.truncate(read);
+        Ok(part.into())
+    }
+
+    /// Keeps its decoded state until it is installed.
+    pub(crate) fn prepare(&self, take_over: TakeOver) {
+        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some(take_over);
+    }
+
+    /// What [`SnapshotData::prepare`] has kept.
+    pub(crate) fn prepared(&self) -> Option<TakeOver> {
+        self.ready.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    fn take_staged(&self) -> Option<StagedFile> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+fn bad(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("snapshot unreadable: {what}"))
+}
+
+/// Says what is wrong with bytes that do not begin with [`MAGIC`]. The snapshot of another version counts as
+/// unsupported, not as damaged: a member gives damaged data up, and would lose a good state.
+fn unknown(bytes: &[u8]) -> io::Error {
+    let (name, version) = MAGIC.split_at(6);
+    let is_other = bytes.starts_with(name) && bytes.len() >= PREFIX_BYTES;
+    match bytes.get(6..8).filter(|found| is_other && *found != version) {
+        Some(found) if found.iter().all(u8::is_ascii_digit) => io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the snapshot was written by another version of this program",
+        ),
+        _ => bad("it does not begin with QRSNAP01"),
+    }
+}
+
+/// The last log index of the snapshot that begins with `head`; none when `head` does not tell.
+fn last_index(head: &[u8]) -> Option<u64> {
+    let header = head.starts_with(MAGIC).then(|| head.get(PREFIX_BYTES..))??;
+    // The index is in the header's first field, whatever follows.
+    let (last, _) = postcard::take_from_bytes::<Option<(u64, NodeId, u64)>>(header).ok()?;
+    Some(last.map_or(0, |(_, _, index)| index))
+}
+
+/// A snapshot that another member sends.
+pub(crate) struct Arriving {
+    file: Steady,
+    staged: StagedFile,
+    check: Check,
+}
+
+impl Arriving {
+    /// Whether it may have so many more bytes.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        self.check.length() + bytes as u64 <= STATE_BYTES_MAX
+    }
+
+    /// Stores the next part.
+    pub(crate) fn take(&mut self, part: &[u8]) -> io::Result<()> {
+        self.check.take(part);
+        self.file.write_all(part)
+    }
+
+    /// Syncs the file. An error says what is wrong with the snapshot.
+    pub(crate) fn end(self) -> io::Result<SnapshotData> {
+        SnapshotData::new(self.file.end()?, &self.check, Some(self.staged))
+    }
+}
+
+/// Where a member keeps its snapshot.
+#[derive(Clone)]
+pub(crate) struct SnapshotFile {
+    directory: Arc<Path>,
+    /// Held by whoever replaces the file.
+    turn: Arc<Mutex<()>>,
+    lacks_space: Arc<AtomicBool>,
+}
+
+impl SnapshotFile {
+    pub(crate) fn new(directory: &Path) -> Self {
+        Self {
+            directory: directory.into(),
+            turn: Arc::default(),
+            lacks_space: Arc::default(),
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.directory.join("snapshot")
+    }
+
+    /// Creates an empty file beside the snapshot.
+    fn create(&self) -> io::Result<(StagedFile, File)> {
+        /// Several snapshots may be written at a time: this member's own, and those that old and new leaders send.
+        static NUMBER: AtomicU64 = AtomicU64::new(0);
+        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+        let path = self.directory.join(format!("{STAGED_PREFIX}{number}.tmp"));
+        StagedFile::create(path, FileMode::Default)
+    }
+
+    /// Removes what a former run has left unfinished. Nobody may write a snapshot meanwhile.
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(STAGED_PREFIX) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The length of the file in bytes; 0 before the first snapshot.
+    pub(crate) fn bytes(&self) -> u64 {
+        fs::metadata(self.path()).map_or(0, |metadata| metadata.len())
+    }
+
+    /// The current snapshot; none before the first. The whole file is read, to check it.
+    pub(crate) fn open(&self) -> io::Result<Option<SnapshotData>> {
+        let file = match File::open(self.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        let mut check = Check::default();
+        check.take_file(&file)?;
+        SnapshotData::new(file, &check, None).map(Some)
+    }
+
+    /// Begins to receive a snapshot.
+    pub(crate) fn receive(&self) -> io::Result<Arriving> {
+        let (staged, file) = self.create()?;
+        Ok(Arriving {
+            file: Steady::new(file),
+            staged,
+            check: Check::default(),
+        })
+    }
+
+    /// Stores a snapshot, unless the present one is newer.
+    pub(crate) fn write(&self, view: &View) -> io::Result<SnapshotData> {
+        let written = self
+            .write_staged(view)
+            .and_then(|data| self.place(&data).map(|()| data));
+        let is_full = written.as_ref().is_err_and(is_disk_full);
+        self.lacks_space.store(is_full, Ordering::Relaxed);
+        written
+    }
+
+    /// Whether the last [`SnapshotFile::write`] failed because the disk was full.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.lacks_space.load(Ordering::Relaxed)
+    }
+
+    fn write_staged(&self, view: &View) -> io::Result<SnapshotData> {
+        let (staged, file) = self.create()?;
+        let header = view.header();
+        let content = Content {
+            mark: MAGIC,
+            header: &header,
+            state: &view.state,
+        };
+        let file = Arc::new(content.write_file(file)?.0);
+        Ok(SnapshotData {
+            meta: view.meta.clone(),
+            clock_ms: view.clock_ms,
+            state: StateBytes::in_file(file.clone(), (PREFIX_BYTES + header.len()) as u64),
+            file,
+            staged: Arc::new(Mutex::new(Some(staged))),
+            ready: Arc::default(),
+        })
+    }
+
+    /// Gives a snapshot its place, unless the present one is newer: this member may still write its own while the
+    /// leader sends one, and the log begins after the newest.
+    pub(crate) fn place(&self, data: &SnapshotData) -> io::Result<()> {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let present = self.last_index()?;
+        if Some(data.last_index()) < present {
+            info!("a snapshot is dropped: there is a newer one by now");
+            return Ok(());
+        }
+        match data.take_staged() {
+            Some(staged) => staged.commit(&self.path(), Fsync::Yes),
+            // At start openraft installs the snapshot that was just read.
+            None if Some(data.last_index()) == present => Ok(()),
+            None => {
+                let (staged, mut file) = self.create()?;
+                io::copy(&mut StateBytes::in_file(data.file.clone(), 0).open(), &mut file)?;
+                file.sync_all()?;
+                staged.commit(&self.path(), Fsync::Yes)
+            }
+        }
+    }
+
+    /// Stores a snapshot in the place of any other. A failure leaves the old one.
+    pub(crate) fn replace(&self, view: &View) -> io::Result<()> {
+        let data = self.write_staged(view)?;
+        data.take_staged()
+            .map_or(Ok(()), |staged| staged.commit(&self.path(), Fsync::Yes))
+    }
+
+    /// The last log index of the current snapshot, by its header alone; none without one.
+    fn last_index(&self) -> io::Result<Option<u64>> {
+        let mut head = Vec::new();
+        match File::open(self.path()) {
+            Ok(file) => file.take(HEAD_BYTES).read_to_end(&mut head)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Ok(last_index(&head))
+    }
+}
+
+/// How the names of files begin that are to become snapshots. Former versions wrote `snapshot.tmp`.
+const STAGED_PREFIX: &str = "snapshot.";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(index: u64) -> View {
+        View {
+            meta: SnapshotMeta {
+                last_log_id: Some(to_log_id((2, 1, index))),
+                last_membership: StoredMembership::default(),
+            },
+            clock_ms: 5,
+            state: Box::new(|to| to.write_all(b"state")),
+        }
+    }
+
+    /// The bytes of a member's snapshot file.
+    fn bytes(directory: &Path) -> Vec<u8> {
+        fs::read(directory.join("snapshot")).unwrap()
+    }
+
+    /// Sends bytes to a member, in parts.
+    fn send(bytes: &[u8], file: &SnapshotFile) -> io::Result<SnapshotData> {
+        let mut arriving = file.receive().unwrap();
+        for part in bytes.chunks(7) {
+            arriving.take(part).unwrap();
+        }
+        arriving.end()
+    }
+
+    #[test]
+    fn golden_bytes() {
+        let directory = tempfile::tempdir().unwrap();
+        SnapshotFile::new(directory.path()).write(&view(9)).unwrap();
+        let bytes = bytes(directory.path());
+        assert_eq!(&bytes[..8], b"QRSNAP01");
+        assert_eq!(&bytes[12..], b"\x09\0\0\0\x01\x02\x01\x09\0\x02\0\0\x05state");
+        assert_eq!(bytes[8..12], crc32c::crc32c(&bytes[12..]).to_le_bytes());
+    }
+
+    #[test]
+    fn every_flipped_bit_is_noticed_and_nothing_is_left_of_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SnapshotFile::new(directory.path());
+        file.write(&view(9)).unwrap();
+        let bytes = bytes(directory.path());
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(send(&damaged, &file).is_err(), "bit {bit}");
+        }
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_snapshot_is_read_and_sent_as_it_was_written() {
+        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let file = SnapshotFile::new(one.path());
+        assert!(file.open().unwrap().is_none());
+        file.write(&view(9)).unwrap();
+        let data = file.open().unwrap().unwrap();
+        let sent = data.part(0).unwrap();
+        assert_eq!(sent.len() as u64, data.length().unwrap());
+        assert!(data.part(data.length().unwrap()).unwrap().is_empty());
+        let to = SnapshotFile::new(other.path());
+        let received = send(&sent, &to).unwrap();
+        assert!(to.open().unwrap().is_none(), "it is not installed");
+        to.place(&received).unwrap();
+        drop(received);
+        let data = to.open().unwrap().unwrap();
+        let mut state = Vec::new();
+        data.state.open().read_to_end(&mut state).unwrap();
+        assert_eq!(
+            (data.meta, data.clock_ms, &state[..]),
+            (view(9).meta, 5, &b"state"[..])
+        );
+        assert_eq!(bytes(other.path()), bytes(one.path()));
+    }
+
+    #[test]
+    fn an_older_snapshot_never_takes_the_place_of_a_newer_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SnapshotFile::new(directory.path());
+        for (index, kept) in [(300, 300), (70_000, 70_000), (299, 70_000), (70_001, 70_001)] {
+            file.write(&view(index)).unwrap();
+            assert_eq!(file.last_index().unwrap(), Some(kept));
+        }
+        // A group that is founded from a backup begins with that snapshot, even if it is older.
+        file.replace(&view(1)).unwrap();
+        assert_eq!(file.last_index().unwrap(), Some(1));
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn what_was_left_unfinished_is_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SnapshotFile::new(directory.path());
+        file.write(&view(9)).unwrap();
+        for name in ["snapshot.tmp", "snapshot.7.tmp"] {
+            fs::write(directory.path().join(name), "half").unwrap();
+        }
+        file.clear().unwrap();
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+        assert!(file.open().unwrap().is_some());
+    }
+
+    #[test]
+    fn another_versions_snapshot_is_not_called_damaged() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SnapshotFile::new(directory.path());
+        file.write(&view(9)).unwrap();
+        let mut bytes = bytes(directory.path());
+        bytes[7] = b'9';
+        let error = send(&bytes, &file).err().unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+    }
+}

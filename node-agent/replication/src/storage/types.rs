@@ -1,0 +1,82 @@
+//! The types that openraft is parameterised with. One configuration serves every service, because entries are
+//! opaque bytes here and typed only at `Replica<S>`.
+
+use std::any::Any;
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::contract::group::NodeId;
+use crate::platform::AsyncRuntime;
+
+openraft::declare_raft_types!(
+    /// Quorate's Raft: entries are bytes, and leaders of the same term are ordered by node id.
+    pub(crate) TypeConfig:
+        D = Proposal,
+        R = Reply,
+        NodeId = NodeId,
+        Node = MemberNode,
+        AsyncRuntime = AsyncRuntime,
+);
+
+pub(crate) type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
+pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
+pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
+pub(crate) type EntryPayload = openraft::EntryPayload<Proposal, NodeId, MemberNode>;
+pub(crate) type Membership = openraft::Membership<NodeId, MemberNode>;
+pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
+
+/// A member's name and addresses, as the group's membership records them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct MemberNode {
+    pub(crate) name: String,
+    /// `host:port` where peers reach it.
+    pub(crate) peer_address: String,
+    /// `host:port` of its admin port.
+    pub(crate) admin_address: String,
+}
+
+/// A command on its way through the log: the encoded entry payload, shared by log, wire and apply.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Proposal {
+    payload: Bytes,
+}
+
+impl Proposal {
+    /// Wraps an encoded payload of the command kind.
+    pub(crate) fn from_payload(payload: Bytes) -> Self {
+        Self { payload }
+    }
+
+    pub(crate) fn payload(&self) -> &Bytes {
+        &self.payload
+    }
+}
+
+impl fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Proposal({} bytes)", self.payload.len())
+    }
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The service's outcome of a command, handed from `apply` to the proposer on the same member
+/// without being encoded.
+pub(crate) struct Reply(pub(crate) Option<Box<dyn Any + Send + Sync>>);
+
+impl fmt::Debug for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_some() {
+            "Reply(outcome)"
+        } else {
+            "Reply(none)"
+        })
+    }
+}

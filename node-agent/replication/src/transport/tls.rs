@@ -1,0 +1,170 @@
+//! Mutual TLS between members, from PEM files. Certificates and authorities are replaced while a group runs,
+//! so changed files are read again. New connections use the new ones; open connections go on. This is why TLS
+//! is done here, below tonic: tonic's own TLS reads its files once.
+
+use std::io;
+use std::sync::Arc;
+
+use base::Reloadable;
+use base::pem::{certificate_refused, certificates, private_key};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::pki_types::ServerName;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use sha2::{Digest as _, Sha256};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tracing::{info, warn};
+
+use crate::contract::errors::StartError;
+use crate::contract::options::PeerTls;
+use crate::platform::TcpStream;
+
+/// A member's certificate and the authorities that it trusts. They follow their files.
+#[derive(Clone)]
+pub(crate) struct Certificates {
+    followed: Reloadable<Arc<Usable>>,
+    /// Whether peers without certificates are let in and called, too.
+    pub(crate) are_optional: bool,
+}
+
+/// What TLS begins with: the type of a record with a handshake (RFC 8446 §5.1). HTTP/2 begins with a `P`.
+const HANDSHAKE: u8 = 22;
+
+struct Usable {
+    name: ServerName<'static>,
+    connector: TlsConnector,
+    acceptor: TlsAcceptor,
+    digest: String,
+}
+
+impl Certificates {
+    /// Reads the files. Whoever calls this polls the returned future for ever: it follows changes
+    /// of the files.
+    pub(crate) fn open(files: &PeerTls) -> Result<(Self, impl Future<Output = ()> + use<>), StartError> {
+        let failed = |error: String| StartError(format!("peer TLS: {error}"));
+        let name = ServerName::try_from(files.server_name.clone())
+            .map_err(|_| failed(format!("`{}` is no DNS name", files.server_name)))?;
+        let paths = vec![
+            files.ca_file.clone(),
+            files.cert_file.clone(),
+            files.key_file.clone(),
+        ];
+        let parse = move |contents: &[Vec<u8>]| usable(contents, &name).map(Arc::new);
+        let followed = Reloadable::open("certificates between members", paths, parse).map_err(failed)?;
+        let follow = followed.watch(|alarm| match alarm {
+            None => info!("new connections between members use changed certificates"),
+            Some(alarm) => warn!(alarm, "this member needs help"),
+        });
+        let certificates = Self {
+            followed,
+            are_optional: files.optional,
+        };
+        Ok((certificates, follow))
+    }
+
+    /// Makes the TLS handshake with a peer that this member called.
+    pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let usable = self.followed.read(Arc::clone);
+        let hello = usable.connector.connect(usable.name.clone(), stream);
+        hello.await.map(TlsStream::from)
+    }
+
+    /// Makes the TLS handshake with a peer that called this member.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let usable = self.followed.read(Arc::clone);
+        usable.acceptor.accept(stream).await.map(TlsStream::from)
+    }
+
+    /// Whether a peer that called this member may go on without a certificate, since it begins without TLS. Waits for its
+    /// first byte.
+    pub(crate) async fn may_pass(&self, stream: &mut TcpStream) -> io::Result<bool> {
+        let mut first = [HANDSHAKE];
+        if self.are_optional {
+            stream.peek(&mut first).await?;
+        }
+        Ok(first != [HANDSHAKE])
+    }
+
+    /// Identifies the certificates that new connections show and trust: SHA-256 in
+    /// hexadecimal, see [`digest`].
+    pub(crate) fn digest(&self) -> String {
+        self.followed.read(|usable| usable.digest.clone())
+    }
+
+    /// Why the present content of the files cannot be used; none when it is used.
+    pub(crate) fn alarm(&self) -> Option<String> {
+        self.followed.alarm()
+    }
+}
+
+/// `contents` are those of the authorities, the certificate chain and the key.
+fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, String> {
+    let (authorities, chain, key) = (&contents[0], &contents[1], &contents[2]);
+    let digest = digest(authorities, chain);
+    let mut trusted = RootCertStore::empty();
+    for authority in certificates(authorities, "CA")? {
+        trusted
+            .add(authority)
+            .map_err(|error| format!("an authority cannot be used: {error}"))?;
+    }
+    let trusted = Arc::new(trusted);
+    let chain = certificates(chain, "certificate")?;
+    let key = private_key(key)?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let text = |error: &dyn std::fmt::Display| error.to_string();
+    let of_servers = WebPkiServerVerifier::builder_with_provider(trusted.clone(), provider.clone())
+        .build()
+        .map_err(|error| text(&error))?;
+    let of_clients = WebPkiClientVerifier::builder_with_provider(trusted, provider.clone())
+        .build()
+        .map_err(|error| text(&error))?;
+    let mut client = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| text(&error))?
+        .with_webpki_verifier(of_servers)
+        .with_client_auth_cert(chain.clone(), key.clone_key())
+        .map_err(|error| certificate_refused(&error))?;
+    let mut server = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| text(&error))?
+        .with_client_cert_verifier(of_clients)
+        .with_single_cert(chain, key)
+        .map_err(|error| certificate_refused(&error))?;
+    // Sessions are not resumed: every connection shows its certificate, because trust can end.
+    client.resumption = Resumption::disabled();
+    server.send_tls13_tickets = 0;
+    server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    client.alpn_protocols = vec![b"h2".to_vec()];
+    server.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(Usable {
+        name: name.clone(),
+        connector: TlsConnector::from(Arc::new(client)),
+        acceptor: TlsAcceptor::from(Arc::new(server)),
+        digest,
+    })
+}
+
+/// SHA-256 over both files, each behind its length (64 bits, little-endian).
+fn digest(authorities: &[u8], chain: &[u8]) -> String {
+    let mut hash = Sha256::new();
+    for file in [authorities, chain] {
+        hash.update((file.len() as u64).to_le_bytes());
+        hash.update(file);
+    }
+    hex::encode(hash.finalize())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The operator computes the same digest (`operator/src/certificates/rotation.rs`) and waits until
+    /// members report it.
+    #[test]
+    fn the_digest_is_what_the_operator_expects() {
+        assert_eq!(
+            digest(b"authorities", b"chain"),
+            "fec079631574ff0b1e487ff4ac73c47c608ceddf89869e8273f09ad96008c6f5"
+        );
+    }
+}
