@@ -39,12 +39,12 @@ use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::neighbours::Neighbourhood;
+use crate::discovery::Discovery;
 use crate::telemetry::Metrics;
 pub(crate) use archived::Archived;
 use changes::Changes;
 use files::FileStore;
-use hub::HubDesk;
+use hub::HubControl;
 use page::Page;
 
 /// The operations of the member's Raft node that the admin port uses. It is a trait so that tests need no Raft.
@@ -151,7 +151,7 @@ pub(crate) struct Admin {
     /// `None` when the service has no files.
     pub files: Option<Arc<dyn FileStore>>,
     /// `None` when the service is not a hub.
-    pub hub: Option<Arc<dyn HubDesk>>,
+    pub hub: Option<Arc<dyn HubControl>>,
     /// The archived backup from which this member restores its group at bootstrap, if any.
     pub archived: Option<Arc<Archived>>,
     /// The file that receives an uploaded backup before the group is bootstrapped. `None` if the member accepts no
@@ -159,7 +159,7 @@ pub(crate) struct Admin {
     pub sent_backup: Option<PathBuf>,
     /// Validates an uploaded backup by reading it as the bootstrap will.
     pub read_backup: replication::ReadBackup,
-    pub neighbourhood: Neighbourhood,
+    pub discovery: Discovery,
     pub metrics: Arc<Metrics>,
     /// The admin token. Without one, all changes are refused.
     pub token: Option<String>,
@@ -185,13 +185,13 @@ pub(crate) fn router(admin: Admin) -> Router {
         .merge(backup::routes())
         .merge(recovery::routes())
         .fallback(async || {
-            Refusal::new(
+            ErrorResponse::new(
                 StatusCode::NOT_FOUND,
                 "there is no such page; GET / lists the member",
             )
         })
         .method_not_allowed_fallback(async || {
-            Refusal::new(
+            ErrorResponse::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "this address does not serve that method",
             )
@@ -247,7 +247,7 @@ async fn metrics(State(admin): Shared) -> Response {
     let seen = admin.look();
     match admin.metrics.render(&seen.status, seen.not_ready.is_none()) {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
-        Err(error) => Refusal::new(
+        Err(error) => ErrorResponse::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             format!("metrics unreadable: {error}"),
         )
@@ -260,7 +260,7 @@ async fn status(State(admin): Shared, reader: Reader) -> axum::Json<MemberStatus
 }
 
 /// The node's status, combined with the health that the service reports.
-struct Seen {
+struct CombinedStatus {
     /// The node's status. `serving` is false while the service cannot serve, and `alarm` includes the service's alarms.
     status: NodeStatus,
     /// Whether the node leads with a quorum, regardless of the service's health.
@@ -270,7 +270,7 @@ struct Seen {
 }
 
 impl Admin {
-    fn look(&self) -> Seen {
+    fn look(&self) -> CombinedStatus {
         let (mut status, health) = (self.control.status(), self.control.health());
         let leading = status.serving;
         let not_ready = self.not_ready(&status);
@@ -279,7 +279,7 @@ impl Admin {
             (Some(node), Some(service)) => Some(format!("{node}; {service}")),
             (node, service) => node.or(service),
         };
-        Seen {
+        CombinedStatus {
             status,
             leading,
             not_ready,
@@ -329,7 +329,7 @@ impl Admin {
     }
 
     fn status(&self) -> MemberStatus {
-        let Seen {
+        let CombinedStatus {
             status,
             leading,
             not_ready,
@@ -356,7 +356,7 @@ impl Admin {
             detail: Some(MemberDetail {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 group_id: status.group_id.map(|id| id.to_string()),
-                leader_id: status.leader.or_else(|| self.neighbourhood.leader()),
+                leader_id: status.leader.or_else(|| self.discovery.leader()),
                 serving: status.serving,
                 leading: Some(leading),
                 ready: not_ready.is_none(),
@@ -370,7 +370,7 @@ impl Admin {
                 process: Some(self.metrics.process()),
                 neighbours: Some(Neighbours {
                     caches: caches(self.control.guests()),
-                    ..self.neighbourhood.shown()
+                    ..self.discovery.shown()
                 }),
                 service_detail: (self.detail)(),
             }),
@@ -378,11 +378,11 @@ impl Admin {
     }
 
     /// The response to a request that only the leader can serve.
-    fn misdirected(&self, leader: Option<NodeId>) -> Refusal {
-        let leader = leader.or_else(|| self.neighbourhood.leader());
+    fn misdirected(&self, leader: Option<NodeId>) -> ErrorResponse {
+        let leader = leader.or_else(|| self.discovery.leader());
         let members = self.control.status().members;
         let leader = members.into_iter().find(|member| Some(member.id) == leader);
-        Refusal::not_leader(leader.map(|member| member.admin_address))
+        ErrorResponse::not_leader(leader.map(|member| member.admin_address))
     }
 }
 
@@ -439,12 +439,12 @@ fn role(role: replication::Role) -> Role {
 
 /// An error response: an HTTP status and a [`Problem`].
 #[derive(Debug)]
-struct Refusal {
+struct ErrorResponse {
     status: StatusCode,
     problem: Problem,
 }
 
-impl Refusal {
+impl ErrorResponse {
     fn new(status: StatusCode, error: impl Into<String>) -> Self {
         Self {
             status,
@@ -471,7 +471,7 @@ impl Refusal {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         let mut response = (self.status, axum::Json(self.problem)).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
@@ -489,9 +489,9 @@ impl IntoResponse for Refusal {
 struct Authorized;
 
 impl FromRequestParts<Arc<Admin>> for Authorized {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
-    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, ErrorResponse> {
         authorize(admin.token.as_deref(), &parts.headers)
     }
 }
@@ -518,9 +518,9 @@ impl FromRequestParts<Arc<Admin>> for Reader {
     }
 }
 
-fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, Refusal> {
+fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, ErrorResponse> {
     let Some(token) = token else {
-        return Err(Refusal::new(
+        return Err(ErrorResponse::new(
             StatusCode::FORBIDDEN,
             "this member accepts no changes: its configuration names no tokenFile",
         ));
@@ -533,7 +533,7 @@ fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, Ref
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case(AUTHORIZATION_SCHEME.as_bytes()))
         .and_then(|(_, rest)| rest.strip_prefix(b" "));
     let Some(carried) = carried else {
-        return Err(Refusal::new(
+        return Err(ErrorResponse::new(
             StatusCode::UNAUTHORIZED,
             "changes need the group's token: send `Authorization: Bearer <token>`",
         ));
@@ -542,7 +542,7 @@ fn authorize(token: Option<&str>, headers: &HeaderMap) -> Result<Authorized, Ref
     if bool::from(carried.ct_eq(token.as_bytes())) {
         Ok(Authorized)
     } else {
-        Err(Refusal::new(
+        Err(ErrorResponse::new(
             StatusCode::UNAUTHORIZED,
             "the token is not this group's token",
         ))

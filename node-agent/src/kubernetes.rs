@@ -21,17 +21,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::neighbours::Neighbourhood;
+use crate::discovery::Discovery;
 use api::ApiServer;
 use metrics::RouteMetrics;
 use publisher::Publisher;
-use slice::{Place, Pod};
+use slice::{Pod, PodRouting};
 
 /// Tracks whether the EndpointSlices route clients to this pod. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Route {
     /// For each slice: whether clients are sent to this pod, and since when.
-    places: Vec<watch::Sender<(Place, Instant)>>,
+    routings: Vec<watch::Sender<(PodRouting, Instant)>>,
     /// How long a former leader stays in the slices after a leadership transfer.
     listed: Duration,
 }
@@ -41,47 +41,52 @@ impl Route {
     pub(crate) fn new(config: &AgentConfig) -> Option<Self> {
         let slices = &config.kubernetes.as_ref()?.leader_slices;
         let drain = Duration::from_secs(config.drain_seconds.into());
-        let nowhere = || watch::channel((Place::Elsewhere, Instant::now())).0;
+        let nowhere = || watch::channel((PodRouting::Elsewhere, Instant::now())).0;
         Some(Self {
-            places: slices.iter().map(|_| nowhere()).collect(),
+            routings: slices.iter().map(|_| nowhere()).collect(),
             listed: drain.saturating_sub(NODES_FOLLOW),
         })
     }
 
     /// Whether this pod has transferred leadership and is still in a slice, draining.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.places.iter().any(|place| place.borrow().0 == Place::Leaving)
+        self.routings
+            .iter()
+            .any(|routing| routing.borrow().0 == PodRouting::Leaving)
     }
 
     /// Whether this pod's responses reach the clients that send to it.
     pub(crate) fn leads_back(&self) -> bool {
-        self.places.iter().all(|place| {
-            let (place, since) = *place.borrow();
-            gets_back(place, since.elapsed(), self.listed)
+        self.routings.iter().all(|routing| {
+            let (routing, since) = *routing.borrow();
+            gets_back(routing, since.elapsed(), self.listed)
         })
     }
 
     /// Resolves once no slice sends clients to this pod.
     pub(crate) async fn moved_away(&self) {
-        for place in &self.places {
-            let mut place = place.subscribe();
+        for routing in &self.routings {
+            let mut routing = routing.subscribe();
             // Waiting cannot fail: `self` holds the sender.
-            place.wait_for(|(place, _)| *place == Place::Elsewhere).await.ok();
+            routing
+                .wait_for(|(routing, _)| *routing == PodRouting::Elsewhere)
+                .await
+                .ok();
         }
     }
 }
 
-/// Whether a pod's responses reach its clients, when it has been in the state `place` for `lasts`. A former leader
+/// Whether a pod's responses reach its clients, when it has been in the state `routing` for `lasts`. A former leader
 /// stays in the slices for `listed`.
 ///
-/// Responses are lost while the nodes delete their conntrack entries for the pod. That period starts [`ANSWERS_LEAVE`]
+/// Responses are lost while the nodes delete their conntrack entries for the pod. That period starts [`RESPONSES_LEAVE`]
 /// before the pod leaves the slices, and ends [`NODES_FOLLOW`] after. Packets that arrive later were sent to the pod's
 /// own address, so responses reach their senders.
-fn gets_back(place: Place, lasts: Duration, listed: Duration) -> bool {
-    match place {
-        Place::Here => true,
-        Place::Leaving => lasts < listed.saturating_sub(ANSWERS_LEAVE),
-        Place::Elsewhere => lasts >= NODES_FOLLOW,
+fn gets_back(routing: PodRouting, lasts: Duration, listed: Duration) -> bool {
+    match routing {
+        PodRouting::Here => true,
+        PodRouting::Leaving => lasts < listed.saturating_sub(RESPONSES_LEAVE),
+        PodRouting::Elsewhere => lasts >= NODES_FOLLOW,
     }
 }
 
@@ -96,7 +101,7 @@ impl Routing {
     pub(crate) fn start(
         config: &AgentConfig,
         route: Option<Route>,
-        (node, neighbourhood): (&Node, &Neighbourhood),
+        (node, discovery): (&Node, &Discovery),
         metrics: &Registry,
     ) -> anyhow::Result<Option<Self>> {
         let leads_to: Vec<_> = config.service_leads_to().collect();
@@ -107,15 +112,15 @@ impl Routing {
         let pod =
             Arc::new(Pod::new(config, leads_to).map_err(|reason| anyhow!("field kubernetes: {reason}"))?);
         let mut publishers = JoinSet::new();
-        for (slice, place) in config.leader_slices.iter().zip(&route.places) {
+        for (slice, routing) in config.leader_slices.iter().zip(&route.routings) {
             let publisher = Publisher {
                 api: api.clone(),
                 pod: pod.clone(),
                 slice: slice.clone(),
                 node: node.clone(),
-                silent: neighbourhood.silent(),
+                silent: discovery.silent(),
                 metrics: RouteMetrics::register(metrics, slice).context("registering metrics")?,
-                place: place.clone(),
+                routing: routing.clone(),
                 listed: route.listed,
             };
             publishers.spawn(publisher.run());
@@ -131,7 +136,7 @@ impl Routing {
 /// slices this long before its `drainSeconds` are over.
 const NODES_FOLLOW: Duration = Duration::from_secs(2);
 /// How long a leader that leaves the slices may need to respond to the last packets that it received.
-const ANSWERS_LEAVE: Duration = Duration::from_millis(500);
+const RESPONSES_LEAVE: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -140,20 +145,20 @@ mod tests {
     #[test]
     fn nothing_is_sent_while_the_nodes_forget_the_flows() {
         let rows = [
-            (Place::Here, 0, true),
-            (Place::Here, 60_000, true),
-            (Place::Leaving, 0, true),
-            (Place::Leaving, 2_499, true),
-            (Place::Leaving, 2_500, false),
-            (Place::Leaving, 60_000, false),
-            (Place::Elsewhere, 0, false),
-            (Place::Elsewhere, 1_999, false),
-            (Place::Elsewhere, 2_000, true),
+            (PodRouting::Here, 0, true),
+            (PodRouting::Here, 60_000, true),
+            (PodRouting::Leaving, 0, true),
+            (PodRouting::Leaving, 2_499, true),
+            (PodRouting::Leaving, 2_500, false),
+            (PodRouting::Leaving, 60_000, false),
+            (PodRouting::Elsewhere, 0, false),
+            (PodRouting::Elsewhere, 1_999, false),
+            (PodRouting::Elsewhere, 2_000, true),
         ];
-        for (place, lasts, expected) in rows {
-            let found = gets_back(place, Duration::from_millis(lasts), Duration::from_secs(3));
-            assert_eq!(found, expected, "{place:?} for {lasts} ms");
+        for (routing, lasts, expected) in rows {
+            let found = gets_back(routing, Duration::from_millis(lasts), Duration::from_secs(3));
+            assert_eq!(found, expected, "{routing:?} for {lasts} ms");
         }
-        assert!(!gets_back(Place::Leaving, Duration::ZERO, Duration::ZERO));
+        assert!(!gets_back(PodRouting::Leaving, Duration::ZERO, Duration::ZERO));
     }
 }

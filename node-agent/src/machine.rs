@@ -4,10 +4,10 @@
 //! The command line is the same on each machine. The rest of the member's configuration is derived from the machine's
 //! addresses and the secret.
 
+mod advertise;
 mod cache;
 mod describe;
 mod moves;
-mod place;
 mod removal;
 mod secret;
 
@@ -29,10 +29,10 @@ use tokio::time::sleep;
 
 use crate::admin::Lacks;
 use crate::config;
-use crate::neighbours::Neighbourhood;
+use crate::discovery::Discovery;
+use advertise::AdvertiseAddress;
 use cache::Role;
 pub(crate) use cache::{Cache, news};
-use place::Place;
 use secret::Secret;
 
 /// Options of `quorate-agent run` for a member that finds its group through seeds. A `--config` file has the same
@@ -173,13 +173,13 @@ fn complete(mut fields: Map<String, Value>) -> anyhow::Result<(Map<String, Value
     let seeds: Vec<String> = options
         .seeds
         .iter()
-        .map(|seed| place::with_port(seed, peer_port))
+        .map(|seed| advertise::with_port(seed, peer_port))
         .collect();
     let known = Seeds::try_new(seeds.clone()).map_err(|why| anyhow!("--seeds: {why}"))?;
     let secret = group_secret(&options)?;
     let place = match &options.advertise {
-        Some(address) => Place::new(&place::with_port(address, peer_port))?,
-        None => Place::find(&seeds, peer_port)?,
+        Some(address) => AdvertiseAddress::new(&advertise::with_port(address, peer_port))?,
+        None => AdvertiseAddress::find(&seeds, peer_port)?,
     };
     ensure!(
         !fields.contains_key("cache"),
@@ -262,7 +262,7 @@ impl Machine {
         self,
         config: &AgentConfig,
         (node, lacks): (&Node, Lacks),
-        neighbourhood: &Neighbourhood,
+        discovery: &Discovery,
         registry: &Registry,
     ) -> anyhow::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
@@ -272,11 +272,11 @@ impl Machine {
             return Ok(tasks);
         }
         let (seeds, secret) = (self.seeds.addresses().to_vec(), self.secret.of_gossip());
-        neighbourhood.begin(config, seeds, secret, registry).await?;
+        discovery.begin(config, seeds, secret, registry).await?;
         tasks.spawn(find(node.clone(), self.seeds, lacks));
-        tasks.spawn(neighbourhood.clone().follow(node.clone(), config.clone()));
+        tasks.spawn(discovery.clone().follow(node.clone(), config.clone()));
         tasks.spawn(describe::follow(node.clone(), config.clone()));
-        tasks.spawn(moves::follow(node.clone(), neighbourhood.clone()));
+        tasks.spawn(moves::follow(node.clone(), discovery.clone()));
         if let Some(after) = self.remove_after {
             tasks.spawn(removal::follow(node.clone(), after));
         }

@@ -13,10 +13,10 @@
 
 mod admin;
 mod config;
+mod discovery;
 mod kubernetes;
 mod machine;
 mod memory;
-mod neighbours;
 mod run;
 mod services;
 mod telemetry;

@@ -4,8 +4,8 @@
 //! service, stops the Raft node, and closes the admin port.
 
 mod addresses;
+mod background;
 mod restart;
-mod surroundings;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -29,8 +29,8 @@ use crate::kubernetes::Route;
 use crate::machine::{self, Cache, Machine};
 use crate::services::{self, Replaced};
 use crate::telemetry::{self, Metrics};
+use background::{BackgroundTasks, Start};
 use restart::restart;
-use surroundings::{Start, Surroundings};
 
 /// Arguments of `quorate-agent run`.
 #[derive(Debug, clap::Args)]
@@ -81,7 +81,7 @@ struct Member {
     stop_service: Shutdown,
     stop_admin: Shutdown,
     stop: StopRequests,
-    surroundings: Surroundings,
+    background: BackgroundTasks,
     /// Keeps the data directory locked until the process ends.
     _data_dir: DataDir,
 }
@@ -120,7 +120,7 @@ impl Member {
         .with_context(|| format!("starting the {kind} service"))?;
         let node = started.node;
         let archived = archived(config, &node, machine.is_some());
-        let surroundings = Surroundings::start(Start {
+        let background = BackgroundTasks::start(Start {
             config,
             machine,
             token: token.clone(),
@@ -144,7 +144,7 @@ impl Member {
             archived,
             sent_backup: config.restore_from.clone().filter(|_| config.accepts_backup),
             read_backup: backup::reader(config),
-            neighbourhood: surroundings.neighbourhood(),
+            discovery: background.discovery(),
             metrics,
             token,
             phase: phases,
@@ -158,7 +158,7 @@ impl Member {
             stop_service,
             stop_admin,
             stop,
-            surroundings,
+            background,
             _data_dir: data_dir,
         })
     }
@@ -196,7 +196,7 @@ impl Member {
         self.phase.send_replace(Phase::Stopping);
         self.stop_service.request();
         self.stop_admin.request();
-        self.surroundings.leave(false, Instant::now()).await;
+        self.background.leave(false, Instant::now()).await;
         tokio::time::timeout(RESPONSES_TIMEOUT, self.admin.join_next())
             .await
             .ok();
@@ -213,7 +213,7 @@ impl Member {
             // The operator transfers leadership before it deletes a pod, so the slices may still name this follower.
             let status = self.node.status();
             let follows = status.leader.is_some() && status.leader != status.node_id;
-            self.surroundings.leave(handed_over || follows, drain_end).await;
+            self.background.leave(handed_over || follows, drain_end).await;
             self.stop_service.request();
             match timeout_at(drain_end, self.service.join_next()).await {
                 Ok(Some(Ok(Ok(()))) | None) => {}

@@ -23,7 +23,7 @@ use replication::{Node, NodeOptions, Replica, ServeError, Service, Shutdown};
 use tokio::sync::oneshot;
 
 use crate::admin::files::FileStore;
-use crate::admin::hub::HubDesk;
+use crate::admin::hub::HubControl;
 use crate::admin::{Detail, Lacks};
 use crate::kubernetes::Route;
 use crate::machine::Cache;
@@ -74,7 +74,7 @@ pub(crate) struct Started {
     /// `None` when the service has no files.
     pub files: Option<Arc<dyn FileStore>>,
     /// `None` when the service is not a hub.
-    pub hub: Option<Arc<dyn HubDesk>>,
+    pub hub: Option<Arc<dyn HubControl>>,
 }
 
 /// The error of a start that finds the member's group replaced by disaster recovery. The member has to restart.

@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_that_a_cache_does_not_lead() {
+    fn an_edge_cache_has_no_serving_metric() {
         let metrics = Metrics::new(ServiceKind::Tftp, "tftp-0").unwrap();
         let told = |role| series(&metrics.render(&status(role), true).unwrap());
         assert_eq!(told(Role::Leader).get("quorate_serving{}"), Some(&1.0));

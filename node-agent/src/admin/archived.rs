@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Admin, Refusal};
+use super::{Admin, ErrorResponse};
 
 /// A backup that may have to be fetched first.
 pub(crate) struct Archived {
@@ -47,10 +47,10 @@ impl Archived {
     }
 
     /// Succeeds once the download is complete. After an error, the caller retries.
-    async fn fetched(&self) -> Result<Fetched, Refusal> {
+    async fn fetched(&self) -> Result<Fetched, ErrorResponse> {
         let failed = |why: &str| {
             let words = format!("cannot fetch the backup to restore the group from: {why}");
-            Refusal::new(StatusCode::CONFLICT, words)
+            ErrorResponse::new(StatusCode::CONFLICT, words)
         };
         let mut download = self.download.lock().await;
         if self.file.exists() {
@@ -78,7 +78,7 @@ impl Archived {
                 .spawn(async move { backup::fetch(&from, &file, Purpose::Restore).await });
         }
         let Ok(Some(ended)) = tokio::time::timeout(RESPOND_AFTER, download.task.join_next()).await else {
-            return Err(Refusal::new(
+            return Err(ErrorResponse::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the backup to restore the group from is being fetched: retry",
             ));
@@ -117,7 +117,7 @@ impl BackupSource for Archived {
 
 impl Admin {
     /// Waits for the archived backup, if there is one, so that a running download gets a response that clients retry.
-    pub(super) async fn fetch_archived_backup(&self) -> Result<(), Refusal> {
+    pub(super) async fn fetch_archived_backup(&self) -> Result<(), ErrorResponse> {
         match &self.archived {
             Some(archived) if self.control.status().node_id.is_none() => archived.fetched().await.map(drop),
             _ => Ok(()),

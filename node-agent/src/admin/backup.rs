@@ -25,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 use super::files::{ByteStream, timed};
-use super::{Admin, Authorized, Refusal, Shared};
+use super::{Admin, Authorized, ErrorResponse, Shared};
 
 /// The routes. Reading needs the token, too, because a backup shows the whole state.
 pub(super) fn routes() -> Router<Arc<Admin>> {
@@ -51,13 +51,13 @@ async fn backup(
     State(admin): Shared,
     _: Authorized,
     parameters: Result<Query<Parameters>, QueryRejection>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     let Query(Parameters {
         at_least,
         content_apart,
-    }) = parameters.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+    }) = parameters.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
     if !admin.service.state_is_everything() && !content_apart {
-        return Err(Refusal::new(
+        return Err(ErrorResponse::new(
             StatusCode::CONFLICT,
             format!(
                 "a backup of a {} group needs an archive, because its files are kept outside the replicated state: use \
@@ -72,16 +72,16 @@ async fn backup(
         (header::CONTENT_LENGTH, backup.length().to_string()),
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
-    Ok((headers, Body::from_stream(pieces(backup))).into_response())
+    Ok((headers, Body::from_stream(chunks(backup))).into_response())
 }
 
 /// Streams a backup from a dedicated thread, with backpressure. It aborts if the client reads nothing for
-/// [`READER_SILENCE_MAX`].
-fn pieces(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+/// [`READER_IDLE_MAX`].
+fn chunks(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     let runtime = Handle::current();
     tokio::task::spawn_blocking(move || {
-        let mut to = BufWriter::with_capacity(PIECE_BYTES, Sent { sender, runtime });
+        let mut to = BufWriter::with_capacity(CHUNK_BYTES, BodyWriter { sender, runtime });
         let written = backup.write(&mut to).and_then(|()| to.flush());
         if let Err(error) = written {
             debug!(%error, "a backup was not read to its end");
@@ -91,15 +91,15 @@ fn pieces(backup: TakenBackup) -> impl Stream<Item = io::Result<Bytes>> + Send {
 }
 
 /// A writer that sends its bytes into a response body.
-struct Sent {
+struct BodyWriter {
     sender: mpsc::Sender<Bytes>,
     runtime: Handle,
 }
 
-impl io::Write for Sent {
+impl io::Write for BodyWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = Bytes::copy_from_slice(bytes);
-        let sent = self.sender.send_timeout(piece, READER_SILENCE_MAX);
+        let chunk = Bytes::copy_from_slice(bytes);
+        let sent = self.sender.send_timeout(chunk, READER_IDLE_MAX);
         self.runtime.block_on(sent).map_err(io::Error::other)?;
         Ok(bytes.len())
     }
@@ -111,7 +111,7 @@ impl io::Write for Sent {
 
 /// Receives the backup from which this member will restore its group. It is validated and on disk before the response
 /// is sent. A later upload replaces an earlier one.
-async fn receive(State(admin): Shared, _: Authorized, body: Body) -> Result<StatusCode, Refusal> {
+async fn receive(State(admin): Shared, _: Authorized, body: Body) -> Result<StatusCode, ErrorResponse> {
     let mut body = timed(body);
     let outcome = admin.keep_sent_backup(&mut body).await;
     if outcome.is_err() {
@@ -124,8 +124,8 @@ async fn receive(State(admin): Shared, _: Authorized, body: Body) -> Result<Stat
 }
 
 impl Admin {
-    async fn keep_sent_backup(&self, body: &mut ByteStream) -> Result<(), Refusal> {
-        let refuse = |reason: &str| Err(Refusal::new(StatusCode::CONFLICT, reason));
+    async fn keep_sent_backup(&self, body: &mut ByteStream) -> Result<(), ErrorResponse> {
+        let refuse = |reason: &str| Err(ErrorResponse::new(StatusCode::CONFLICT, reason));
         let Some(file) = &self.sent_backup else {
             return refuse("this member accepts no backup: its configuration has no acceptsBackup");
         };
@@ -136,12 +136,12 @@ impl Admin {
         self.check_and_commit(staged, file).await
     }
 
-    async fn check_and_commit(&self, staged: StagedFile, file: &Path) -> Result<(), Refusal> {
+    async fn check_and_commit(&self, staged: StagedFile, file: &Path) -> Result<(), ErrorResponse> {
         let (file, service) = (file.to_owned(), self.service.name());
         let read = self.read_backup;
         let checked = tokio::task::spawn_blocking(move || {
             let invalid = |error: replication::BackupError| {
-                Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
+                ErrorResponse::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
             };
             // This read only validates. The bootstrap reads the file again, with the real time.
             read(staged.path(), 0)
@@ -151,16 +151,19 @@ impl Admin {
                 .commit(&file, Fsync::IfSupported)
                 .map_err(|error| unwritten(&file, &error))
         });
-        checked
-            .await
-            .unwrap_or_else(|error| Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())))
+        checked.await.unwrap_or_else(|error| {
+            Err(ErrorResponse::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                error.to_string(),
+            ))
+        })
     }
 
     /// Refuses to bootstrap a group that must be restored from a backup, until one has been uploaded.
-    pub(super) fn expect_sent_backup(&self) -> Result<(), Refusal> {
+    pub(super) fn expect_sent_backup(&self) -> Result<(), ErrorResponse> {
         let lacks = self.sent_backup.as_ref().is_some_and(|file| !file.exists());
         if lacks && self.control.status().node_id.is_none() {
-            return Err(Refusal::new(
+            return Err(ErrorResponse::new(
                 StatusCode::CONFLICT,
                 "no backup was sent yet: `kubectl quorate restore NAME FILE` sends it",
             ));
@@ -177,28 +180,28 @@ impl Admin {
 }
 
 /// Writes the request's body to a temporary file beside `file`, and fsyncs it.
-async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, Refusal> {
+async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, ErrorResponse> {
     let temporary = file.with_added_extension("partial");
     let failed = |error: io::Error| unwritten(&temporary, &error);
     // A backup contains secrets.
     let (staged, out) = StagedFile::create(temporary.clone(), FileMode::OwnerOnly).map_err(failed)?;
     let mut out = tokio::fs::File::from_std(out);
     let mut bytes = 0;
-    while let Some(piece) = body.next().await {
-        let piece = piece.map_err(|error| {
-            Refusal::new(
+    while let Some(chunk) = body.next().await {
+        let chunk = chunk.map_err(|error| {
+            ErrorResponse::new(
                 StatusCode::BAD_REQUEST,
                 format!("the request body was truncated: {error}"),
             )
         })?;
-        bytes += piece.len() as u64;
+        bytes += chunk.len() as u64;
         if bytes > STATE_BYTES_MAX {
-            return Err(Refusal::new(
+            return Err(ErrorResponse::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!("a backup has at most {STATE_BYTES_MAX} bytes"),
             ));
         }
-        out.write_all(&piece).await.map_err(failed)?;
+        out.write_all(&chunk).await.map_err(failed)?;
     }
     // Only `flush` reports that the last write failed.
     out.flush().await.map_err(failed)?;
@@ -206,8 +209,8 @@ async fn stage(file: &Path, body: &mut ByteStream) -> Result<StagedFile, Refusal
     Ok(staged)
 }
 
-fn unwritten(file: &Path, error: &io::Error) -> Refusal {
-    Refusal::new(
+fn unwritten(file: &Path, error: &io::Error) -> ErrorResponse {
+    ErrorResponse::new(
         StatusCode::INSUFFICIENT_STORAGE,
         format!("{} cannot be written: {error}", file.display()),
     )
@@ -217,13 +220,13 @@ fn unwritten(file: &Path, error: &io::Error) -> Refusal {
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Size of the chunks in which a backup is streamed.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Maximum number of chunks buffered for the client.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 
 /// Idle timeout for a client that downloads a backup.
-const READER_SILENCE_MAX: Duration = Duration::from_secs(120);
+const READER_IDLE_MAX: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
@@ -277,7 +280,7 @@ mod tests {
         (status, String::from_utf8(body.to_vec()).unwrap())
     }
 
-    async fn found(member: &Router) -> (StatusCode, String) {
+    async fn bootstrap(member: &Router) -> (StatusCode, String) {
         let body = format!(r#"{{"groupId":"{}"}}"#, Uuid::from_u128(8));
         ask(member, "POST", "/v1/membership/initialize", body.into()).await
     }
@@ -287,13 +290,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("sent.backup");
         let new = member(true, Some(&file));
-        let (status, said) = found(&new).await;
+        let (status, said) = bootstrap(&new).await;
         assert_eq!(status, StatusCode::CONFLICT);
         assert!(said.contains("no backup was sent yet"), "{said}");
         let sent = ask(&new, "PUT", "/v1/backup", backup("kv")).await;
         assert_eq!(sent, (StatusCode::NO_CONTENT, String::new()));
         assert_eq!(std::fs::read(&file).unwrap(), backup("kv"));
-        assert_eq!(found(&new).await.0, StatusCode::OK);
+        assert_eq!(bootstrap(&new).await.0, StatusCode::OK);
         assert!(!file.exists(), "the group has it");
     }
 
@@ -315,6 +318,6 @@ mod tests {
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "{why}");
         }
         // A member that is in a group needs no backup.
-        assert_eq!(found(&old).await.0, StatusCode::OK);
+        assert_eq!(bootstrap(&old).await.0, StatusCode::OK);
     }
 }

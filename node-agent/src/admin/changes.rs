@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
-use super::Refusal;
+use super::ErrorResponse;
 
 /// The mutating requests in progress.
 #[derive(Clone)]
@@ -36,14 +36,14 @@ pub(super) async fn carry_out(State(changes): State<Changes>, request: Request, 
         return next.run(request).await;
     }
     let slot = changes.slots.acquire_owned().await;
-    let answering = changes.tasks.spawn(async move {
-        let answer = next.run(request).await;
+    let responding = changes.tasks.spawn(async move {
+        let response = next.run(request).await;
         drop(slot);
-        answer
+        response
     });
-    answering.await.unwrap_or_else(|error| {
+    responding.await.unwrap_or_else(|error| {
         let reason = format!("this member aborted the request: {error}");
-        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
+        ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
     })
 }
 

@@ -24,10 +24,10 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    fn answer<T: Send + 'static>(&self, asked: String, answer: T) -> Step<'_, T> {
+    fn response<T: Send + 'static>(&self, asked: String, response: T) -> Step<'_, T> {
         self.asked.lock().unwrap().push(asked);
         let outcome = if self.leads {
-            Ok(answer)
+            Ok(response)
         } else {
             Err(MembershipError::NotLeader {
                 leader_admin_address: Some("127.0.0.1:9402".to_owned()),
@@ -48,13 +48,13 @@ impl Control for Fake {
         Vec::new()
     }
     fn initialize(&self, group_id: Uuid) -> Step<'_, Identity> {
-        self.answer(
+        self.response(
             format!("initialize {group_id}"),
             Identity { group_id, node_id: 1 },
         )
     }
     fn add_learner(&self, name: String, peer: String, admin: String) -> Step<'_, Identity> {
-        self.answer(
+        self.response(
             format!("add {name} {peer} {admin}"),
             Identity {
                 group_id: GROUP,
@@ -63,10 +63,10 @@ impl Control for Fake {
         )
     }
     fn join(&self, identity: Identity) -> Step<'_, ()> {
-        self.answer(format!("join {}", identity.node_id), ())
+        self.response(format!("join {}", identity.node_id), ())
     }
     fn promote(&self, id: NodeId) -> Step<'_, ()> {
-        self.answer(format!("promote {id}"), ())
+        self.response(format!("promote {id}"), ())
     }
     fn remove(&self, _: NodeId) -> Step<'_, ()> {
         Box::pin(std::future::ready(Err(MembershipError::Invalid(
@@ -74,15 +74,15 @@ impl Control for Fake {
         ))))
     }
     fn transfer(&self, to: Option<NodeId>) -> Step<'_, ()> {
-        let (mut may_end, answer) = (
+        let (mut may_end, response) = (
             self.may_end.subscribe(),
-            self.answer(format!("transfer {to:?}"), ()),
+            self.response(format!("transfer {to:?}"), ()),
         );
         Box::pin(async move {
             may_end.wait_for(|may_end| *may_end).await.unwrap();
-            let answer = answer.await;
+            let response = response.await;
             self.asked.lock().unwrap().push("transferred".to_owned());
-            answer
+            response
         })
     }
     fn log_end(&self) -> LogEnd {
@@ -167,11 +167,11 @@ impl FileStore for OneFile {
     ) -> BoxFuture<'_, Result<FileInfo, FileError>> {
         Box::pin(async move {
             self.check(&path)?;
-            let pieces: Vec<Bytes> = body
+            let chunks: Vec<Bytes> = body
                 .try_collect()
                 .await
                 .map_err(|error| FileError::BodyBroken(error.to_string()))?;
-            let content = Bytes::from(pieces.concat());
+            let content = Bytes::from(chunks.concat());
             let size = u64::try_from(content.len()).unwrap();
             assert!(length.is_none_or(|length| length == size));
             *self.content.lock().unwrap() = Some(content);
@@ -191,11 +191,11 @@ impl FileStore for OneFile {
             let mut breaks = self.breaks.lock().unwrap();
             if *breaks > 0 {
                 *breaks -= 1;
-                let pieces = [
+                let chunks = [
                     Ok(content.slice(..content.len() / 2)),
                     Err(io::Error::other("broken")),
                 ];
-                return Ok((info(&path, size), stream::iter(pieces).boxed()));
+                return Ok((info(&path, size), stream::iter(chunks).boxed()));
             }
             Ok((info(&path, size), stream::iter([Ok(content)]).boxed()))
         })
@@ -308,7 +308,7 @@ impl Setup {
             control: Arc::clone(&node) as Arc<dyn Control>,
             detail: Arc::new(|| json!([{ "file": "a" }])),
             lacks: Arc::new(|| None),
-            neighbourhood: Neighbourhood::new(false),
+            discovery: Discovery::new(false),
             files: Some(Arc::new(files)),
             hub: None,
             archived: None,

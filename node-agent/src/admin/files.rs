@@ -25,7 +25,7 @@ use replication::NodeId;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Admin, Authorized, Reader, Refusal, Shared, authorize};
+use super::{Admin, Authorized, ErrorResponse, Reader, Shared, authorize};
 
 /// The content of a file, in chunks. An error ends the stream.
 pub(crate) type ByteStream = BoxStream<'static, io::Result<Bytes>>;
@@ -60,7 +60,7 @@ pub(crate) trait FileStore: Send + Sync + 'static {
 }
 
 /// The query of a put or a delete: `?source=` names the file source that makes the change.
-type Terms = Result<Query<Parameters>, QueryRejection>;
+type SourceQuery = Result<Query<Parameters>, QueryRejection>;
 
 #[derive(Debug, Default, Deserialize)]
 struct Parameters {
@@ -75,9 +75,9 @@ enum Source {
     LocalRoot,
 }
 
-fn source(terms: Terms) -> Result<Option<&'static str>, Refusal> {
+fn source(terms: SourceQuery) -> Result<Option<&'static str>, ErrorResponse> {
     let Query(Parameters { source }) =
-        terms.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+        terms.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
     Ok(source.map(|Source::LocalRoot| LOCAL_ROOT))
 }
 
@@ -128,7 +128,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 }
 
 /// Streams one JSON array, page by page: ten million files would not fit into memory for each caller.
-async fn list(State(admin): Shared, reader: Reader) -> Result<Response, Refusal> {
+async fn list(State(admin): Shared, reader: Reader) -> Result<Response, ErrorResponse> {
     let first = admin.files()?.list(None).await;
     let first = first.map_err(|error| admin.file_refusal(error))?;
     let is_filtered = admin.restricted(reader).is_some();
@@ -165,7 +165,7 @@ async fn list(State(admin): Shared, reader: Reader) -> Result<Response, Refusal>
 
 /// The query of `/v1/names`.
 #[derive(Debug, Deserialize)]
-struct Asked {
+struct NameQuery {
     name: String,
     from: IpAddr,
 }
@@ -173,10 +173,10 @@ struct Asked {
 async fn explain(
     State(admin): Shared,
     reader: Reader,
-    asked: Result<Query<Asked>, QueryRejection>,
-) -> Result<axum::Json<NameExplained>, Refusal> {
-    let Query(Asked { name, from }) =
-        asked.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+    asked: Result<Query<NameQuery>, QueryRejection>,
+) -> Result<axum::Json<NameExplained>, ErrorResponse> {
+    let Query(NameQuery { name, from }) =
+        asked.map_err(|error| ErrorResponse::new(StatusCode::BAD_REQUEST, error.body_text()))?;
     let mut explained = admin.files()?.explain(&name, from);
     if let Some(client) = admin.restricted(reader) {
         if from.to_canonical() != client {
@@ -190,12 +190,16 @@ async fn explain(
     Ok(axum::Json(explained))
 }
 
-fn needs_token(what: &str) -> Refusal {
+fn needs_token(what: &str) -> ErrorResponse {
     let error = format!("{what} needs the group's token: send `Authorization: Bearer <token>`");
-    Refusal::new(StatusCode::UNAUTHORIZED, error)
+    ErrorResponse::new(StatusCode::UNAUTHORIZED, error)
 }
 
-async fn read(State(admin): Shared, reader: Reader, Path(path): Path<String>) -> Result<Response, Refusal> {
+async fn read(
+    State(admin): Shared,
+    reader: Reader,
+    Path(path): Path<String>,
+) -> Result<Response, ErrorResponse> {
     let found = admin.files()?.get(path.clone()).await;
     // Check access after the read, because the rules for a name depend on which files the member has.
     if !admin.shows(&path, reader) {
@@ -211,7 +215,7 @@ async fn read_content(
     State(admin): Shared,
     _: Authorized,
     Path(sha256): Path<String>,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ErrorResponse> {
     let found = admin.files()?.content(sha256.clone()).await;
     let (size, bytes) = found.map_err(|error| admin.file_refusal(error))?;
     Ok(content(&sha256, size, bytes))
@@ -221,8 +225,8 @@ async fn remove(
     State(admin): Shared,
     _: Authorized,
     Path(path): Path<String>,
-    terms: Terms,
-) -> Result<StatusCode, Refusal> {
+    terms: SourceQuery,
+) -> Result<StatusCode, ErrorResponse> {
     let removed = admin.files()?.remove(path, source(terms)?).await;
     removed
         .map(|()| StatusCode::NO_CONTENT)
@@ -232,10 +236,10 @@ async fn remove(
 async fn put(
     State(admin): Shared,
     Path(path): Path<String>,
-    terms: Terms,
+    terms: SourceQuery,
     headers: HeaderMap,
     body: Body,
-) -> Result<axum::Json<FileInfo>, Refusal> {
+) -> Result<axum::Json<FileInfo>, ErrorResponse> {
     let length = headers
         .get(header::CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok())
@@ -257,7 +261,7 @@ async fn put(
         // 9112 §9.6).
         let rest = stream::poll_fn(move |context| lock(&body).poll_next_unpin(context));
         let drain = rest
-            .take_while(|piece| std::future::ready(piece.is_ok()))
+            .take_while(|chunk| std::future::ready(chunk.is_ok()))
             .for_each(|_| std::future::ready(()));
         tokio::time::timeout(DRAIN_TIMEOUT, drain).await.ok();
     }
@@ -268,24 +272,24 @@ fn lock(body: &Mutex<ByteStream>) -> MutexGuard<'_, ByteStream> {
     body.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Streams a request body. It ends with an error if the client sends nothing for [`BODY_SILENCE_MAX`].
+/// Streams a request body. It ends with an error if the client sends nothing for [`BODY_IDLE_MAX`].
 pub(super) fn timed(body: Body) -> ByteStream {
-    let pieces = body.into_data_stream().map_err(io::Error::other);
-    let pieces = tokio_stream::StreamExt::timeout(pieces, BODY_SILENCE_MAX);
-    let pieces = pieces.map(|piece| match piece {
-        Ok(piece) => piece,
+    let chunks = body.into_data_stream().map_err(io::Error::other);
+    let chunks = tokio_stream::StreamExt::timeout(chunks, BODY_IDLE_MAX);
+    let chunks = chunks.map(|chunk| match chunk {
+        Ok(chunk) => chunk,
         Err(_) => {
-            let silence = format!("the client sent nothing for {} s", BODY_SILENCE_MAX.as_secs());
+            let silence = format!("the client sent nothing for {} s", BODY_IDLE_MAX.as_secs());
             Err(io::Error::new(io::ErrorKind::TimedOut, silence))
         }
     });
-    pieces.boxed()
+    chunks.boxed()
 }
 
 impl Admin {
-    fn files(&self) -> Result<&dyn FileStore, Refusal> {
+    fn files(&self) -> Result<&dyn FileStore, ErrorResponse> {
         self.files.as_deref().ok_or_else(|| {
-            Refusal::new(
+            ErrorResponse::new(
                 StatusCode::NOT_FOUND,
                 format!("the {} service has no files", self.service),
             )
@@ -323,7 +327,7 @@ impl Admin {
         }
     }
 
-    fn file_refusal(&self, error: FileError) -> Refusal {
+    fn file_refusal(&self, error: FileError) -> ErrorResponse {
         let status = match &error {
             FileError::NotLeader { leader } => return self.misdirected(*leader),
             FileError::NotFound(_) => StatusCode::NOT_FOUND,
@@ -334,7 +338,7 @@ impl Admin {
                 StatusCode::SERVICE_UNAVAILABLE
             }
         };
-        Refusal::new(status, error.to_string())
+        ErrorResponse::new(status, error.to_string())
     }
 }
 
@@ -354,7 +358,7 @@ fn content(sha256: &str, size: u64, bytes: ByteStream) -> Response {
 }
 
 /// Idle timeout of an upload.
-const BODY_SILENCE_MAX: Duration = Duration::from_secs(30);
+const BODY_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// How long the rest of a refused body is read and thrown away.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,13 +12,13 @@ use operator_api::admin::hub::{HubAccount, HubAudit, HubBan, HubDone, HubOrder, 
 use replication::NodeId;
 
 use super::membership::Body;
-use super::{Admin, Authorized, Refusal, Shared};
+use super::{Admin, Authorized, ErrorResponse, Shared};
 
 /// The author of orders that come through this API, as the hub's audit names it.
 pub(crate) const BY_ADMIN: &str = "the admin port";
 
 /// A hub, as its admin port sees it.
-pub(crate) trait HubDesk: Send + Sync + 'static {
+pub(crate) trait HubControl: Send + Sync + 'static {
     /// The users on the hub, as far as this member knows.
     fn users(&self) -> Vec<HubUser>;
     /// The current bans.
@@ -58,19 +58,19 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/adc/orders", post(order))
 }
 
-async fn users(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubUser>>, Refusal> {
+async fn users(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubUser>>, ErrorResponse> {
     Ok(Json(admin.hub()?.users()))
 }
 
-async fn bans(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubBan>>, Refusal> {
+async fn bans(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubBan>>, ErrorResponse> {
     Ok(Json(admin.hub()?.bans()))
 }
 
-async fn accounts(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubAccount>>, Refusal> {
+async fn accounts(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubAccount>>, ErrorResponse> {
     Ok(Json(admin.hub()?.accounts()))
 }
 
-async fn audit(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubAudit>>, Refusal> {
+async fn audit(State(admin): Shared, _: Authorized) -> Result<Json<Vec<HubAudit>>, ErrorResponse> {
     Ok(Json(admin.hub()?.audit()))
 }
 
@@ -78,19 +78,21 @@ async fn order(
     State(admin): Shared,
     _: Authorized,
     Body(order): Body<HubOrder>,
-) -> Result<Json<HubDone>, Refusal> {
+) -> Result<Json<HubDone>, ErrorResponse> {
     match admin.hub()?.order(order).await {
         Ok(done) => Ok(Json(HubDone { done })),
         Err(HubError::NotLeader { leader }) => Err(admin.misdirected(leader)),
-        Err(HubError::Refused(reason)) => Err(Refusal::new(StatusCode::CONFLICT, reason)),
-        Err(HubError::Unavailable(reason)) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
+        Err(HubError::Refused(reason)) => Err(ErrorResponse::new(StatusCode::CONFLICT, reason)),
+        Err(HubError::Unavailable(reason)) => {
+            Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, reason))
+        }
     }
 }
 
 impl Admin {
-    fn hub(&self) -> Result<&dyn HubDesk, Refusal> {
+    fn hub(&self) -> Result<&dyn HubControl, ErrorResponse> {
         self.hub.as_deref().ok_or_else(|| {
-            Refusal::new(
+            ErrorResponse::new(
                 StatusCode::NOT_FOUND,
                 format!("the {} service is not a hub", self.service),
             )

@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use super::{Admin, Authorized, Refusal, Shared, Step};
+use super::{Admin, Authorized, ErrorResponse, Shared, Step};
 
 /// The routes; all of them change something.
 pub(super) fn routes() -> Router<Arc<Admin>> {
@@ -27,9 +27,9 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/v1/membership/transfer", post(transfer))
 }
 
-type Answer = Result<Response, Refusal>;
+type PeerStatus = Result<Response, ErrorResponse>;
 
-async fn initialize(State(admin): Shared, _: Authorized, Body(body): Body<Initialize>) -> Answer {
+async fn initialize(State(admin): Shared, _: Authorized, Body(body): Body<Initialize>) -> PeerStatus {
     let group_id = group_id(&body.group_id)?;
     admin.expect_sent_backup()?;
     admin.fetch_archived_backup().await?;
@@ -38,14 +38,14 @@ async fn initialize(State(admin): Shared, _: Authorized, Body(body): Body<Initia
     Ok(identity_json(&identity))
 }
 
-async fn add_learner(State(admin): Shared, _: Authorized, Body(body): Body<AddLearner>) -> Answer {
+async fn add_learner(State(admin): Shared, _: Authorized, Body(body): Body<AddLearner>) -> PeerStatus {
     let step = admin
         .control
         .add_learner(body.name, body.peer_address, body.admin_address);
     Ok(identity_json(&take(step).await?))
 }
 
-async fn join(State(admin): Shared, _: Authorized, Body(body): Body<Identity>) -> Answer {
+async fn join(State(admin): Shared, _: Authorized, Body(body): Body<Identity>) -> PeerStatus {
     let identity = replication::Identity {
         group_id: group_id(&body.group_id)?,
         node_id: body.node_id,
@@ -53,23 +53,23 @@ async fn join(State(admin): Shared, _: Authorized, Body(body): Body<Identity>) -
     done(take(admin.control.join(identity)).await)
 }
 
-async fn promote(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> Answer {
+async fn promote(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> PeerStatus {
     done(take(admin.control.promote(node_id(&body)?)).await)
 }
 
-async fn remove(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> Answer {
+async fn remove(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> PeerStatus {
     done(take(admin.control.remove(node_id(&body)?)).await)
 }
 
-async fn transfer(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> Answer {
+async fn transfer(State(admin): Shared, _: Authorized, Body(body): Body<MemberRef>) -> PeerStatus {
     done(take(admin.control.transfer(body.node_id)).await)
 }
 
 /// Waits for a step, for at most [`STEP_TIMEOUT`].
-async fn take<T>(step: Step<'_, T>) -> Result<T, Refusal> {
+async fn take<T>(step: Step<'_, T>) -> Result<T, ErrorResponse> {
     match tokio::time::timeout(STEP_TIMEOUT, step).await {
-        Ok(outcome) => outcome.map_err(Refusal::from),
-        Err(_) => Err(Refusal::new(
+        Ok(outcome) => outcome.map_err(ErrorResponse::from),
+        Err(_) => Err(ErrorResponse::new(
             StatusCode::GATEWAY_TIMEOUT,
             format!(
                 "the step was not done within {} s; it may still complete: retry it",
@@ -79,7 +79,7 @@ async fn take<T>(step: Step<'_, T>) -> Result<T, Refusal> {
     }
 }
 
-impl From<MembershipError> for Refusal {
+impl From<MembershipError> for ErrorResponse {
     fn from(error: MembershipError) -> Self {
         match error {
             MembershipError::NotLeader { leader_admin_address } => Self::not_leader(leader_admin_address),
@@ -93,18 +93,18 @@ impl From<MembershipError> for Refusal {
     }
 }
 
-pub(super) fn group_id(text: &str) -> Result<Uuid, Refusal> {
+pub(super) fn group_id(text: &str) -> Result<Uuid, ErrorResponse> {
     Uuid::parse_str(text).map_err(|error| {
-        Refusal::new(
+        ErrorResponse::new(
             StatusCode::BAD_REQUEST,
             format!("groupId `{}` is not a UUID: {error}", text.escape_debug()),
         )
     })
 }
 
-fn node_id(body: &MemberRef) -> Result<u64, Refusal> {
+fn node_id(body: &MemberRef) -> Result<u64, ErrorResponse> {
     body.node_id
-        .ok_or_else(|| Refusal::new(StatusCode::BAD_REQUEST, "nodeId is missing: it names the member"))
+        .ok_or_else(|| ErrorResponse::new(StatusCode::BAD_REQUEST, "nodeId is missing: it names the member"))
 }
 
 fn identity_json(identity: &replication::Identity) -> Response {
@@ -114,7 +114,7 @@ fn identity_json(identity: &replication::Identity) -> Response {
     })
 }
 
-fn done(outcome: Result<(), Refusal>) -> Answer {
+fn done(outcome: Result<(), ErrorResponse>) -> PeerStatus {
     outcome.map(|()| json(&serde_json::json!({})))
 }
 
@@ -126,20 +126,20 @@ fn json(value: &impl Serialize) -> Response {
 pub(super) struct Body<T>(pub(super) T);
 
 impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
-    async fn from_request(request: Request, _: &Arc<Admin>) -> Result<Self, Refusal> {
+    async fn from_request(request: Request, _: &Arc<Admin>) -> Result<Self, ErrorResponse> {
         let reading = axum::body::to_bytes(request.into_body(), JSON_BYTES_MAX);
         let bytes = match tokio::time::timeout(JSON_READ_TIMEOUT, reading).await {
             Ok(Ok(bytes)) => bytes,
             Ok(Err(_)) => {
-                return Err(Refusal::new(
+                return Err(ErrorResponse::new(
                     StatusCode::PAYLOAD_TOO_LARGE,
                     format!("the request body is truncated or larger than {JSON_BYTES_MAX} bytes"),
                 ));
             }
             Err(_) => {
-                return Err(Refusal::new(
+                return Err(ErrorResponse::new(
                     StatusCode::REQUEST_TIMEOUT,
                     "the body did not arrive in time",
                 ));
@@ -147,7 +147,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Admin>> for Body<T> {
         };
         let bytes: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
         serde_json::from_slice(bytes).map(Self).map_err(|error| {
-            Refusal::new(
+            ErrorResponse::new(
                 StatusCode::BAD_REQUEST,
                 format!("the body is not as expected: {error}"),
             )

@@ -28,16 +28,16 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::{Admin, Reader};
-use history::{History, Kept};
+use history::{History, Recorded};
 use members::Group;
-use others::{Answer, Outlook};
+use others::{PeerStatus, PeerStatusCache};
 use services::Service;
 use text::Text;
 
 /// The status page's history, and the task that samples it.
 pub(crate) struct Page {
     history: Arc<History>,
-    outlook: Outlook,
+    peers: PeerStatusCache,
     /// The sampling task, which is aborted on drop.
     _notes: JoinSet<()>,
 }
@@ -50,7 +50,7 @@ impl Page {
         notes.spawn(history::follow(admin.clone(), history.clone()));
         Self {
             history,
-            outlook: Outlook::default(),
+            peers: PeerStatusCache::default(),
             _notes: notes,
         }
     }
@@ -59,7 +59,7 @@ impl Page {
     pub(super) async fn response(&self, admin: &Admin, reader: Reader) -> Response {
         let status = admin.status_for(reader);
         let members = status.detail.as_ref().map_or(&[][..], |detail| &detail.members);
-        let looked = self.outlook.look(admin, &status, members).await;
+        let looked = self.peers.look(admin, &status, members).await;
         let nonce = Uuid::new_v4().simple().to_string();
         let policy = format!(
             "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; \
@@ -72,9 +72,9 @@ impl Page {
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
             (header::VARY, "accept".to_owned()),
         ];
-        let shown = Shown {
+        let shown = PageData {
             status: &status,
-            answers: &looked.answers,
+            responses: &looked.responses,
             log: looked.log.as_deref().map_err(String::as_str),
             history: &self.history.kept(),
             now: Now::read(),
@@ -85,17 +85,17 @@ impl Page {
 }
 
 /// Everything that the page shows, as of one moment.
-struct Shown<'a> {
+struct PageData<'a> {
     status: &'a MemberStatus,
-    answers: &'a BTreeMap<NodeId, Answer>,
+    responses: &'a BTreeMap<NodeId, PeerStatus>,
     log: Result<&'a [RecentEntry], &'a str>,
-    history: &'a Kept,
+    history: &'a Recorded,
     now: Now,
     /// Whether to hide names in the log, because they may be files that the caller may not read.
     hides_names: bool,
 }
 
-impl Shown<'_> {
+impl PageData<'_> {
     /// Renders the page as HTML.
     fn html(&self, nonce: &str) -> String {
         let mut page = String::with_capacity(PAGE_BYTES_USUAL);
@@ -121,7 +121,7 @@ impl Shown<'_> {
             clients = Text(&status.client_address),
         )?;
         if let Some(detail) = &status.detail {
-            let group = Group::new(status, detail, self.answers);
+            let group = Group::new(status, detail, self.responses);
             let (tone, verdict) = group.verdict();
             writeln!(
                 page,

@@ -9,7 +9,7 @@ use axum::{Json, Router};
 use operator_api::admin::{Holdings, LogEnd, Recover};
 
 use super::membership::{Body, group_id};
-use super::{Admin, Authorized, Refusal, Shared};
+use super::{Admin, Authorized, ErrorResponse, Shared};
 
 /// The routes. Reading needs the token, too, because the response names files.
 pub(super) fn routes() -> Router<Arc<Admin>> {
@@ -40,7 +40,7 @@ async fn recover(
     State(admin): Shared,
     _: Authorized,
     Body(body): Body<Recover>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ErrorResponse> {
     admin.control.recover(group_id(&body.group_id)?)?;
     Ok(StatusCode::ACCEPTED)
 }

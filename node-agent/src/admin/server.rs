@@ -138,18 +138,18 @@ mod tests {
 
         let mut bad = TcpStream::connect(address).await.unwrap();
         bad.write_all(b"\x00\xff garbage\r\n\r\n").await.unwrap();
-        let mut answer = Vec::new();
-        bad.read_to_end(&mut answer).await.ok();
+        let mut response = Vec::new();
+        bad.read_to_end(&mut response).await.ok();
 
         let mut good = TcpStream::connect(address).await.unwrap();
         good.write_all(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             .await
             .unwrap();
-        let mut answer = String::new();
-        good.read_to_string(&mut answer).await.unwrap();
+        let mut response = String::new();
+        good.read_to_string(&mut response).await.unwrap();
         assert!(
-            answer.starts_with("HTTP/1.1 200 OK") && answer.ends_with("hello"),
-            "{answer}"
+            response.starts_with("HTTP/1.1 200 OK") && response.ends_with("hello"),
+            "{response}"
         );
 
         let idle = TcpStream::connect(address).await.unwrap();

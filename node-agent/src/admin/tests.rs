@@ -512,9 +512,9 @@ async fn status_names_a_refused_file_only_to_the_token() {
 #[tokio::test]
 async fn broken_body_stores_nothing() {
     let member = leader();
-    let pieces = [Ok(Bytes::from("ab")), Err(std::io::Error::other("gone"))];
+    let chunks = [Ok(Bytes::from("ab")), Err(std::io::Error::other("gone"))];
     let (status, body) = member
-        .change("PUT", "/v1/files/a", Body::from_stream(stream::iter(pieces)))
+        .change("PUT", "/v1/files/a", Body::from_stream(stream::iter(chunks)))
         .await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(body["error"].as_str().unwrap().contains("gone"), "{body}");
@@ -533,17 +533,17 @@ async fn unknown_addresses_and_methods_are_problems_too() {
 }
 
 #[tokio::test]
-async fn refused_body_is_read_to_its_end_so_that_the_sender_sees_the_answer() {
+async fn refused_body_is_drained_so_that_the_client_sees_the_response() {
     for (member, token) in [(leader(), "wrong"), (follower(), TOKEN)] {
         let read = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&read);
-        let pieces = stream::iter(0..5).map(move |_| {
+        let chunks = stream::iter(0..5).map(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
             Ok::<_, std::io::Error>(Bytes::from("piece"))
         });
         let request = Request::put("/v1/files/a").header("authorization", format!("Bearer {token}"));
         let (status, ..) = member
-            .send(request.body(Body::from_stream(pieces)).unwrap())
+            .send(request.body(Body::from_stream(chunks)).unwrap())
             .await;
         assert!(status.is_client_error());
         assert_eq!(read.load(Ordering::Relaxed), 5, "{status}");

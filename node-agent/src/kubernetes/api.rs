@@ -320,12 +320,12 @@ mod tests {
 
     #[tokio::test]
     async fn watch_ends_in_time_where_no_ping_finds_a_dead_connection() {
-        let place = tempfile::tempdir().unwrap();
-        std::fs::write(place.path().join(TOKEN_FILE), "t").unwrap();
+        let routing = tempfile::tempdir().unwrap();
+        std::fs::write(routing.path().join(TOKEN_FILE), "t").unwrap();
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let api = ApiServer {
             slices: format!("http://{}", port.local_addr().unwrap()),
-            service_account: place.path().to_owned(),
+            service_account: routing.path().to_owned(),
             client: RwLock::new(https::client(RootCertStore::empty()).unwrap()),
         };
         let server = async {

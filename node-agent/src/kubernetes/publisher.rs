@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::api::{ApiError, ApiServer, Change};
 use super::metrics::RouteMetrics;
-use super::slice::{Decision, Place, Pod, decide, epoch_of, is_older, place, with_silent};
+use super::slice::{Decision, Pod, PodRouting, decide, epoch_of, is_older, routing, with_unreachable};
 
 /// Publishes this member in one slice while it leads.
 pub(super) struct Publisher {
@@ -27,7 +27,7 @@ pub(super) struct Publisher {
     pub(super) silent: watch::Receiver<String>,
     pub(super) metrics: RouteMetrics,
     /// Receives whether the slice sends clients to this pod, and since when.
-    pub(super) place: watch::Sender<(Place, Instant)>,
+    pub(super) routing: watch::Sender<(PodRouting, Instant)>,
     /// How long a former leader stays in the slice after a leadership transfer.
     pub(super) listed: Duration,
 }
@@ -55,7 +55,7 @@ struct State {
     listening: watch::Receiver<Option<u64>>,
     /// The slice as last seen; none when it is unknown or gone.
     observed: Option<Value>,
-    led: Option<Led>,
+    led: Option<Tenure>,
     /// Number of consecutive failed requests.
     failures: u32,
     /// No request is sent before this time.
@@ -66,7 +66,7 @@ struct State {
 
 /// This member's leadership, and whether the slice shows it.
 #[derive(Clone, Copy)]
-struct Led {
+struct Tenure {
     epoch: LeaderEpoch,
     since: Instant,
     is_published: bool,
@@ -126,7 +126,7 @@ impl State {
         });
         if self.led.map(|led| led.epoch) != epoch {
             let publisher = &self.publisher;
-            self.led = epoch.map(|epoch| Led {
+            self.led = epoch.map(|epoch| Tenure {
                 epoch,
                 since: Instant::now(),
                 is_published: false,
@@ -156,11 +156,11 @@ impl State {
     fn see(&mut self, seen: Option<Value>) {
         let publisher = &self.publisher;
         publisher.metrics.observed(seen.as_ref().and_then(epoch_of));
-        let place = (seen.as_ref()).map_or(Place::Elsewhere, |slice| place(slice, &publisher.pod));
-        publisher.place.send_if_modified(|(known, since)| {
-            let changes = *known != place;
+        let routing = (seen.as_ref()).map_or(PodRouting::Elsewhere, |slice| routing(slice, &publisher.pod));
+        publisher.routing.send_if_modified(|(known, since)| {
+            let changes = *known != routing;
             if changes {
-                (*known, *since) = (place, Instant::now());
+                (*known, *since) = (routing, Instant::now());
             }
             changes
         });
@@ -184,7 +184,7 @@ impl State {
         let drains = led.drains.filter(|_| !is_drained);
         match decide(observed, &self.publisher.pod, led.epoch, drains) {
             Decision::Keep => {
-                let told = with_silent(observed, &self.publisher.silent.borrow());
+                let told = with_unreachable(observed, &self.publisher.silent.borrow());
                 let next = self.keep(led, drains);
                 match told.filter(|_| self.publisher.node.status().serving) {
                     Some(slice) if Instant::now() >= self.not_before => {
@@ -218,7 +218,7 @@ impl State {
                         slice = self.publisher.slice,
                         "another writer changed the EndpointSlice; repairing it"
                     );
-                    self.led = Some(Led {
+                    self.led = Some(Tenure {
                         since: Instant::now(),
                         is_published: false,
                         ..led
@@ -232,7 +232,7 @@ impl State {
     }
 
     /// Records that the slice is as it should be. `drains` is the earlier leader that is still in it, if any.
-    fn keep(&mut self, led: Led, drains: Option<NodeId>) -> Next {
+    fn keep(&mut self, led: Tenure, drains: Option<NodeId>) -> Next {
         if !led.is_published {
             let metrics = &self.publisher.metrics;
             metrics.unpublished_since(None);
@@ -242,7 +242,7 @@ impl State {
         }
         let until =
             drains.map(|_| (led.drains_until).unwrap_or_else(|| Instant::now() + self.publisher.listed));
-        self.led = Some(Led {
+        self.led = Some(Tenure {
             is_published: true,
             drains,
             drains_until: until,

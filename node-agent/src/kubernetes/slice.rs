@@ -103,7 +103,7 @@ pub(crate) fn decide(observed: &Value, pod: &Pod, epoch: LeaderEpoch, drains: Op
 }
 
 /// Returns the slice annotated with the comma-separated names of unreachable members; `None` if it is up to date.
-pub(crate) fn with_silent(observed: &Value, silent: &str) -> Option<Value> {
+pub(crate) fn with_unreachable(observed: &Value, silent: &str) -> Option<Value> {
     let told = observed["metadata"]["annotations"][SILENT_MEMBERS_ANNOTATION].as_str();
     if told.unwrap_or_default() == silent {
         return None;
@@ -150,7 +150,7 @@ pub(crate) fn epoch_of(slice: &Value) -> Option<LeaderEpoch> {
 
 /// Which clients a slice routes to a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum PodRouting {
     /// All clients.
     Here,
     /// Only existing flows: the pod's member has transferred leadership.
@@ -160,12 +160,12 @@ pub(crate) enum Place {
 }
 
 /// Finds out which clients a slice sends to `pod`.
-pub(crate) fn place(slice: &Value, pod: &Pod) -> Place {
+pub(crate) fn routing(slice: &Value, pod: &Pod) -> PodRouting {
     let mut endpoints = endpoints(slice).iter();
     match endpoints.find(|endpoint| endpoint["targetRef"]["uid"] == pod.uid.as_str()) {
-        None => Place::Elsewhere,
-        Some(found) if found["conditions"]["ready"] == false => Place::Leaving,
-        Some(_) => Place::Here,
+        None => PodRouting::Elsewhere,
+        Some(found) if found["conditions"]["ready"] == false => PodRouting::Leaving,
+        Some(_) => PodRouting::Here,
     }
 }
 
@@ -275,8 +275,8 @@ mod tests {
             assert_eq!(found.pointer(kept), slice("IPv4").pointer(kept), "{kept}");
         }
         assert_eq!(epoch_of(&found), Some(epoch("3.1")));
-        assert_eq!(place(&found, &pod(1)), Place::Here);
-        assert_eq!(place(&found, &pod(2)), Place::Elsewhere);
+        assert_eq!(routing(&found, &pod(1)), PodRouting::Here);
+        assert_eq!(routing(&found, &pod(2)), PodRouting::Elsewhere);
     }
 
     #[test]
@@ -295,25 +295,25 @@ mod tests {
     }
 
     #[derive(Debug, PartialEq)]
-    enum Does {
+    enum Expected {
         Keeps,
         Writes,
         Yields,
     }
 
     /// Checks what the pod `ordinal`, which leads as `at`, does about a slice.
-    fn check(what: &str, observed: &Value, ordinal: u8, at: &str, expected: Does) {
+    fn check(what: &str, observed: &Value, ordinal: u8, at: &str, expected: Expected) {
         let found = match decide(observed, &pod(ordinal), epoch(at), None) {
-            Decision::Keep => Does::Keeps,
+            Decision::Keep => Expected::Keeps,
             Decision::Write(slice) => {
                 let next = decide(&slice, &pod(ordinal), epoch(at), None);
                 assert_eq!(next, Decision::Keep, "{what}: one write is enough");
                 assert_eq!(endpoints(&slice).len(), 1, "{what}");
-                Does::Writes
+                Expected::Writes
             }
             Decision::Deposed(later) => {
                 assert_eq!(Some(later), epoch_of(observed), "{what}");
-                Does::Yields
+                Expected::Yields
             }
             Decision::Unable(why) => panic!("{what}: {why}"),
         };
@@ -323,13 +323,25 @@ mod tests {
     #[test]
     fn epoch_never_falls() {
         let rows = [
-            ("new", slice("IPv4"), 1, "1.1", Does::Writes),
-            ("same leader", published(1, "9.5"), 1, "9.5", Does::Keeps),
-            ("same leader, later", published(1, "9.5"), 1, "11.5", Does::Writes),
-            ("later leader", published(1, "9.5"), 2, "10.3", Does::Writes),
-            ("later by its id", published(1, "9.5"), 2, "9.6", Does::Writes),
-            ("earlier leader", published(1, "10.3"), 2, "9.5", Does::Yields),
-            ("earlier by its id", published(1, "9.5"), 2, "9.4", Does::Yields),
+            ("new", slice("IPv4"), 1, "1.1", Expected::Writes),
+            ("same leader", published(1, "9.5"), 1, "9.5", Expected::Keeps),
+            (
+                "same leader, later",
+                published(1, "9.5"),
+                1,
+                "11.5",
+                Expected::Writes,
+            ),
+            ("later leader", published(1, "9.5"), 2, "10.3", Expected::Writes),
+            ("later by its id", published(1, "9.5"), 2, "9.6", Expected::Writes),
+            ("earlier leader", published(1, "10.3"), 2, "9.5", Expected::Yields),
+            (
+                "earlier by its id",
+                published(1, "9.5"),
+                2,
+                "9.4",
+                Expected::Yields,
+            ),
         ];
         for (what, observed, ordinal, at, expected) in rows {
             check(what, &observed, ordinal, at, expected);
@@ -353,15 +365,15 @@ mod tests {
                 json!("x"),
             ),
         ];
-        for (what, place, value) in edits {
+        for (what, routing, value) in edits {
             let mut observed = published(1, "9.5");
-            *observed.pointer_mut(place).unwrap() = value;
-            check(what, &observed, 1, "9.5", Does::Writes);
+            *observed.pointer_mut(routing).unwrap() = value;
+            check(what, &observed, 1, "9.5", Expected::Writes);
         }
         let mut doubled = published(1, "9.5");
         let first = doubled["endpoints"][0].clone();
         doubled["endpoints"] = json!([first.clone(), first]);
-        check("a second endpoint", &doubled, 1, "9.5", Does::Writes);
+        check("a second endpoint", &doubled, 1, "9.5", Expected::Writes);
     }
 
     #[test]
@@ -377,11 +389,11 @@ mod tests {
         assert_eq!(leaves["conditions"], conditions);
         assert_eq!(
             [
-                place(&after, &pod(1)),
-                place(&after, &pod(2)),
-                place(&after, &pod(3))
+                routing(&after, &pod(1)),
+                routing(&after, &pod(2)),
+                routing(&after, &pod(3))
             ],
-            [Place::Leaving, Place::Here, Place::Elsewhere]
+            [PodRouting::Leaving, PodRouting::Here, PodRouting::Elsewhere]
         );
         let now = |observed: &Value, drains| decide(observed, &pod(2), epoch("10.6"), drains);
         assert_eq!(now(&after, by(5)), Decision::Keep);
@@ -402,8 +414,8 @@ mod tests {
         let next = written(decide(&after, &pod(3), epoch("11.7"), None));
         assert_eq!(endpoints(&next).len(), 1);
         let next = written(decide(&after, &pod(3), epoch("11.7"), by(6)));
-        assert_eq!(place(&next, &pod(2)), Place::Leaving);
-        assert_eq!(place(&next, &pod(1)), Place::Elsewhere);
+        assert_eq!(routing(&next, &pod(2)), PodRouting::Leaving);
+        assert_eq!(routing(&next, &pod(1)), PodRouting::Elsewhere);
     }
 
     #[test]
@@ -411,13 +423,13 @@ mod tests {
         let before = published(1, "9.5");
         let mut connections = before.clone();
         connections["ports"][0]["protocol"] = json!("TCP");
-        let mut nobody = before.clone();
-        nobody["endpoints"] = json!([]);
+        let mut emptied = before.clone();
+        emptied["endpoints"] = json!([]);
         let rows = [
             ("no leadership transfer", &before, 2, None),
             ("another did", &before, 2, Some(4)),
             ("connections stay by themselves", &connections, 2, Some(5)),
-            ("emptied", &nobody, 2, Some(5)),
+            ("emptied", &emptied, 2, Some(5)),
             ("the pod itself, rejoined as a new member", &before, 1, Some(5)),
         ];
         for (what, observed, ordinal, drains) in rows {
@@ -458,7 +470,7 @@ mod tests {
         let mut observed = published(1, "9.5");
         observed["endpoints"][0]["zone"] = "z".into();
         observed["metadata"]["labels"]["x"] = "y".into();
-        check("a zone and a label", &observed, 1, "9.5", Does::Keeps);
+        check("a zone and a label", &observed, 1, "9.5", Expected::Keeps);
     }
 
     /// `quorate.dev/leader-epoch`, as RFC 6901 writes it.
@@ -475,16 +487,16 @@ mod tests {
     }
 
     #[test]
-    fn silent_members_are_told_until_they_are_heard() {
+    fn unreachable_members_are_listed_until_they_respond() {
         let published = written(decide(&slice("IPv4"), &pod(1), epoch("2.1"), None));
-        assert_eq!(with_silent(&published, ""), None);
-        let told = with_silent(&published, "boot-2").unwrap();
+        assert_eq!(with_unreachable(&published, ""), None);
+        let told = with_unreachable(&published, "boot-2").unwrap();
         assert_eq!(
             told["metadata"]["annotations"]["quorate.dev/silent-members"],
             "boot-2"
         );
         assert_eq!(decide(&told, &pod(1), epoch("2.1"), None), Decision::Keep);
-        assert_eq!(with_silent(&told, "boot-2"), None);
-        assert_eq!(with_silent(&told, ""), Some(published));
+        assert_eq!(with_unreachable(&told, "boot-2"), None);
+        assert_eq!(with_unreachable(&told, ""), Some(published));
     }
 }

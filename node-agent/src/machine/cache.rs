@@ -10,7 +10,7 @@ use replication::{Line, Node, Seeds};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Duration, sleep};
 
-use super::place::with_port;
+use super::advertise::with_port;
 use super::{Options, describe};
 use crate::config::check_cache;
 
@@ -123,7 +123,7 @@ impl Cache {
         let mut unknown = self.seeds.addresses().to_vec();
         let mut told = String::new();
         loop {
-            let mut silent = Vec::new();
+            let mut unreachable = Vec::new();
             for seed in unknown {
                 match line.introduce(&seed).await {
                     Ok(host) => members.push(MemberAddress {
@@ -134,11 +134,11 @@ impl Cache {
                     }),
                     Err(why) => {
                         told = tell_once(told, format!("{seed}: {why}"));
-                        silent.push(seed);
+                        unreachable.push(seed);
                     }
                 }
             }
-            unknown = silent;
+            unknown = unreachable;
             describe::write(&config, members.clone());
             if unknown.is_empty() {
                 return std::future::pending().await;

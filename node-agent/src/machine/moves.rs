@@ -7,15 +7,15 @@ use replication::{MemberInfo, Node, NodeId};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::neighbours::Neighbourhood;
+use crate::discovery::Discovery;
 
 /// While this member leads, records the names and addresses that the others publish by gossip. Ends with the member.
-pub(super) async fn follow(node: Node, neighbourhood: Neighbourhood) {
+pub(super) async fn follow(node: Node, discovery: Discovery) {
     let mut looks = 0;
     loop {
         sleep(LOOK_PAUSE).await;
         let status = node.status();
-        let (Some(view), Some(group), true) = (neighbourhood.view(), status.group_id, status.serving) else {
+        let (Some(view), Some(group), true) = (discovery.view(), status.group_id, status.serving) else {
             continue;
         };
         let Some((id, member)) = moved(&view, group, &status.members) else {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_has_moved_once_its_former_place_is_silent() {
+    fn a_member_has_moved_once_its_former_address_is_unreachable() {
         let group = Uuid::from_u128(1);
         let member = |host: &str, state| Member {
             name: host.to_owned(),

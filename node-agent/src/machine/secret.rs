@@ -26,7 +26,7 @@ pub(super) struct Secret(Prk);
 pub(super) struct Files {
     pub(super) token: PathBuf,
     pub(super) password_key: PathBuf,
-    authority: PathBuf,
+    ca: PathBuf,
     certificate: PathBuf,
     key: PathBuf,
 }
@@ -37,14 +37,14 @@ impl Files {
         Self {
             token: file("token"),
             password_key: file("password-key"),
-            authority: file("authority.pem"),
+            ca: file("authority.pem"),
             certificate: file("certificate.pem"),
             key: file("key.pem"),
         }
     }
 
     /// Whether the files hold this CA (PEM), and a certificate with the key that belongs to it.
-    fn has_certificate_of(&self, authority: &str) -> bool {
+    fn has_certificate_of(&self, ca: &str) -> bool {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let key = KeyPair::from_pem(&read(&self.key));
         let certificate = CertificateDer::from_pem_slice(read(&self.certificate).as_bytes());
@@ -52,13 +52,12 @@ impl Files {
             return false;
         };
         let public = key.public_key_raw();
-        read(&self.authority).trim() == authority.trim()
-            && certificate.windows(public.len()).any(|bytes| bytes == public)
+        read(&self.ca).trim() == ca.trim() && certificate.windows(public.len()).any(|bytes| bytes == public)
     }
 
     pub(super) fn peer_tls(&self) -> PeerTls {
         PeerTls {
-            ca_file: self.authority.clone(),
+            ca_file: self.ca.clone(),
             cert_file: self.certificate.clone(),
             key_file: self.key.clone(),
             server_name: MEMBER.to_owned(),
@@ -113,33 +112,31 @@ impl Secret {
         let key = [ED25519_PKCS8, &self.key("authority")[..]].concat();
         let key =
             KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(key), &rcgen::PKCS_ED25519)?;
-        let mut authority = without_end(CertificateParams::default());
-        authority
-            .distinguished_name
-            .push(DnType::CommonName, "Quorate group");
-        authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let trusted = authority.self_signed(&key)?.pem();
+        let mut ca = without_end(CertificateParams::default());
+        ca.distinguished_name.push(DnType::CommonName, "Quorate group");
+        ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        let trusted = ca.self_signed(&key)?.pem();
         let own = KeyPair::generate()?;
         let member = without_end(CertificateParams::new(vec![MEMBER.to_owned()])?);
-        let shown = member.signed_by(&own, &Issuer::new(authority, key))?.pem();
+        let shown = member.signed_by(&own, &Issuer::new(ca, key))?.pem();
         Ok([trusted, shown, own.serialize_pem()])
     }
 
     /// Writes the keys and this member's certificate, unless they are there: a member must start on a full disk.
     pub(super) fn write(&self, files: &Files) -> anyhow::Result<()> {
         let made = self.certificates();
-        let [authority, certificate, key] =
+        let [ca, certificate, key] =
             made.map_err(|error| anyhow!("making the member's certificate: {error}"))?;
         write(&files.token, &hex::encode(self.key("token")))?;
         write(&files.password_key, &hex::encode(self.key("passwords")))?;
-        if files.has_certificate_of(&authority) {
+        if files.has_certificate_of(&ca) {
             return Ok(());
         }
         write(&files.key, &key)?;
         write(&files.certificate, &certificate)?;
         // The CA goes last: it tells the next start which secret the certificate was made from.
-        write(&files.authority, &authority)
+        write(&files.ca, &ca)
     }
 }
 

@@ -34,12 +34,12 @@ pub(super) fn checked(config: &AgentConfig) -> anyhow::Result<Option<Addresses>>
 }
 
 /// Holds the virtual IPs while this member leads. Dropping it releases them a moment later.
-pub(super) struct Holding {
+pub(super) struct VirtualIps {
     task: JoinSet<()>,
     stop: Shutdown,
 }
 
-impl Holding {
+impl VirtualIps {
     pub(super) fn start(addresses: Addresses, node: &Node) -> Self {
         let (mut task, stop) = (JoinSet::new(), Shutdown::new());
         let (leads, lease, stopped) = (node.listening(), node.lease(), stop.clone());

@@ -1,7 +1,7 @@
 //! Connects the ADC hub to the agent: its options, its users and orders behind `/v1/adc`, and its part of the
 //! status.
 
-mod desk;
+mod admin;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -40,9 +40,9 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
     let client_address = passed
         .context("reading the address of the passed socket")?
         .unwrap_or(adc.listen);
-    let desk = HubAdmin::new(replica.clone(), limits(adc), password_key.as_ref());
+    let hub = HubAdmin::new(replica.clone(), limits(adc), password_key.as_ref());
     let (may_open, is_allowed) = oneshot::channel();
-    let users = desk::follow_users_file(desk.clone(), replica.health(), adc.users_file.clone(), may_open);
+    let users = admin::follow_users_file(hub.clone(), replica.health(), adc.users_file.clone(), may_open);
     let metrics = Metrics::register(registry).context("registering metrics")?;
     let size = |bytes: Bytes| usize::try_from(bytes.0).context("an adc option");
     let options = Options {
@@ -88,7 +88,7 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
         detail: Arc::new(move || public_detail(detail(), is_closed)),
         lacks: Arc::new(|| None),
         files: None,
-        hub: Some(Arc::new(desk::Adapter(desk))),
+        hub: Some(Arc::new(admin::Adapter(hub))),
     })
 }
 
@@ -127,7 +127,7 @@ fn read_files(adc: &AdcConfig) -> anyhow::Result<(Option<PasswordKey>, Option<Tl
             "adc option usersFile: the passwords need a passwordKeyFile"
         );
         // An invalid file must prevent the start: any user could take an unregistered owner's nick.
-        desk::read_users(file)?;
+        admin::read_users(file)?;
     }
     Ok((password_key, tls))
 }

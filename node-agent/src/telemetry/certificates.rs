@@ -24,13 +24,13 @@ const HELP_AFTER: (i64, i64) = (19, 20);
 /// The certificates of one member.
 #[derive(Debug)]
 pub(crate) struct Certificates {
-    shown: Vec<Shown>,
+    shown: Vec<ServedCertificate>,
     from: IntGaugeVec,
     until: IntGaugeVec,
 }
 
 #[derive(Debug)]
-struct Shown {
+struct ServedCertificate {
     /// Who the certificate is presented to: `clients` or `members`.
     to: &'static str,
     file: PathBuf,
@@ -44,7 +44,7 @@ impl Certificates {
         let shown: Vec<_> = clients
             .into_iter()
             .chain(members)
-            .map(|(to, file)| Shown {
+            .map(|(to, file)| ServedCertificate {
                 to,
                 file: file.clone(),
             })
@@ -81,7 +81,7 @@ impl Certificates {
     }
 
     /// Keeps the last values for an unreadable file, whose error the TLS code reports.
-    fn note(&self, shown: &Shown, life: Option<Life>, now: Timestamp, health: &Health) {
+    fn note(&self, shown: &ServedCertificate, life: Option<Life>, now: Timestamp, health: &Health) {
         let Some(life) = life else { return };
         self.from.with_label_values(&[shown.to]).set(life.from);
         self.until.with_label_values(&[shown.to]).set(life.until);

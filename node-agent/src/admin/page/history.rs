@@ -12,7 +12,7 @@ use super::events::Events;
 use super::measures::{Measure, Reading, total};
 use super::services::{COMMON, Service};
 use super::{Now, Tone, uptime};
-use crate::admin::{Admin, Seen};
+use crate::admin::{Admin, CombinedStatus};
 
 /// How far back the plots go.
 pub(super) const SPAN: Duration = Duration::from_secs(600);
@@ -27,9 +27,9 @@ const SAMPLES_MAX: usize = 121;
 const GAP: Duration = Duration::from_secs(12);
 
 /// Samples and events, shared by the sampling task and the page.
-pub(super) struct History(Mutex<Kept>);
+pub(super) struct History(Mutex<Recorded>);
 
-pub(super) struct Kept {
+pub(super) struct Recorded {
     service: &'static Service,
     /// The metrics at the last sample: first the plotted ones, then the counters whose increase is an event.
     last: Option<(Duration, Vec<Option<Reading>>)>,
@@ -45,7 +45,7 @@ struct Sample {
 
 impl History {
     pub(super) fn new(service: &'static Service) -> Self {
-        Self(Mutex::new(Kept {
+        Self(Mutex::new(Recorded {
             service,
             last: None,
             samples: VecDeque::with_capacity(SAMPLES_MAX),
@@ -53,7 +53,7 @@ impl History {
         }))
     }
 
-    pub(super) fn kept(&self) -> MutexGuard<'_, Kept> {
+    pub(super) fn kept(&self) -> MutexGuard<'_, Recorded> {
         // After a panic half a sample may be missing, which does no harm.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,7 +66,7 @@ pub(super) async fn follow(admin: Arc<Admin>, history: Arc<History>) {
     loop {
         for look in 0..LOOKS_PER_SAMPLE {
             ticks.tick().await;
-            let Seen {
+            let CombinedStatus {
                 status, not_ready, ..
             } = admin.look();
             let families = (look == 0).then(|| admin.metrics.gather(&status, not_ready.is_none()));
@@ -79,7 +79,7 @@ pub(super) async fn follow(admin: Arc<Admin>, history: Arc<History>) {
     }
 }
 
-impl Kept {
+impl Recorded {
     fn measures(&self) -> impl Iterator<Item = &'static Measure> + use<> {
         self.service.measures.iter().chain(COMMON)
     }
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     /// The HTML of the plot with this title.
-    fn plot_of(kept: &Kept, title: &str, uptime: u64) -> String {
+    fn plot_of(kept: &Recorded, title: &str, uptime: u64) -> String {
         let mut page = String::new();
         let uptime = Duration::from_secs(uptime);
         kept.write(&mut page, None, Now { uptime, unix_ms: 0 }).unwrap();

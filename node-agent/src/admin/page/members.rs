@@ -9,14 +9,14 @@ use operator_api::admin::{GroupMember, MemberDetail, Role};
 use replication::NodeId;
 
 use super::Tone;
-use super::others::Answer;
+use super::others::PeerStatus;
 use super::text::{Text, count, size, span};
 
 /// The group's state, from this member's status and the responses of the others.
 pub(super) struct Group<'a> {
     own: &'a MemberStatus,
     detail: &'a MemberDetail,
-    answers: &'a BTreeMap<NodeId, Answer>,
+    responses: &'a BTreeMap<NodeId, PeerStatus>,
     /// The leader's status, if it responded.
     leader: Option<&'a MemberStatus>,
 }
@@ -25,26 +25,26 @@ impl<'a> Group<'a> {
     pub(super) fn new(
         own: &'a MemberStatus,
         detail: &'a MemberDetail,
-        answers: &'a BTreeMap<NodeId, Answer>,
+        responses: &'a BTreeMap<NodeId, PeerStatus>,
     ) -> Self {
-        let others = answers.values().filter_map(|answer| match answer {
-            Answer::Status(status) => Some(&**status),
-            Answer::Silent(_) => None,
+        let others = responses.values().filter_map(|response| match response {
+            PeerStatus::Status(status) => Some(&**status),
+            PeerStatus::Unreachable(_) => None,
         });
         // Two members may claim to lead if a deposed one has not noticed yet.
         let leaders = others.chain([own]).filter(|status| status.leads());
         Self {
             own,
             detail,
-            answers,
+            responses,
             leader: leaders.max_by_key(|status| status.term),
         }
     }
 
     fn status(&self, id: NodeId) -> Option<&'a MemberStatus> {
-        match self.answers.get(&id) {
+        match self.responses.get(&id) {
             _ if self.own.node_id == Some(id) => Some(self.own),
-            Some(Answer::Status(status)) => Some(status),
+            Some(PeerStatus::Status(status)) => Some(status),
             _ => None,
         }
     }
@@ -67,18 +67,18 @@ impl<'a> Group<'a> {
             return (Tone::Bad, "This member has not joined a group yet.".to_owned());
         }
         let voters = members.iter().filter(|member| member.voter);
-        let (mut all, mut answering) = (0, 0);
+        let (mut all, mut responding) = (0, 0);
         for voter in voters {
             all += 1;
-            answering += usize::from(self.status(voter.node_id).is_some());
+            responding += usize::from(self.status(voter.node_id).is_some());
         }
         let majority = all / 2 + 1;
-        let answers = match (answering, all) {
+        let responses = match (responding, all) {
             (1, 1) => "No other member votes.".to_owned(),
-            _ if answering == all => format!("All {all} voting members respond."),
-            _ => format!("{answering} of {all} voting members respond."),
+            _ if responding == all => format!("All {all} voting members respond."),
+            _ => format!("{responding} of {all} voting members respond."),
         };
-        match (self.leader, answering.checked_sub(majority)) {
+        match (self.leader, responding.checked_sub(majority)) {
             (Some(leader), Some(spare)) => {
                 let spare = match spare {
                     0 if all == 1 => "It may not fail.".to_owned(),
@@ -86,14 +86,17 @@ impl<'a> Group<'a> {
                     1 => "One of them may fail.".to_owned(),
                     more => format!("{more} of them may fail."),
                 };
-                let tone = if answering == all { Tone::Good } else { Tone::Bad };
-                (tone, format!("{} leads. {answers} {spare}", leader.name))
+                let tone = if responding == all { Tone::Good } else { Tone::Bad };
+                (tone, format!("{} leads. {responses} {spare}", leader.name))
             }
-            (Some(leader), None) => (Tone::Bad, format!("{} leads. {answers}", leader.name)),
-            (None, Some(_)) => (Tone::Bad, format!("There is no leader at this moment. {answers}")),
+            (Some(leader), None) => (Tone::Bad, format!("{} leads. {responses}", leader.name)),
+            (None, Some(_)) => (
+                Tone::Bad,
+                format!("There is no leader at this moment. {responses}"),
+            ),
             (None, None) => (
                 Tone::Bad,
-                format!("There is no leader. {answers} A quorum needs {majority}."),
+                format!("There is no leader. {responses} A quorum needs {majority}."),
             ),
         }
     }
@@ -193,7 +196,7 @@ impl<'a> Group<'a> {
 
     /// Describes a member's state, with its phi value if gossip runs.
     fn state(&self, member: &GroupMember) -> (Tone, String) {
-        let (tone, state) = self.as_answered(member);
+        let (tone, state) = self.as_reported(member);
         let mut neighbours = self
             .detail
             .neighbours
@@ -207,12 +210,12 @@ impl<'a> Group<'a> {
         }
     }
 
-    fn as_answered(&self, member: &GroupMember) -> (Tone, String) {
+    fn as_reported(&self, member: &GroupMember) -> (Tone, String) {
         let away = self.as_led(member).away.as_ref().map(|away| {
             let time = span(Duration::from_secs(away.seconds));
             format!("no response for {time}: {}", away.reason)
         });
-        match (self.status(member.node_id), self.answers.get(&member.node_id)) {
+        match (self.status(member.node_id), self.responses.get(&member.node_id)) {
             (Some(status), _) => {
                 let detail = status.detail.as_ref();
                 match (away, detail) {
@@ -223,7 +226,7 @@ impl<'a> Group<'a> {
                 }
             }
             (None, _) if away.is_some() => (Tone::Bad, away.unwrap_or_default()),
-            (None, Some(Answer::Silent(since))) => (
+            (None, Some(PeerStatus::Unreachable(since))) => (
                 Tone::Bad,
                 format!("no response for at least {}", span(since.elapsed())),
             ),

@@ -18,53 +18,53 @@ use crate::admin::Admin;
 /// Log entries that are shown.
 pub(super) const ENTRIES_SHOWN: u64 = 20;
 /// How long fetched statuses are cached.
-const ANSWERS_COUNT_FOR: Duration = Duration::from_secs(1);
+const CACHED_FOR: Duration = Duration::from_secs(1);
 /// Timeout for another member's status. It is short so that a hanging member does not delay the page.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of requesting another member's status.
 #[derive(Debug, Clone)]
-pub(super) enum Answer {
+pub(super) enum PeerStatus {
     /// The member responded.
     Status(Box<MemberStatus>),
     /// The member has not responded since this time. It may have been down before the page first polled it.
-    Silent(Instant),
+    Unreachable(Instant),
 }
 
 /// The cached result of the last fetch.
-pub(super) struct Looked {
+pub(super) struct Fetched {
     at: Instant,
     /// The other members' statuses by node id.
-    pub(super) answers: BTreeMap<NodeId, Answer>,
+    pub(super) responses: BTreeMap<NodeId, PeerStatus>,
     /// The latest log entries, newest first, or why they cannot be read.
     pub(super) log: Result<Vec<RecentEntry>, String>,
 }
 
 /// A cache of the other members' statuses, shared by all viewers of the page.
 #[derive(Default)]
-pub(super) struct Outlook(Mutex<Option<(AdminClient, Arc<Looked>)>>);
+pub(super) struct PeerStatusCache(Mutex<Option<(AdminClient, Arc<Fetched>)>>);
 
-impl Outlook {
+impl PeerStatusCache {
     /// Returns the statuses of the other `members`, and the end of this member's log.
     pub(super) async fn look(
         &self,
         admin: &Admin,
         own: &MemberStatus,
         members: &[GroupMember],
-    ) -> Arc<Looked> {
+    ) -> Arc<Fetched> {
         let mut last = self.0.lock().await;
         let (client, before) = match &*last {
-            Some((_, looked)) if looked.at.elapsed() < ANSWERS_COUNT_FOR => return looked.clone(),
+            Some((_, looked)) if looked.at.elapsed() < CACHED_FOR => return looked.clone(),
             Some((client, looked)) => (client.clone(), Some(looked.clone())),
             None => (AdminClient::new("", None), None),
         };
         let others = members
             .iter()
             .filter(|member| Some(member.node_id) != own.node_id);
-        let answers = others.map(|member| {
+        let responses = others.map(|member| {
             let client = client.at(&member.admin_address);
             async move {
-                let status = timeout(ANSWER_TIMEOUT, client.status()).await;
+                let status = timeout(STATUS_TIMEOUT, client.status()).await;
                 let status = status.ok().and_then(Result::ok);
                 // Another process may have taken the port of a member that is down.
                 (
@@ -75,18 +75,21 @@ impl Outlook {
                 )
             }
         });
-        let (answers, log) = tokio::join!(join_all(answers), admin.control.recent(ENTRIES_SHOWN));
-        let answers = answers.into_iter().map(|(id, status)| {
-            let answer = match (status, before.as_ref().and_then(|before| before.answers.get(&id))) {
-                (Some(status), _) => Answer::Status(Box::new(status)),
-                (None, Some(Answer::Silent(since))) => Answer::Silent(*since),
-                (None, _) => Answer::Silent(Instant::now()),
+        let (responses, log) = tokio::join!(join_all(responses), admin.control.recent(ENTRIES_SHOWN));
+        let responses = responses.into_iter().map(|(id, status)| {
+            let response = match (
+                status,
+                before.as_ref().and_then(|before| before.responses.get(&id)),
+            ) {
+                (Some(status), _) => PeerStatus::Status(Box::new(status)),
+                (None, Some(PeerStatus::Unreachable(since))) => PeerStatus::Unreachable(*since),
+                (None, _) => PeerStatus::Unreachable(Instant::now()),
             };
-            (id, answer)
+            (id, response)
         });
-        let looked = Arc::new(Looked {
+        let looked = Arc::new(Fetched {
             at: Instant::now(),
-            answers: answers.collect(),
+            responses: responses.collect(),
             log: log.map_err(|error| error.to_string()),
         });
         *last = Some((client, looked.clone()));

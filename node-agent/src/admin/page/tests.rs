@@ -68,11 +68,11 @@ fn html(status: &MemberStatus) -> String {
     html_with(status, &BTreeMap::new(), &[])
 }
 
-fn html_with(status: &MemberStatus, answers: &BTreeMap<NodeId, Answer>, log: &[RecentEntry]) -> String {
+fn html_with(status: &MemberStatus, responses: &BTreeMap<NodeId, PeerStatus>, log: &[RecentEntry]) -> String {
     let history = History::new(service(status.service));
-    let shown = Shown {
+    let shown = PageData {
         status,
-        answers,
+        responses,
         log: Ok(log),
         history: &history.kept(),
         hides_names: false,
@@ -114,7 +114,7 @@ fn everything_from_outside_is_escaped() {
         });
     }
     let object = status(json!({ EVIL: EVIL, "rows": [{ "a": EVIL }, EVIL], "nested": { "b": EVIL } }));
-    let answers = BTreeMap::from([(2, Answer::Status(Box::new(evil.clone())))]);
+    let responses = BTreeMap::from([(2, PeerStatus::Status(Box::new(evil.clone())))]);
     let log = vec![entry(1234, EVIL, EVIL)];
     let mut history = String::new();
     let started = NodeStatus {
@@ -125,7 +125,7 @@ fn everything_from_outside_is_escaped() {
     kept.kept().events.look(Duration::ZERO, &started);
     kept.kept().events.write(&mut history, Now::read()).unwrap();
     assert!(!history.contains("<script"), "{history}");
-    for page in [html_with(&evil, &answers, &log), html(&object)] {
+    for page in [html_with(&evil, &responses, &log), html(&object)] {
         assert_eq!(page.matches("<script").count(), 1, "only its own: {page}");
         assert!(!page.contains("\" onclick"), "{page}");
         assert!(!page.contains('\u{202e}'), "{page}");
@@ -142,8 +142,8 @@ fn page_shows_role_positions_members_and_transfers() {
         entry(1234, "file stored", "boot/a"),
         entry(1230, "file removed", "boot/b"),
     ];
-    let answers = BTreeMap::from([(2, Answer::Silent(Instant::now()))]);
-    let page = html_with(&status(transfers()), &answers, &log);
+    let responses = BTreeMap::from([(2, PeerStatus::Unreachable(Instant::now()))]);
+    let page = html_with(&status(transfers()), &responses, &log);
     for part in [
         "<span class=\"role leader\">leader</span>",
         "tftp-1 leads. 1 of 2 voting members respond.",
@@ -222,12 +222,12 @@ fn store_is_told_in_sizes_and_hides_names_that_need_a_token() {
 }
 
 /// A member, its page, and the page's answers.
-struct Looked {
+struct TestPage {
     admin: Arc<Admin>,
     page: Page,
 }
 
-impl Looked {
+impl TestPage {
     fn new(setup: Setup) -> Self {
         let admin = Arc::new(setup.admin().0);
         let page = Page::new(&admin);
@@ -249,7 +249,7 @@ impl Looked {
 async fn page_may_load_and_run_nothing_but_its_own_style_and_script() {
     let mut setup = Setup::new(true, "127.0.0.1:9401", "127.0.0.1:9402");
     setup.status.members.clear();
-    let (headers, page) = Looked::new(setup).get().await;
+    let (headers, page) = TestPage::new(setup).get().await;
     let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
     assert!(
         policy.starts_with("default-src 'none'; style-src 'nonce-"),
@@ -264,7 +264,7 @@ async fn page_may_load_and_run_nothing_but_its_own_style_and_script() {
 }
 
 #[tokio::test]
-async fn other_members_are_asked_and_the_silent_are_named() {
+async fn other_members_are_queried_and_unreachable_ones_are_named() {
     let listener = server::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let mut other = Setup::new(false, &address, &address);
@@ -274,7 +274,7 @@ async fn other_members_are_asked_and_the_silent_are_named() {
     let until = Shutdown::new();
     let mut tasks = JoinSet::new();
     tasks.spawn(server::serve(listener, router(other.admin().0), until.clone()));
-    let asked = Looked::new(Setup::new(true, "127.0.0.1:9401", &address));
+    let asked = TestPage::new(Setup::new(true, "127.0.0.1:9401", &address));
     let page = asked.get().await.1;
     assert!(page.contains("All 2 voting members respond."), "{page}");
     assert!(page.contains("needs help: its disk is full"), "{page}");

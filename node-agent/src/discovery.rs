@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 /// This member's gossip view of the others, empty until gossip starts. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Neighbourhood {
+pub(crate) struct Discovery {
     gossip: Arc<OnceLock<Gossip>>,
     /// Whether an administrator configured the secret on every member. If so, a host with another secret is a
     /// misconfiguration, and not a pod of another group that inherited a member's address.
@@ -31,7 +31,7 @@ pub(crate) struct Neighbourhood {
     silent: watch::Sender<String>,
 }
 
-impl Neighbourhood {
+impl Discovery {
     pub(crate) fn new(is_secret_typed: bool) -> Self {
         Self {
             gossip: Arc::default(),

@@ -10,15 +10,15 @@ use replication::Node;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::addresses::Holding;
+use super::addresses::VirtualIps;
 use crate::admin::Lacks;
+use crate::discovery::Discovery;
 use crate::kubernetes::{Route, Routing};
 use crate::machine::Machine;
 use crate::memory;
-use crate::neighbours::Neighbourhood;
 use crate::telemetry::{self, Certificates};
 
-/// Dependencies of [`Surroundings`].
+/// Dependencies of [`BackgroundTasks`].
 pub(super) struct Start<'a> {
     pub(super) config: &'a AgentConfig,
     pub(super) machine: Option<Machine>,
@@ -31,29 +31,31 @@ pub(super) struct Start<'a> {
     pub(super) registry: &'a Registry,
 }
 
-pub(super) struct Surroundings {
-    neighbourhood: Neighbourhood,
+pub(super) struct BackgroundTasks {
+    discovery: Discovery,
     /// Tasks that are aborted on drop.
     tasks: JoinSet<()>,
     /// Holds the virtual IPs while this member leads; `None` if none are configured.
-    holding: Option<Holding>,
+    holding: Option<VirtualIps>,
     /// Publishes the leader's address in Kubernetes; `None` outside a pod.
     routing: Option<Routing>,
 }
 
-impl Surroundings {
+impl BackgroundTasks {
     pub(super) async fn start(start: Start<'_>) -> anyhow::Result<Self> {
         let (config, (node, lacks), registry) = (start.config, start.node, start.registry);
-        let holding = start.addresses.map(|addresses| Holding::start(addresses, node));
-        let neighbourhood = Neighbourhood::new(start.machine.is_some());
-        let routing = Routing::start(config, start.route, (node, &neighbourhood), registry)
+        let holding = start
+            .addresses
+            .map(|addresses| VirtualIps::start(addresses, node));
+        let discovery = Discovery::new(start.machine.is_some());
+        let routing = Routing::start(config, start.route, (node, &discovery), registry)
             .context("publishing the leader in Kubernetes")?;
         let mut tasks = JoinSet::new();
         if let Some(machine) = start.machine {
             let node = (node, lacks.clone());
-            tasks = machine.start(config, node, &neighbourhood, registry).await?;
+            tasks = machine.start(config, node, &discovery, registry).await?;
         } else if let Some(token) = start.token.filter(|_| config.cache.is_none()) {
-            let gossip = neighbourhood.clone();
+            let gossip = discovery.clone();
             tasks.spawn(gossip.follow_members(config.clone(), token, node.clone(), registry.clone()));
         }
         let probing = node.clone();
@@ -64,15 +66,15 @@ impl Surroundings {
             tasks.spawn(certificates.follow(node.health()));
         }
         Ok(Self {
-            neighbourhood,
+            discovery,
             tasks,
             holding,
             routing,
         })
     }
 
-    pub(super) fn neighbourhood(&self) -> Neighbourhood {
-        self.neighbourhood.clone()
+    pub(super) fn discovery(&self) -> Discovery {
+        self.discovery.clone()
     }
 
     /// Stops routing clients to this member, and announces its leave. The service must keep running until this returns,
@@ -86,7 +88,7 @@ impl Surroundings {
         if let Some(holding) = self.holding.take() {
             holding.stop().await;
         }
-        self.neighbourhood.leave().await;
+        self.discovery.leave().await;
         self.tasks.shutdown().await;
     }
 }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::admin::hub::{BY_ADMIN, HubDesk, HubError};
+use crate::admin::hub::{BY_ADMIN, HubControl, HubError};
 
 /// How often the leader reads the file of registered users: often enough for a Secret that changes.
 const USERS_FILE_EVERY: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const BY_FILE: &str = "the file of registered users";
 /// The hub as the admin port sees it.
 pub(super) struct Adapter(pub(super) HubAdmin);
 
-impl HubDesk for Adapter {
+impl HubControl for Adapter {
     fn users(&self) -> Vec<HubUser> {
         self.0.read(|state| {
             let users = state.users().map(|user| HubUser {
@@ -175,7 +175,7 @@ struct Listed {
 /// Synchronizes the hub's accounts with `file` while this member leads. Never returns. Signals `may_open` once the
 /// accounts exist, because a hub that opened earlier could give an owner's nick to a guest.
 pub(super) async fn follow_users_file(
-    desk: HubAdmin,
+    hub: HubAdmin,
     health: Health,
     file: Option<PathBuf>,
     may_open: oneshot::Sender<()>,
@@ -191,8 +191,8 @@ pub(super) async fn follow_users_file(
     };
     let mut read_at = None;
     loop {
-        if !desk.leads() {
-            if desk.has_leader() {
+        if !hub.leads() {
+            if hub.has_leader() {
                 // The leader's service waits for its users, and no member opens its listener before that
                 // service runs.
                 open();
@@ -209,7 +209,7 @@ pub(super) async fn follow_users_file(
                     read_at = Some(Instant::now());
                 }
                 Ok(users) => {
-                    if let Ok(refused) = bring(&desk, &users).await {
+                    if let Ok(refused) = bring(&hub, &users).await {
                         match &refused[..] {
                             [] => health.well(USERS_FILE),
                             _ => {
@@ -253,18 +253,18 @@ pub(super) fn read_users(file: &Path) -> anyhow::Result<Vec<Registration>> {
 
 /// Registers the users of the file, and removes those that were registered from it and are not in it. Returns
 /// the nicks that the hub refused, each with the reason.
-async fn bring(desk: &HubAdmin, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
+async fn bring(hub: &HubAdmin, users: &[Registration]) -> Result<Vec<String>, HubAdminError> {
     let mut refused = Vec::new();
-    for user in users.iter().filter(|user| !desk.is_listed(user)) {
-        match desk.order(BY_FILE, desk.listing(user)?).await {
+    for user in users.iter().filter(|user| !hub.is_listed(user)) {
+        match hub.order(BY_FILE, hub.listing(user)?).await {
             Ok(_) => {}
             Err(HubAdminError::Refused(reason)) => refused.push(format!("{}: {reason}", user.nick)),
             Err(error) => return Err(error),
         }
     }
     let nicks: Vec<&str> = users.iter().map(|one| one.nick.as_str()).collect();
-    for nick in desk.listed_besides(&nicks) {
-        desk.order(BY_FILE, Order::UnlistAccount { nick }).await?;
+    for nick in hub.listed_besides(&nicks) {
+        hub.order(BY_FILE, Order::UnlistAccount { nick }).await?;
     }
     Ok(refused)
 }

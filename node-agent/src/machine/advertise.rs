@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 
 /// The address at which the other members reach this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct AdvertiseAddress {
     /// Host name or IP address; an IPv6 address has no brackets.
     host: String,
     port: u16,
@@ -25,7 +25,7 @@ pub(super) fn with_port(address: &str, port: u16) -> String {
     }
 }
 
-impl Place {
+impl AdvertiseAddress {
     /// Reads `host:port`.
     pub(super) fn new(address: &str) -> anyhow::Result<Self> {
         let parts = address.rsplit_once(':');
@@ -135,15 +135,16 @@ mod tests {
             ("boot-1.example:8", "boot-1.example:8"),
         ] {
             assert_eq!(with_port(given, 7), full);
-            let place = Place::new(full).unwrap();
+            let place = AdvertiseAddress::new(full).unwrap();
             assert_eq!(place.at(place.port()), full);
         }
     }
 
     #[test]
     fn machine_finds_itself_among_the_seeds() {
-        let find =
-            |seeds: &[&str]| Place::find(&seeds.iter().map(ToString::to_string).collect::<Vec<_>>(), 7);
+        let find = |seeds: &[&str]| {
+            AdvertiseAddress::find(&seeds.iter().map(ToString::to_string).collect::<Vec<_>>(), 7)
+        };
         assert_eq!(
             find(&["127.0.0.1:1", "no-such-name.invalid:1"]).unwrap().at(1),
             "127.0.0.1:1"
@@ -154,6 +155,6 @@ mod tests {
                 .to_string()
                 .contains("--advertise")
         );
-        assert_eq!(Place::new("[fd00::1]:1").unwrap().name(), "fd00--1");
+        assert_eq!(AdvertiseAddress::new("[fd00::1]:1").unwrap().name(), "fd00--1");
     }
 }
