@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kv::api::{self, Answer, Lifetime, Terms, Ticket, Value};
+use kv::api::{self, ApiResponse, Lifetime, RequestOptions, Ticket, Value};
 use linearizability::{Action, Operation, Outcome};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -35,7 +35,7 @@ pub(crate) async fn ask(
     action: Action,
     key: &str,
     lifetime: Lifetime,
-    terms: Terms,
+    terms: RequestOptions,
     within: Duration,
 ) -> Reply {
     let key = key.to_owned();
@@ -85,11 +85,11 @@ pub(crate) async fn session(world: &World, rng: &mut StdRng) -> Option<u64> {
             Box::pin(async move {
                 inside
                     .front
-                    .perform(api::Operation::OpenSession, &Terms::default())
+                    .perform(api::Operation::OpenSession, &RequestOptions::default())
                     .await
             })
         });
-        if let Ok(Ok(Answer {
+        if let Ok(Ok(ApiResponse {
             session: Some(session),
             ..
         })) = opened.await
@@ -163,9 +163,9 @@ async fn read_all(world: &World) {
     for key in keys {
         for machine in &world.machines {
             let called = world.now();
-            let terms = Terms {
+            let terms = RequestOptions {
                 blocking: true,
-                ..Terms::default()
+                ..RequestOptions::default()
             };
             let reply = ask(machine, Action::Get, &key, Lifetime::Forever, terms, DEADLINE).await;
             if !matches!(&reply, Reply::Answer(answer) if !answer.timeout) {
@@ -255,7 +255,7 @@ impl Client {
 
     async fn operate(&mut self) {
         let (key, action) = self.draw();
-        let (mut terms, mut lifetime) = (Terms::default(), Lifetime::Forever);
+        let (mut terms, mut lifetime) = (RequestOptions::default(), Lifetime::Forever);
         match self.rng.random_range(0..10) {
             0 => terms.blocking = true,
             1..5 => terms.timeout = Some(Duration::from_millis(self.rng.random_range(10..500))),

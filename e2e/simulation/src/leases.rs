@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kv::api::{Lifetime, Operation, Terms, Value};
+use kv::api::{Lifetime, Operation, RequestOptions, Value};
 use linearizability::Action;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -86,7 +86,7 @@ impl Holder {
     /// Applies a change exactly once. Returns `None` if the session is lost.
     async fn change(&mut self, change: Operation) -> Option<DefiniteOutcome> {
         self.seq += 1;
-        let ask = async |machine: &Machine, terms: Terms| {
+        let ask = async |machine: &Machine, terms: RequestOptions| {
             let change = change.clone();
             let asked = machine.ask(ANSWER_WITHIN, move |inside: MemberHandles| {
                 Box::pin(async move { inside.front.perform(change, &terms).await })
@@ -194,10 +194,10 @@ impl Holder {
 /// Whether both keys are gone according to one member, or `None` if it does not respond.
 async fn gone(world: &World, machine: &Machine, holder: u64, text: &str, by_range: bool) -> Option<bool> {
     let asked = machine.ask(ANSWER_WITHIN, move |inside: MemberHandles| {
-        let terms = Terms {
+        let terms = RequestOptions {
             // With a timeout, `pairs::ask` reads a range; without one it sends a transaction.
             timeout: by_range.then_some(TIMEOUT),
-            ..Terms::default()
+            ..RequestOptions::default()
         };
         Box::pin(async move { pairs::ask(&inside.front, &Action::Get, &pair(holder), &terms).await })
     });

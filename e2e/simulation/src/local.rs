@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv::api::{Answer, Lifetime, Terms, Ticket};
+use kv::api::{ApiResponse, Lifetime, RequestOptions, Ticket};
 use linearizability::Action;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -92,15 +92,15 @@ fn key(member: usize, number: usize) -> String {
     format!("m{member}-{number}")
 }
 
-fn here() -> Terms {
-    Terms {
+fn here() -> RequestOptions {
+    RequestOptions {
         local: true,
-        ..Terms::default()
+        ..RequestOptions::default()
     }
 }
 
 /// Checks that all members agree on the value that a revision wrote.
-pub(crate) fn agree(world: &World, key: &str, action: &Action, answer: &Answer, seen_by: &str) {
+pub(crate) fn agree(world: &World, key: &str, action: &Action, answer: &ApiResponse, seen_by: &str) {
     let value = match action {
         Action::Get => &text(&answer.value),
         Action::Set(value) | Action::Swap { new: value, .. } => value,
@@ -175,7 +175,7 @@ pub(crate) async fn write_at_one_member(world: Arc<World>, member: usize) {
         let key = key(member, rng.random_range(0..KEYS));
         let disks = world.local.life(member).1;
         let number = world.local.update(&key, |promise| promise.asked += 1).asked;
-        let terms = Terms {
+        let terms = RequestOptions {
             request: Some(Ticket { session, seq }),
             ..here()
         };
@@ -206,7 +206,14 @@ pub(crate) async fn write_at_one_member(world: Arc<World>, member: usize) {
 }
 
 /// Retries a write until its outcome is known. Returns false if the simulation ends first.
-async fn write(world: &World, member: usize, key: &str, number: u64, terms: &Terms, disks: u64) -> bool {
+async fn write(
+    world: &World,
+    member: usize,
+    key: &str,
+    number: u64,
+    terms: &RequestOptions,
+    disks: u64,
+) -> bool {
     while !world.stopped() {
         let action = Action::Set(number.to_string());
         match ask(
@@ -266,7 +273,7 @@ pub(crate) async fn watch_order(world: Arc<World>) {
             Action::Get,
             &key,
             Lifetime::Forever,
-            Terms::default(),
+            RequestOptions::default(),
             ANSWER_WITHIN,
         )
         .await;
@@ -292,9 +299,9 @@ pub(crate) async fn run(world: &Arc<World>) {
     let promises = lock(&world.local.promises).clone();
     for (key, promise) in promises {
         for machine in &world.machines {
-            let terms = Terms {
+            let terms = RequestOptions {
                 blocking: true,
-                ..Terms::default()
+                ..RequestOptions::default()
             };
             let reply = ask(
                 machine,

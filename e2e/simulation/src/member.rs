@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use kv::api::{Answer, Refusal};
+use kv::api::{ApiResponse, Refusal};
 use kv::server::simulated::{Front, Retention};
 use kv::state::KvState;
 use rand::rngs::StdRng;
@@ -239,14 +239,14 @@ impl Machine {
 /// Result of a request.
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
-    Answer(Answer),
+    Answer(ApiResponse),
     /// The request was rejected and has not taken effect.
     Refused(u16, String),
     NoAnswer(NoAnswer),
 }
 
-impl From<Result<Result<Answer, Refusal>, NoAnswer>> for Reply {
-    fn from(said: Result<Result<Answer, Refusal>, NoAnswer>) -> Self {
+impl From<Result<Result<ApiResponse, Refusal>, NoAnswer>> for Reply {
+    fn from(said: Result<Result<ApiResponse, Refusal>, NoAnswer>) -> Self {
         match said {
             Ok(Ok(answer)) => Self::Answer(answer),
             Ok(Err(refusal)) => Self::Refused(refusal.status.as_u16(), refusal.sentence),

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use kv::api::{
-    Answer, Comparison, Condition, LIMIT, Lifetime, Operation, Refusal, Row, Step, Terms, Transaction, Value,
+    ApiResponse, Comparison, Condition, LIMIT, Lifetime, Operation, Refusal, RequestOptions, Row, Step,
+    Transaction, Value,
 };
 use kv::server::simulated::Front;
 use linearizability::Action;
@@ -26,8 +27,8 @@ pub(crate) async fn ask(
     front: &Front,
     action: &Action,
     pair: &str,
-    terms: &Terms,
-) -> Result<Answer, Refusal> {
+    terms: &RequestOptions,
+) -> Result<ApiResponse, Refusal> {
     if *action == Action::Get && (terms.blocking || terms.timeout.is_some()) {
         let range = Operation::Range {
             prefix: format!("{pair}/").into(),
@@ -93,7 +94,7 @@ fn transaction(pair: &str, action: &Action) -> Transaction {
 }
 
 /// Merges the results for both halves into the response for a single key. Panics if they differ.
-fn as_one(action: &Action, pair: &str, answer: &Answer, found: &[Option<Value>]) -> Answer {
+fn as_one(action: &Action, pair: &str, answer: &ApiResponse, found: &[Option<Value>]) -> ApiResponse {
     if answer.timeout || answer.unknown {
         return answer.clone();
     }
@@ -105,9 +106,9 @@ fn as_one(action: &Action, pair: &str, answer: &Answer, found: &[Option<Value>])
         Action::Get | Action::Delete => first.is_some(),
         Action::Set(_) | Action::Swap { .. } => answer.valid,
     };
-    Answer {
+    ApiResponse {
         valid,
         value: first.clone().unwrap_or_default(),
-        ..Answer::default()
+        ..ApiResponse::default()
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv::api::{Answer, Operation, Terms, Ticket, Value};
+use kv::api::{ApiResponse, Operation, RequestOptions, Ticket, Value};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -71,7 +71,7 @@ pub(crate) fn start(world: &Arc<World>) -> Vec<tokio::task::JoinHandle<()>> {
 /// The definite outcome of a request.
 #[derive(Debug)]
 pub(crate) enum DefiniteOutcome {
-    Answer(Box<Answer>),
+    Answer(Box<ApiResponse>),
     /// The request's object does not exist, for example its lease.
     NotThere,
 }
@@ -82,19 +82,19 @@ pub(crate) async fn certain(
     world: &World,
     rng: &mut StdRng,
     request: (u64, u64),
-    ask: impl AsyncFn(&Machine, Terms) -> Reply,
+    ask: impl AsyncFn(&Machine, RequestOptions) -> Reply,
 ) -> Option<DefiniteOutcome> {
     let mut first = true;
     loop {
         let machine: &Machine = &world.machines[rng.random_range(0..world.machines.len())];
-        let terms = Terms {
+        let terms = RequestOptions {
             request: Some(Ticket {
                 session: request.0,
                 seq: request.1,
             }),
             first,
             timeout: Some(TIMEOUT),
-            ..Terms::default()
+            ..RequestOptions::default()
         };
         match ask(machine, terms).await {
             Reply::Answer(answer) if !answer.unknown => {
@@ -112,7 +112,7 @@ pub(crate) async fn certain(
     }
 }
 
-async fn extract(machine: &Machine, copy: String, terms: Terms, within: Duration) -> Reply {
+async fn extract(machine: &Machine, copy: String, terms: RequestOptions, within: Duration) -> Reply {
     let asked = machine.ask(within, move |inside: MemberHandles| {
         let extract = Operation::Extract {
             server: SERVER.into(),
@@ -135,7 +135,7 @@ async fn call(world: Arc<World>, number: u64) {
             return;
         }
         let copy = copy(&world, &mut rng);
-        let ask = async |machine: &Machine, terms: Terms| {
+        let ask = async |machine: &Machine, terms: RequestOptions| {
             extract(machine, copy.lines.concat(), terms, ANSWER_WITHIN).await
         };
         match certain(&world, &mut rng, (session, seq), ask).await {
@@ -182,7 +182,7 @@ fn copy(world: &World, rng: &mut StdRng) -> LogCopy {
 }
 
 /// Records the lines that a response hands out. A timeout hands out none.
-fn take(world: &World, LogCopy { lacks, lines }: &LogCopy, answer: &Answer, who: &str) {
+fn take(world: &World, LogCopy { lacks, lines }: &LogCopy, answer: &ApiResponse, who: &str) {
     if answer.timeout {
         return;
     }
@@ -221,7 +221,7 @@ async fn append(world: Arc<World>, number: u64) {
             return;
         }
         let entry = format!("{number}-{seq}");
-        let ask = async |machine: &Machine, terms: Terms| {
+        let ask = async |machine: &Machine, terms: RequestOptions| {
             let append = Operation::Append {
                 journal: JOURNAL.into(),
                 value: Value::from(entry.as_str()),
@@ -255,7 +255,7 @@ fn agree(world: &World, index: u64, text: &str, who: &str) {
 }
 
 /// Reads a page of the journal. Returns `None` if the member does not respond.
-async fn page(machine: &Machine, from: u64, terms: Terms, within: Duration) -> Option<Answer> {
+async fn page(machine: &Machine, from: u64, terms: RequestOptions, within: Duration) -> Option<ApiResponse> {
     let entries = Operation::Entries {
         journal: JOURNAL.into(),
         from: Some(from),
@@ -271,7 +271,7 @@ async fn page(machine: &Machine, from: u64, terms: Terms, within: Duration) -> O
 }
 
 /// Checks that the entries of a page are consecutive. Returns the index after the last one.
-fn look(world: &World, answer: &Answer, from: u64, who: &str) -> u64 {
+fn look(world: &World, answer: &ApiResponse, from: u64, who: &str) -> u64 {
     let mut next = from;
     for row in answer.entries.iter().flatten() {
         if row.index != Some(next) {
@@ -292,9 +292,9 @@ async fn read_along(world: Arc<World>) {
     let mut next = 1;
     while !world.stopped() {
         let machine = &world.machines[rng.random_range(0..world.machines.len())];
-        let here = Terms {
+        let here = RequestOptions {
             local: true,
-            ..Terms::default()
+            ..RequestOptions::default()
         };
         // Entries that were seen are read again now and then.
         let from = u64::max(1, next - rng.random_range(0..next.min(10)));
@@ -311,9 +311,9 @@ pub(crate) async fn end(world: &World) {
         lacks: 0,
         lines: lock(&world.records.lines).clone(),
     };
-    let blocking = Terms {
+    let blocking = RequestOptions {
         blocking: true,
-        ..Terms::default()
+        ..RequestOptions::default()
     };
     match extract(&world.machines[0], copy.lines.concat(), blocking, DEADLINE).await {
         Reply::Answer(answer) => take(world, &copy, &answer, "the last caller"),

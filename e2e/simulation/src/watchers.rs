@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use kv::api::{LIMIT, Operation, Terms};
+use kv::api::{LIMIT, Operation, RequestOptions};
 use kv::state::{Compacted, Event};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -138,9 +138,9 @@ pub(crate) async fn end(world: &World) {
     for machine in &world.machines {
         let asked = machine.ask(DEADLINE, |inside: MemberHandles| {
             Box::pin(async move {
-                let terms = Terms {
+                let terms = RequestOptions {
                     blocking: true,
-                    ..Terms::default()
+                    ..RequestOptions::default()
                 };
                 let range = Operation::Range {
                     prefix: "".into(),

@@ -14,7 +14,7 @@ use admin_client::AdminClient;
 use anyhow::{Context, ensure};
 use base::printable;
 use futures::future::join_all;
-use kv_client::{Answer, Client, Options, Terms};
+use kv_client::{CallOptions, Client, KvResponse, Options};
 use operator_api::MemberStatus;
 use operator_api::admin::Role;
 use operator_api::config::ServiceKind;
@@ -169,7 +169,7 @@ async fn execute(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// A hint on how to continue if the response was truncated at its limit.
-fn rest(answer: &Answer) -> Option<String> {
+fn rest(answer: &KvResponse) -> Option<String> {
     if !answer.more {
         return None;
     }
@@ -187,7 +187,11 @@ fn rest(answer: &Answer) -> Option<String> {
 }
 
 /// Deletes all keys with a prefix, in batches as large as the store allows.
-async fn delete_all(client: &Client, prefix: &str, terms: Terms) -> Result<Answer, kv_client::Error> {
+async fn delete_all(
+    client: &Client,
+    prefix: &str,
+    terms: CallOptions,
+) -> Result<KvResponse, kv_client::Error> {
     let mut deleted = 0;
     loop {
         let answer = client.delete_range(prefix, terms).await;
@@ -217,7 +221,7 @@ async fn delete_all(client: &Client, prefix: &str, terms: Terms) -> Result<Answe
     }
 }
 
-async fn lease(client: &Client, command: &Lease, terms: Terms) -> Result<Answer, kv_client::Error> {
+async fn lease(client: &Client, command: &Lease, terms: CallOptions) -> Result<KvResponse, kv_client::Error> {
     match command {
         Lease::Grant { seconds } => {
             client
@@ -280,7 +284,7 @@ impl Printed {
 }
 
 /// Prints a response. Returns the exit status.
-fn report(answer: &Answer, part: Printed, json: bool) -> anyhow::Result<ExitCode> {
+fn report(answer: &KvResponse, part: Printed, json: bool) -> anyhow::Result<ExitCode> {
     let mut out = std::io::stdout();
     if json {
         writeln!(out, "{}", serde_json::to_string(answer)?)?;
@@ -309,7 +313,7 @@ fn report(answer: &Answer, part: Printed, json: bool) -> anyhow::Result<ExitCode
 }
 
 /// The part of a response that is printed without `--json`.
-fn printed(answer: &Answer, part: Printed) -> Vec<u8> {
+fn printed(answer: &KvResponse, part: Printed) -> Vec<u8> {
     let mut text = Vec::new();
     match part {
         Printed::Bytes => return answer.bytes(),
@@ -348,17 +352,17 @@ fn printed(answer: &Answer, part: Printed) -> Vec<u8> {
     text
 }
 
-fn code(answer: &Answer) -> u8 {
+fn code(answer: &KvResponse) -> u8 {
     match answer {
-        Answer { unknown: true, .. } => EXIT_UNKNOWN,
+        KvResponse { unknown: true, .. } => EXIT_UNKNOWN,
         // This includes an offline write that a member has only queued.
-        Answer { valid: true, .. } => 0,
-        Answer {
+        KvResponse { valid: true, .. } => 0,
+        KvResponse {
             timeout: true,
             outcome: None,
             ..
         } => EXIT_TIMEOUT,
-        Answer { outcome: Some(_), .. } => 0,
+        KvResponse { outcome: Some(_), .. } => 0,
         _ => EXIT_NOT_VALID,
     }
 }
@@ -386,8 +390,8 @@ fn stdin() -> anyhow::Result<Vec<u8>> {
 }
 
 impl Args {
-    fn terms(&self) -> Terms {
-        let mut terms = Terms::default();
+    fn terms(&self) -> CallOptions {
+        let mut terms = CallOptions::default();
         if self.local {
             terms = terms.local();
         }
@@ -404,9 +408,9 @@ impl Args {
     fn waiting(&self, holding: HoldArgs) -> anyhow::Result<AcquireOptions> {
         ensure!(!self.local, "a lock requires a quorum: remove --local");
         let terms = if self.blocking {
-            Terms::DEFAULT.blocking()
+            CallOptions::DEFAULT.blocking()
         } else {
-            Terms::DEFAULT
+            CallOptions::DEFAULT
         };
         Ok(AcquireOptions {
             ttl: Duration::from_secs(holding.ttl.into()),

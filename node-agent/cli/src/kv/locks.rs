@@ -8,7 +8,7 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use anyhow::Context;
-use kv_client::{Client, KeptLease, Place, Terms};
+use kv_client::{CallOptions, Client, HeldLock, KeptLease};
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
 use rustix::termios::tcgetpgrp;
 use tokio::process::{Child, Command};
@@ -40,7 +40,7 @@ pub(super) struct AcquireOptions {
     pub wait_max: Option<Duration>,
     /// The options of the first request, which grants the lease. By default it fails quickly if the store is
     /// unreachable.
-    pub terms: Terms,
+    pub terms: CallOptions,
 }
 
 /// Holds a lock while a command runs; without a command, until SIGINT or SIGTERM.
@@ -118,10 +118,10 @@ pub(super) async fn listen(client: &Client, name: &str, json: bool) -> anyhow::R
 /// Waits until the lock or leadership is acquired. Returns an exit status instead if a signal or the timeout comes
 /// first.
 async fn acquire<'a>(
-    place: impl Future<Output = Result<Place<'a>, kv_client::Error>>,
+    place: impl Future<Output = Result<HeldLock<'a>, kv_client::Error>>,
     waiting: AcquireOptions,
     stops: &mut StopSignals,
-) -> anyhow::Result<Result<Place<'a>, ExitCode>> {
+) -> anyhow::Result<Result<HeldLock<'a>, ExitCode>> {
     let wait_max = async {
         match waiting.wait_max {
             Some(wait_max) => sleep(wait_max).await,
@@ -139,7 +139,7 @@ async fn acquire<'a>(
 }
 
 /// Holds a lock or a leadership until SIGINT or SIGTERM, or until it is lost.
-async fn hold(place: &mut Place<'_>, stops: &mut StopSignals) -> anyhow::Result<ExitCode> {
+async fn hold(place: &mut HeldLock<'_>, stops: &mut StopSignals) -> anyhow::Result<ExitCode> {
     tokio::select! {
         _ = stops.next() => Ok(ExitCode::SUCCESS),
         why = place.lost() => {
@@ -151,7 +151,7 @@ async fn hold(place: &mut Place<'_>, stops: &mut StopSignals) -> anyhow::Result<
 
 /// Runs a command until it exits, or terminates it when the lock is lost.
 async fn run_holding(
-    lock: &mut Place<'_>,
+    lock: &mut HeldLock<'_>,
     program: &OsString,
     arguments: &[OsString],
     stops: &mut StopSignals,

@@ -9,7 +9,7 @@ mod text;
 use bytes::Bytes;
 use hyper::Method;
 
-use crate::{Operation, Refusal, Terms};
+use crate::{Operation, Refusal, RequestOptions};
 pub use body::{Encoding, body_bytes_max, is_json, read_body, transaction};
 #[cfg(test)]
 pub(crate) use body::{JsonTransaction, Swap};
@@ -21,7 +21,7 @@ pub struct Head {
     /// The operation. Fields that come from the body are empty until [`read_body`] fills them in.
     pub operation: Operation,
     /// The request's options.
-    pub terms: Terms,
+    pub terms: RequestOptions,
     /// `raw=true`: respond with the stored bytes only, instead of JSON.
     pub raw: bool,
 }
@@ -57,7 +57,7 @@ pub struct Call {
 impl Call {
     /// Builds the request for an operation with these options.
     #[must_use]
-    pub fn new(operation: &Operation, terms: &Terms) -> Self {
+    pub fn new(operation: &Operation, terms: &RequestOptions) -> Self {
         let (method, mut path) = path::write(operation);
         query::write(operation, terms, &mut path);
         Self {

@@ -1,30 +1,34 @@
 //! The requests and responses of the key-value store's native API. The server and its clients share these types. Pure.
 //!
-//! - `operation`: an [`Operation`] and its [`Terms`]
+//! - `operation`: an [`Operation`] and its [`RequestOptions`]
 //! - `transaction`: atomic operations on several keys
-//! - `response`, `refusal`: an [`Answer`] or a [`Refusal`]
+//! - `response`, `refusal`: an [`ApiResponse`] or a [`Refusal`]
 //! - `value`: the stored bytes
 //! - `http`: the mapping between operations and HTTP requests
 //!
 //! A test generates `docs/openapi.json` from these types and the HTTP parser, so the generator is not in any binary.
 
-mod answer;
 pub mod http;
 #[cfg(test)]
 mod openapi;
 mod operation;
 mod refusal;
+mod response;
 mod transaction;
 mod value;
 
-pub use answer::{Answer, Fate, Outbox, OutboxWrite, Row};
 pub use operation::{
-    LIMIT, LIMIT_MAX, Lifetime, Operation, Repeats, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Terms, Ticket, Token,
-    name, prefix, within,
+    LIMIT, LIMIT_MAX, Lifetime, Operation, RequestOptions, RetrySafety, TIMEOUT_MS_MAX, TTL_SECONDS_MAX,
+    Ticket, Token, name, prefix, within,
 };
 pub use refusal::Refusal;
+pub use response::{ApiResponse, Outbox, OutboxWrite, RequestOutcome, Row};
 pub use transaction::{Comparison, Condition, STEPS_MAX, Step, Transaction};
 pub use value::Value;
+
+// Former names, kept so that existing code compiles.
+#[doc(hidden)]
+pub use {ApiResponse as Answer, RequestOptions as Terms, RequestOutcome as Fate, RetrySafety as Repeats};
 
 /// Maximum length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;

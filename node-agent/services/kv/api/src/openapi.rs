@@ -12,7 +12,7 @@ use serde::Serialize as _;
 use serde_json::{Map, Value, json};
 
 use crate::http::{self, JsonTransaction, Query, Swap};
-use crate::{Answer, KEY_BYTES_MAX, Operation, Outbox, Repeats};
+use crate::{ApiResponse, KEY_BYTES_MAX, Operation, Outbox, RetrySafety};
 
 /// The method and the path of every operation.
 const ROUTES: [(&str, &str); 24] = [
@@ -277,7 +277,7 @@ fn taken(operation: &Operation) -> Vec<&'static str> {
     ) {
         taken.extend(["blocking", "timeoutMs"]);
     }
-    if operation.repeats() == Repeats::ByNumber {
+    if operation.repeats() == RetrySafety::ByNumber {
         taken.extend(["session", "seq", "first", "floor"]);
     }
     taken
@@ -404,7 +404,7 @@ fn schemas() -> Value {
         })
     };
     let mut written = settings().for_serialize().into_generator();
-    add::<Answer>(&mut written);
+    add::<ApiResponse>(&mut written);
     add::<Outbox>(&mut written);
     let mut read = settings().for_deserialize().into_generator();
     add::<Swap>(&mut read);

@@ -179,7 +179,7 @@ pub enum Operation {
 
 /// Whether a request may be retried when its response is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Repeats {
+pub enum RetrySafety {
     /// Always: the operation is read-only or idempotent.
     Freely,
     /// Only with the same session and sequence number, which the store deduplicates.
@@ -191,7 +191,7 @@ pub enum Repeats {
 impl Operation {
     /// Whether a request for this operation may be retried.
     #[must_use]
-    pub const fn repeats(&self) -> Repeats {
+    pub const fn repeats(&self) -> RetrySafety {
         match self {
             Self::Get { .. }
             | Self::Range { .. }
@@ -202,7 +202,7 @@ impl Operation {
             | Self::Outbox
             | Self::Watch { .. }
             | Self::Entries { .. }
-            | Self::Subscribe { .. } => Repeats::Freely,
+            | Self::Subscribe { .. } => RetrySafety::Freely,
             Self::Set { .. }
             | Self::Delete { .. }
             | Self::Swap { .. }
@@ -213,8 +213,8 @@ impl Operation {
             | Self::Revoke { .. }
             | Self::Append { .. }
             | Self::RemoveJournal { .. }
-            | Self::Extract { .. } => Repeats::ByNumber,
-            Self::Publish { .. } | Self::Send { .. } | Self::Reply { .. } => Repeats::Never,
+            | Self::Extract { .. } => RetrySafety::ByNumber,
+            Self::Publish { .. } | Self::Send { .. } | Self::Reply { .. } => RetrySafety::Never,
         }
     }
 
@@ -223,7 +223,7 @@ impl Operation {
         match self {
             Self::Set { .. } | Self::Delete { .. } => false,
             Self::OpenSession | Self::Outcome { .. } | Self::Cancel { .. } => true,
-            _ => matches!(self.repeats(), Repeats::ByNumber),
+            _ => matches!(self.repeats(), RetrySafety::ByNumber),
         }
     }
 
@@ -231,7 +231,7 @@ impl Operation {
     ///
     /// # Errors
     /// If an option does not apply to the operation, or conflicts with another option.
-    pub fn check(&self, terms: &Terms) -> Result<(), Refusal> {
+    pub fn check(&self, terms: &RequestOptions) -> Result<(), Refusal> {
         let refuse = |sentence: &str| Err(Refusal::bad(sentence));
         if terms.blocking && terms.timeout.is_some() {
             return refuse("`timeoutMs` has no meaning with `blocking=true`: leave one of them out");
@@ -248,11 +248,11 @@ impl Operation {
             }
             _ if terms.request.is_none() => Ok(()),
             _ => match self.repeats() {
-                Repeats::ByNumber => Ok(()),
-                Repeats::Freely => {
+                RetrySafety::ByNumber => Ok(()),
+                RetrySafety::Freely => {
                     refuse("this operation is always safe to retry: leave `session` and `seq` out")
                 }
-                Repeats::Never => refuse(
+                RetrySafety::Never => refuse(
                     "messages bypass the Raft log and cannot be deduplicated: leave `session` and `seq` out",
                 ),
             },
@@ -282,7 +282,7 @@ impl Operation {
 
 /// The consistency, timeout and idempotency options of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct RequestOptions {
     /// `consistent=false`: the receiving member may respond without a quorum.
     pub local: bool,
     /// The request has no timeout.
@@ -297,7 +297,7 @@ pub struct Terms {
     pub first: bool,
 }
 
-impl Terms {
+impl RequestOptions {
     /// Sets the request ID. `floor` and `first` must already be set.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::Method;
 use kv_api::http::{Encoding, Head, head};
-use kv_api::{Answer, Fate, Operation as ApiOperation, Refusal, Row, Ticket};
+use kv_api::{ApiResponse, Operation as ApiOperation, Refusal, RequestOutcome, Row, Ticket};
 use serde_json::Value;
 
 const DESCRIPTION: &str = include_str!("../../../../../docs/openapi.json");
@@ -253,7 +253,7 @@ fn every_field_of_an_answer_is_described() {
         token: "1.1.1".parse().ok(),
         unix_ms: Some(1),
     };
-    let answer = Answer {
+    let answer = ApiResponse {
         valid: true,
         timeout: true,
         value: (&[0xff][..]).into(),
@@ -262,7 +262,7 @@ fn every_field_of_an_answer_is_described() {
         unknown: true,
         ticket: Some(Ticket { session: 1, seq: 1 }),
         session: Some(1),
-        outcome: Some(Fate::Done),
+        outcome: Some(RequestOutcome::Done),
         gap: true,
         start: Some(1),
         total: Some(1),

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use kv_native::EdgeRouter;
 use kv_requests::peer::TokensCopy;
 use kv_requests::{Handles, Upstream};
-use kv_store::{KvState, Outcome, Owner, Remembered};
+use kv_store::{KvState, OfflineWrite, Outcome, Owner};
 use replication::{NodeId, Replica};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -69,7 +69,11 @@ impl Upstream for EdgeCache {
         self.tokens.alarm()
     }
 
-    fn merge(&self, member: NodeId, mut writes: Vec<(Owner, Remembered)>) -> BoxFuture<'_, Option<Outcome>> {
+    fn merge(
+        &self,
+        member: NodeId,
+        mut writes: Vec<(Owner, OfflineWrite)>,
+    ) -> BoxFuture<'_, Option<Outcome>> {
         if !self.tokens.is_upgraded() {
             // An older member would take the marker for a token, and fail to deduplicate a retried request.
             writes.iter_mut().for_each(|(owner, _)| *owner = owner.unmarked());

@@ -41,7 +41,7 @@ pub(crate) fn ended() -> AskError {
 mod tests {
     use super::*;
     use hyper::StatusCode;
-    use kv_api::Answer;
+    use kv_api::ApiResponse;
     use kv_requests::bus::Message;
     use kv_requests::peer;
     use kv_requests::rows::timeout;
@@ -87,22 +87,22 @@ mod tests {
             ..kv_api::Row::default()
         };
         for answer in [
-            Answer::default(),
+            ApiResponse::default(),
             timeout(),
-            Answer {
+            ApiResponse {
                 valid: true,
                 value: "text".into(),
                 revision: Some(0),
                 items: Some(vec![row]),
                 entries: Some(Vec::new()),
-                outcome: Some(kv_api::Fate::None),
+                outcome: Some(kv_api::RequestOutcome::None),
                 unreached: Some(vec!["kv-1".to_owned()]),
                 ticket: Some("7.9".parse().unwrap()),
-                ..Answer::default()
+                ..ApiResponse::default()
             },
         ] {
             assert_eq!(
-                serde_json::from_slice::<Answer>(&answer.to_json()).unwrap(),
+                serde_json::from_slice::<ApiResponse>(&answer.to_json()).unwrap(),
                 answer
             );
         }

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use futures::StreamExt as _;
 use kv_requests::deadline::now;
 use kv_requests::peer::{self, Question, Reply, Told};
-use kv_store::{Change, Command, KvState, Mirrored, Outcome, Owner, Remembered, Request};
+use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
 use replication::{AskError, Leadership, Line, NodeId, Replica, ReplyStream, same_lineage};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
@@ -278,7 +278,7 @@ impl Cache {
     pub(crate) async fn merge(
         &self,
         member: NodeId,
-        remembered: Vec<(Owner, Remembered)>,
+        remembered: Vec<(Owner, OfflineWrite)>,
     ) -> Option<Outcome> {
         // The queued writes would make an unrelated, empty group look like one that is in use.
         let doubts_group = self.heard().doubts_group;

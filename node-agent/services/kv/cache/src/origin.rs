@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use hyper::Method;
 use kv_api::http::{head, read_body};
-use kv_api::{Answer, Refusal, Value};
+use kv_api::{ApiResponse, Refusal, Value};
 use kv_native::{NativeApi, NativeResponse};
 use kv_requests::access::Authorization;
 use kv_requests::budget::{Cutoff, Taken};
@@ -301,7 +301,7 @@ impl Origin {
 
 /// The JSON of a response. If it exceeds [`PART_BYTES_MAX`], the values that a transaction read are omitted and marked
 /// `forgotten`.
-fn bounded_json(mut answer: Answer) -> Vec<u8> {
+fn bounded_json(mut answer: ApiResponse) -> Vec<u8> {
     if answer.results.is_some() && json::answer(answer.clone()).len() > PART_BYTES_MAX {
         for row in answer
             .results

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::StatusCode;
 use kv_api::http::Call;
-use kv_api::{Answer, Operation, Refusal, Repeats, Terms, Value};
+use kv_api::{ApiResponse, Operation, Refusal, RequestOptions, RetrySafety, Value};
 use kv_native::{EdgeRouter, NativeResponse};
 use kv_requests::budget::Backlog;
 use kv_requests::deadline::{is_past, now, reached};
@@ -149,7 +149,7 @@ impl CacheRouter {
         requester: Requester<'_>,
     ) -> Result<NativeResponse, Refusal> {
         let Requester { terms, deadline, .. } = requester;
-        let is_change = operation.repeats() != Repeats::Freely;
+        let is_change = operation.repeats() != RetrySafety::Freely;
         // The client may have sent an earlier copy to a member.
         let mut in_doubt = is_change && requester.may_be_retry();
         if !terms.local {
@@ -206,7 +206,7 @@ impl CacheRouter {
         self.cache.note_answer();
         Ok(match first {
             ForwardedPart::Answer(json) => {
-                let answer: Answer = serde_json::from_slice(json.as_ref())
+                let answer: ApiResponse = serde_json::from_slice(json.as_ref())
                     .map_err(|error| AskError(format!("an answer does not decode: {error}")))?;
                 if answer.timeout {
                     // Perhaps only this member has no quorum.
@@ -267,14 +267,14 @@ fn holds_all(state: &KvState, prefix: &str) -> bool {
 }
 
 /// The response to an operation whose deadline has passed.
-fn given_up(in_doubt: bool, terms: &Terms) -> Answer {
+fn given_up(in_doubt: bool, terms: &RequestOptions) -> ApiResponse {
     if !in_doubt {
         return timeout();
     }
-    Answer {
+    ApiResponse {
         unknown: true,
         ticket: terms.request,
-        ..Answer::default()
+        ..ApiResponse::default()
     }
 }
 
@@ -289,7 +289,7 @@ fn forwarded_request(
         .deadline
         .at
         .map(|at| at.saturating_duration_since(now()));
-    let terms = Terms {
+    let terms = RequestOptions {
         timeout: left,
         first: requester.terms.first && !in_doubt,
         ..*requester.terms

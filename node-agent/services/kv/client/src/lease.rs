@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::requests::RETRY_DELAY;
-use crate::{Client, Error, Terms};
+use crate::{CallOptions, Client, Error};
 
 /// A lease is renewed after its TTL divided by this number, so two renewals can fail before it expires.
 const RENEWED_AFTER: u32 = 3;
@@ -33,7 +33,7 @@ impl Client {
     ///
     /// # Errors
     /// If no quorum grants the lease in time, or a member rejects the request.
-    pub async fn keep_lease(&self, ttl: Duration, terms: Terms) -> Result<KeptLease, Error> {
+    pub async fn keep_lease(&self, ttl: Duration, terms: CallOptions) -> Result<KeptLease, Error> {
         let ttl = Duration::from_secs(ttl.as_secs().max(1));
         let sent_at = Instant::now();
         let id = self.grant_lease(ttl, terms).await?.settled()?.lease;
@@ -82,7 +82,7 @@ impl Client {
     /// Renews a lease once. Returns whether it still exists, or `None` if no quorum responds in time.
     async fn is_renewed(&self, id: u64, attempt_timeout: Duration) -> Option<bool> {
         let member = self.0.transport.preferred();
-        let terms = Terms::DEFAULT.within(attempt_timeout);
+        let terms = CallOptions::DEFAULT.within(attempt_timeout);
         match timeout(attempt_timeout, self.keep_alive(id, terms)).await {
             Ok(Ok(answer)) if answer.valid => Some(true),
             Ok(Err(Error::Refused { status: 404, .. })) => Some(false),
@@ -121,7 +121,7 @@ impl KeptLease {
     /// If no quorum commits the revocation within 3 s, or a member rejects it. The lease then expires after its TTL.
     pub async fn end(mut self) -> Result<(), Error> {
         self.renewals.shutdown().await;
-        let terms = Terms::DEFAULT.within(END_TIMEOUT);
+        let terms = CallOptions::DEFAULT.within(END_TIMEOUT);
         match timeout(END_TIMEOUT, self.client.revoke_lease(self.id, terms)).await {
             // The lease has already expired.
             Ok(Err(Error::Refused { status: 404, .. })) => Ok(()),

@@ -2,11 +2,11 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), kv_client::Error> {
-//! use kv_client::{Client, Options, Terms};
+//! use kv_client::{CallOptions, Client, Options};
 //!
 //! let client = Client::new(Options::at(["http://127.0.0.1:2391", "http://127.0.0.1:2392"]))?;
-//! client.set("greeting", "hello", Terms::default()).await?;
-//! let swapped = client.swap("greeting", "hello", "bye", Terms::default().blocking()).await?;
+//! client.set("greeting", "hello", CallOptions::default()).await?;
+//! let swapped = client.swap("greeting", "hello", "bye", CallOptions::default().blocking()).await?;
 //! assert!(swapped.valid);
 //! # Ok(())
 //! # }
@@ -16,11 +16,11 @@
 //! on the next one, and the store applies the write only once. A request that timed out is never applied. If the outcome
 //! cannot be determined, the response has `unknown` set, and a ticket for [`Client::outcome`] and [`Client::cancel`].
 
-mod answer;
 mod lease;
 mod operations;
 mod queue;
 mod requests;
+mod response;
 mod session;
 mod streams;
 mod transport;
@@ -31,13 +31,17 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-pub use answer::{Answer, Entry, Row};
-pub use kv_api::{Fate as Outcome, Ticket};
+pub use kv_api::{RequestOutcome as Outcome, Ticket};
 pub use lease::KeptLease;
-pub use queue::{Leaders, Place};
+pub use queue::{HeldLock, Leaders};
+pub use response::{Entry, KvResponse, Row};
 use session::Session;
 pub use streams::{Change, Message, Subscription, Watch};
 use transport::Transport;
+
+// Former names, kept so that existing code compiles.
+#[doc(hidden)]
+pub use {CallOptions as Terms, HeldLock as Place, KvResponse as Answer};
 
 /// Maximum number of writes that one client has in flight; further ones wait. A session keeps more outcomes than this,
 /// so every write in flight can be retried.
@@ -68,13 +72,13 @@ impl Options {
 
 /// The consistency and timeout of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct CallOptions {
     is_local: bool,
     is_blocking: bool,
     timeout: Option<Duration>,
 }
 
-impl Terms {
+impl CallOptions {
     /// Linearizable, with a timeout of one second.
     pub const DEFAULT: Self = Self {
         is_local: false,

@@ -6,15 +6,15 @@ use std::time::Duration;
 use kv_api::http::transaction;
 use kv_api::{LIMIT, Operation, Refusal};
 
-use crate::answer::Answer;
-use crate::{Client, Error, Lifetime, Terms, Ticket};
+use crate::response::KvResponse;
+use crate::{CallOptions, Client, Error, Lifetime, Ticket};
 
 impl Client {
     /// Reads the value of a key. `valid` is false if the key does not exist.
     ///
     /// # Errors
     /// If no member responds in time, or a member rejects the request.
-    pub async fn get(&self, key: &str, terms: Terms) -> Result<Answer, Error> {
+    pub async fn get(&self, key: &str, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::Get { key: key.into() }, terms).await
     }
 
@@ -22,7 +22,12 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request, or the outcome of a local write is unknown.
-    pub async fn set(&self, key: &str, value: impl AsRef<[u8]>, terms: Terms) -> Result<Answer, Error> {
+    pub async fn set(
+        &self,
+        key: &str,
+        value: impl AsRef<[u8]>,
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         self.set_for(key, value, Lifetime::Forever, terms).await
     }
 
@@ -35,8 +40,8 @@ impl Client {
         key: &str,
         value: impl AsRef<[u8]>,
         lifetime: Lifetime,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let set = Operation::Set {
             key: key.into(),
             value: value.as_ref().into(),
@@ -49,7 +54,7 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request, or the outcome of a local write is unknown.
-    pub async fn delete(&self, key: &str, terms: Terms) -> Result<Answer, Error> {
+    pub async fn delete(&self, key: &str, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::Delete { key: key.into() }, terms).await
     }
 
@@ -63,8 +68,8 @@ impl Client {
         key: &str,
         old: impl AsRef<[u8]>,
         new: impl AsRef<[u8]>,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         self.swap_for(key, old, new, Lifetime::Forever, terms).await
     }
 
@@ -78,8 +83,8 @@ impl Client {
         old: impl AsRef<[u8]>,
         new: impl AsRef<[u8]>,
         lifetime: Lifetime,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let swap = Operation::Swap {
             key: key.into(),
             old: old.as_ref().into(),
@@ -93,7 +98,7 @@ impl Client {
     ///
     /// # Errors
     /// If no member responds in time, or a member rejects the request.
-    pub async fn outcome(&self, ticket: Ticket, terms: Terms) -> Result<Answer, Error> {
+    pub async fn outcome(&self, ticket: Ticket, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::Outcome { ticket }, terms).await
     }
 
@@ -101,7 +106,7 @@ impl Client {
     ///
     /// # Errors
     /// If no member responds in time, or a member rejects the request.
-    pub async fn cancel(&self, ticket: Ticket, terms: Terms) -> Result<Answer, Error> {
+    pub async fn cancel(&self, ticket: Ticket, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::Cancel { ticket }, terms).await
     }
 
@@ -115,8 +120,8 @@ impl Client {
         prefix: &str,
         after: Option<&str>,
         limit: Option<u32>,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let range = Operation::Range {
             prefix: prefix.into(),
             after: after.map(Arc::from),
@@ -130,7 +135,7 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request.
-    pub async fn delete_range(&self, prefix: &str, terms: Terms) -> Result<Answer, Error> {
+    pub async fn delete_range(&self, prefix: &str, terms: CallOptions) -> Result<KvResponse, Error> {
         let prefix = prefix.into();
         self.perform(Operation::DeleteRange { prefix }, terms).await
     }
@@ -140,7 +145,7 @@ impl Client {
     ///
     /// # Errors
     /// If the JSON is invalid, or a member rejects the request.
-    pub async fn transact(&self, json: &str, terms: Terms) -> Result<Answer, Error> {
+    pub async fn transact(&self, json: &str, terms: CallOptions) -> Result<KvResponse, Error> {
         // Editors on Windows put a byte-order mark before the JSON.
         let json = json.trim_start_matches('\u{feff}');
         // The member enforces the size limit for values.
@@ -158,8 +163,8 @@ impl Client {
         server: &str,
         log: impl AsRef<[u8]>,
         whole_lines: bool,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let extract = Operation::Extract {
             server: server.into(),
             log: log.as_ref().into(),
@@ -172,7 +177,7 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request.
-    pub async fn grant_lease(&self, ttl: Duration, terms: Terms) -> Result<Answer, Error> {
+    pub async fn grant_lease(&self, ttl: Duration, terms: CallOptions) -> Result<KvResponse, Error> {
         let ttl_ms = millis(ttl);
         self.perform(Operation::GrantLease { ttl_ms }, terms).await
     }
@@ -181,7 +186,7 @@ impl Client {
     ///
     /// # Errors
     /// If no member responds in time, or a member rejects the request.
-    pub async fn lease(&self, id: u64, terms: Terms) -> Result<Answer, Error> {
+    pub async fn lease(&self, id: u64, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::Lease { lease: id }, terms).await
     }
 
@@ -189,7 +194,7 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request.
-    pub async fn keep_alive(&self, id: u64, terms: Terms) -> Result<Answer, Error> {
+    pub async fn keep_alive(&self, id: u64, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::KeepAlive { lease: id }, terms).await
     }
 
@@ -197,7 +202,7 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request.
-    pub async fn revoke_lease(&self, id: u64, terms: Terms) -> Result<Answer, Error> {
+    pub async fn revoke_lease(&self, id: u64, terms: CallOptions) -> Result<KvResponse, Error> {
         self.perform(Operation::Revoke { lease: id }, terms).await
     }
 
@@ -210,8 +215,8 @@ impl Client {
         key: &str,
         value: impl AsRef<[u8]>,
         lease: u64,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         self.set_for(key, value, Lifetime::Lease(lease), terms).await
     }
 
@@ -223,8 +228,8 @@ impl Client {
         &self,
         journal: &str,
         value: impl AsRef<[u8]>,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let append = Operation::Append {
             journal: journal.into(),
             value: value.as_ref().into(),
@@ -244,8 +249,8 @@ impl Client {
         journal: &str,
         from: Option<u64>,
         limit: Option<u32>,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let entries = Operation::Entries {
             journal: journal.into(),
             from,
@@ -258,7 +263,7 @@ impl Client {
     ///
     /// # Errors
     /// If a member rejects the request.
-    pub async fn remove_journal(&self, journal: &str, terms: Terms) -> Result<Answer, Error> {
+    pub async fn remove_journal(&self, journal: &str, terms: CallOptions) -> Result<KvResponse, Error> {
         let journal = journal.into();
         self.perform(Operation::RemoveJournal { journal }, terms).await
     }
@@ -267,12 +272,12 @@ impl Client {
     ///
     /// # Errors
     /// If no member is reachable in time, the connection breaks, or a member rejects the request.
-    pub async fn publish(&self, address: &str, message: impl AsRef<[u8]>) -> Result<Answer, Error> {
+    pub async fn publish(&self, address: &str, message: impl AsRef<[u8]>) -> Result<KvResponse, Error> {
         let publish = Operation::Publish {
             address: address.into(),
             message: message.as_ref().into(),
         };
-        self.perform(publish, Terms::DEFAULT).await
+        self.perform(publish, CallOptions::DEFAULT).await
     }
 
     /// Sends a message to one subscriber of an address, chosen round-robin. The response's value is its reply.
@@ -286,8 +291,8 @@ impl Client {
         &self,
         address: &str,
         message: impl AsRef<[u8]>,
-        terms: Terms,
-    ) -> Result<Answer, Error> {
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         let send = Operation::Send {
             address: address.into(),
             message: message.as_ref().into(),
@@ -300,12 +305,12 @@ impl Client {
     /// # Errors
     /// If the sender is no longer waiting, no member is reachable in time, the connection breaks, or a member rejects
     /// the request.
-    pub async fn reply(&self, token: &str, reply: impl AsRef<[u8]>) -> Result<Answer, Error> {
+    pub async fn reply(&self, token: &str, reply: impl AsRef<[u8]>) -> Result<KvResponse, Error> {
         let reply = Operation::Reply {
             token: token.parse().map_err(refused)?,
             reply: reply.as_ref().into(),
         };
-        self.perform(reply, Terms::DEFAULT).await
+        self.perform(reply, CallOptions::DEFAULT).await
     }
 }
 

@@ -12,14 +12,14 @@ use std::time::Duration;
 use kv_api::{Comparison, Condition, Operation, Step, Transaction, Value};
 
 use crate::lease::KeptLease;
-use crate::{Answer, Change, Client, Error, Row, Terms, Watch};
+use crate::{CallOptions, Change, Client, Error, KvResponse, Row, Watch};
 
 /// Maximum number of contenders. It equals the store's limit on leases.
 const KEYS_MAX: usize = 1 << 16;
 /// Number of keys to read per request: the store's maximum.
 const PAGE_KEYS: u32 = 1000;
 /// The timeout for reaching a quorum, long enough for several failovers.
-const TERMS: Terms = Terms::DEFAULT.within(Duration::from_secs(30));
+const QUORUM_WAIT: CallOptions = CallOptions::DEFAULT.within(Duration::from_secs(30));
 
 /// The contenders for a lock or an election, and their order of arrival.
 #[derive(Debug, Default)]
@@ -139,7 +139,7 @@ async fn list_contenders(client: &Client, prefix: &str) -> Result<Contenders, Er
     let mut after: Option<String> = None;
     loop {
         let page = client
-            .range(prefix, after.as_deref(), Some(PAGE_KEYS), TERMS)
+            .range(prefix, after.as_deref(), Some(PAGE_KEYS), QUORUM_WAIT)
             .await?;
         let page = page.settled()?;
         if after.is_none() {
@@ -172,7 +172,7 @@ fn check_length(contenders: &Contenders, prefix: &str) -> Result<(), Error> {
 
 /// A held lock, or the leadership of an election. It ends when its lease expires.
 #[derive(Debug)]
-pub struct Place<'a> {
+pub struct HeldLock<'a> {
     lease: &'a KeptLease,
     queue: LockQueue,
     key: String,
@@ -189,7 +189,7 @@ impl KeptLease {
     /// # async fn example(client: kv_client::Client) -> Result<(), kv_client::Error> {
     /// use std::time::Duration;
     ///
-    /// let lease = client.keep_lease(Duration::from_secs(10), kv_client::Terms::DEFAULT).await?;
+    /// let lease = client.keep_lease(Duration::from_secs(10), kv_client::CallOptions::DEFAULT).await?;
     /// let mut lock = lease.lock("backup").await?;
     /// tokio::select! {
     ///     () = async { /* the critical section */ } => {}
@@ -202,7 +202,7 @@ impl KeptLease {
     /// # Errors
     /// [`Error::Lost`] if the lease expires or the key is deleted while waiting. Also if no member responds within 30 s, or
     /// a member rejects the request.
-    pub async fn lock(&self, name: &str) -> Result<Place<'_>, Error> {
+    pub async fn lock(&self, name: &str) -> Result<HeldLock<'_>, Error> {
         self.campaign(name, "").await
     }
 
@@ -211,7 +211,7 @@ impl KeptLease {
     ///
     /// # Errors
     /// As for [`KeptLease::lock`].
-    pub async fn campaign(&self, name: &str, value: impl AsRef<[u8]>) -> Result<Place<'_>, Error> {
+    pub async fn campaign(&self, name: &str, value: impl AsRef<[u8]>) -> Result<HeldLock<'_>, Error> {
         let value = Value::from(value.as_ref());
         tokio::select! {
             () = self.ended() => Err(lease_ended()),
@@ -219,7 +219,7 @@ impl KeptLease {
         }
     }
 
-    async fn wait_for_turn(&self, name: &str, value: &Value) -> Result<Place<'_>, Error> {
+    async fn wait_for_turn(&self, name: &str, value: &Value) -> Result<HeldLock<'_>, Error> {
         let mut queue = LockQueue::open(&self.client, name).await?;
         let key = format!("{}{:x}", queue.prefix, self.id());
         let mut revision = self.enter(&key, value).await?;
@@ -230,10 +230,10 @@ impl KeptLease {
                 ContenderState::First => {
                     // The revision that deleted the keys ahead may also have deleted this one, in an event that has not
                     // arrived yet.
-                    if !self.client.get(&key, TERMS).await?.settled()?.valid {
+                    if !self.client.get(&key, QUORUM_WAIT).await?.settled()?.valid {
                         return Err(key_removed());
                     }
-                    return Ok(Place {
+                    return Ok(HeldLock {
                         lease: self,
                         queue,
                         key,
@@ -272,9 +272,9 @@ impl KeptLease {
             then: vec![set],
             otherwise: Vec::new(),
         };
-        let response = self.client.perform(Operation::Transact(transaction), TERMS);
+        let response = self.client.perform(Operation::Transact(transaction), QUORUM_WAIT);
         match response.await?.settled()? {
-            Answer {
+            KvResponse {
                 valid: true,
                 revision: Some(revision),
                 ..
@@ -288,11 +288,11 @@ impl KeptLease {
 
     /// Deletes the contender's key. Its name contains the lease ID, so no other client uses it.
     async fn leave(&self, key: &str) -> Result<(), Error> {
-        self.client.delete(key, TERMS).await?.settled().map(drop)
+        self.client.delete(key, QUORUM_WAIT).await?.settled().map(drop)
     }
 }
 
-impl Place<'_> {
+impl HeldLock<'_> {
     /// The key that represents the lock or the leadership.
     #[must_use]
     pub fn key(&self) -> &str {
@@ -413,7 +413,7 @@ impl Leaders {
 
     /// Reads the leader's key and value; `None` if the key has already been deleted.
     async fn leader(&self, key: String) -> Result<Option<Row>, Error> {
-        let found = self.queue.client.get(&key, TERMS).await?.settled()?;
+        let found = self.queue.client.get(&key, QUORUM_WAIT).await?.settled()?;
         Ok(found.valid.then_some(Row {
             key: Some(key),
             value: found.value,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use kv_api::http::Call;
-use kv_api::{Fate, Operation, Repeats, Ticket};
+use kv_api::{Operation, RequestOutcome, RetrySafety, Ticket};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::answer::Answer;
+use crate::response::KvResponse;
 use crate::session::InFlightRequest;
 use crate::transport::SendResult;
-use crate::{Client, Error, Terms};
+use crate::{CallOptions, Client, Error};
 
 /// Default timeout of a request. It matches the store's default.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,11 +24,15 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Client {
     /// Executes an operation, with the retries that are safe for it.
-    pub(crate) async fn perform(&self, operation: Operation, terms: Terms) -> Result<Answer, Error> {
+    pub(crate) async fn perform(
+        &self,
+        operation: Operation,
+        terms: CallOptions,
+    ) -> Result<KvResponse, Error> {
         match operation.repeats() {
-            Repeats::Freely => self.read(&operation, terms).await,
-            Repeats::ByNumber => self.change(&operation, terms).await,
-            Repeats::Never => self.once(&operation, terms, Deadlines::new(terms, TIMEOUT)).await,
+            RetrySafety::Freely => self.read(&operation, terms).await,
+            RetrySafety::ByNumber => self.change(&operation, terms).await,
+            RetrySafety::Never => self.once(&operation, terms, Deadlines::new(terms, TIMEOUT)).await,
         }
     }
 
@@ -37,7 +41,7 @@ impl Client {
     /// # Errors
     /// If no member responds, or a member rejects the request.
     pub async fn outbox(&self) -> Result<String, Error> {
-        let call = Call::new(&Operation::Outbox, &kv_api::Terms::default());
+        let call = Call::new(&Operation::Outbox, &kv_api::RequestOptions::default());
         let mut problem = String::new();
         for _ in 0..self.0.transport.members() {
             let number = self.0.transport.preferred();
@@ -55,7 +59,7 @@ impl Client {
     }
 
     /// Sends an idempotent request, and fails over from member to member until the timeout.
-    async fn read(&self, operation: &Operation, terms: Terms) -> Result<Answer, Error> {
+    async fn read(&self, operation: &Operation, terms: CallOptions) -> Result<KvResponse, Error> {
         let wait = Deadlines::new(terms, TIMEOUT);
         let mut failures = 0;
         loop {
@@ -78,7 +82,7 @@ impl Client {
     }
 
     /// Sends a write, and retries it under the same request ID until its outcome is known.
-    async fn change(&self, operation: &Operation, terms: Terms) -> Result<Answer, Error> {
+    async fn change(&self, operation: &Operation, terms: CallOptions) -> Result<KvResponse, Error> {
         let _slot = self
             .0
             .changes
@@ -90,7 +94,7 @@ impl Client {
             let number = match self.number(terms, wait).await? {
                 RequestIdResult::By(number) => number,
                 RequestIdResult::Not => return self.once(operation, terms, wait).await,
-                RequestIdResult::TimedOut => return Ok(Answer::timed_out()),
+                RequestIdResult::TimedOut => return Ok(KvResponse::timed_out()),
             };
             match self.numbered_change(operation, terms, wait, &number).await? {
                 Some(answer) => return Ok(answer),
@@ -105,13 +109,13 @@ impl Client {
     async fn numbered_change(
         &self,
         operation: &Operation,
-        terms: Terms,
+        terms: CallOptions,
         wait: Deadlines,
         number: &InFlightRequest<'_>,
-    ) -> Result<Option<Answer>, Error> {
+    ) -> Result<Option<KvResponse>, Error> {
         let (mut was_sent, mut failures, mut last) = (false, 0, None);
         loop {
-            let copy = kv_api::Terms {
+            let copy = kv_api::RequestOptions {
                 request: Some(number.ticket),
                 floor: self.0.session.floor(number),
                 first: !was_sent,
@@ -122,7 +126,7 @@ impl Client {
                 SendResult::NotReached(reason) => last = Some(reason),
                 SendResult::InDoubt(_) => was_sent = true,
                 SendResult::Refused(410, _) if !was_sent => return Ok(None),
-                SendResult::Refused(410, _) => return Ok(Some(Answer::unknown(number.ticket))),
+                SendResult::Refused(410, _) => return Ok(Some(KvResponse::unknown(number.ticket))),
                 SendResult::Refused(503, _) => {}
                 SendResult::Refused(status, sentence) if !was_sent => {
                     return Err(Error::Refused { status, sentence });
@@ -134,7 +138,7 @@ impl Client {
                 return match last {
                     _ if was_sent => Ok(Some(self.settle(number.ticket).await)),
                     Some(reason) => Err(Error::Unreachable(reason)),
-                    None => Ok(Some(Answer::timed_out())),
+                    None => Ok(Some(KvResponse::timed_out())),
                 };
             }
             self.pause(failures).await;
@@ -143,7 +147,12 @@ impl Client {
 
     /// Sends a request at most once, to the first reachable member. This is for messages, and for local writes while
     /// there is no session, since opening one needs a quorum.
-    async fn once(&self, operation: &Operation, terms: Terms, wait: Deadlines) -> Result<Answer, Error> {
+    async fn once(
+        &self,
+        operation: &Operation,
+        terms: CallOptions,
+        wait: Deadlines,
+    ) -> Result<KvResponse, Error> {
         let mut failures = 0;
         loop {
             match self.attempt(operation, &wait.terms(terms), wait.hard).await {
@@ -164,21 +173,28 @@ impl Client {
     }
 
     /// Resolves an unknown outcome by cancelling the request: either it will never be applied, or it already was.
-    async fn settle(&self, ticket: Ticket) -> Answer {
-        let terms = Terms::default().within(SETTLE_TIMEOUT);
+    async fn settle(&self, ticket: Ticket) -> KvResponse {
+        let terms = CallOptions::default().within(SETTLE_TIMEOUT);
         let cancelled = self.read(&Operation::Cancel { ticket }, terms).await;
         match cancelled {
-            Ok(answer) if matches!(answer.outcome, Some(Fate::Done | Fate::Differs)) => Answer {
-                outcome: None,
-                ..answer
-            },
-            Ok(answer) if answer.outcome == Some(Fate::Cancelled) => Answer::timed_out(),
-            _ => Answer::unknown(ticket),
+            Ok(answer)
+                if matches!(
+                    answer.outcome,
+                    Some(RequestOutcome::Done | RequestOutcome::Differs)
+                ) =>
+            {
+                KvResponse {
+                    outcome: None,
+                    ..answer
+                }
+            }
+            Ok(answer) if answer.outcome == Some(RequestOutcome::Cancelled) => KvResponse::timed_out(),
+            _ => KvResponse::unknown(ticket),
         }
     }
 
     /// Allocates the request ID for a write, and opens a session if there is none.
-    async fn number(&self, terms: Terms, wait: Deadlines) -> Result<RequestIdResult<'_>, Error> {
+    async fn number(&self, terms: CallOptions, wait: Deadlines) -> Result<RequestIdResult<'_>, Error> {
         let session = &self.0.session;
         loop {
             if let Some(number) = session.next() {
@@ -203,7 +219,7 @@ impl Client {
     async fn attempt(
         &self,
         operation: &Operation,
-        terms: &kv_api::Terms,
+        terms: &kv_api::RequestOptions,
         hard: Option<Instant>,
     ) -> SendResult {
         let call = Call::new(operation, terms);
@@ -244,7 +260,7 @@ struct Deadlines {
 }
 
 impl Deadlines {
-    fn new(terms: Terms, default: Duration) -> Self {
+    fn new(terms: CallOptions, default: Duration) -> Self {
         let end = (!terms.is_blocking).then(|| Instant::now() + terms.timeout.unwrap_or(default));
         Self {
             end,
@@ -261,12 +277,12 @@ impl Deadlines {
     }
 
     /// The options for one attempt, with the remaining time as its timeout.
-    fn terms(self, terms: Terms) -> kv_api::Terms {
-        kv_api::Terms {
+    fn terms(self, terms: CallOptions) -> kv_api::RequestOptions {
+        kv_api::RequestOptions {
             local: terms.is_local,
             blocking: self.end.is_none(),
             timeout: self.left(),
-            ..kv_api::Terms::default()
+            ..kv_api::RequestOptions::default()
         }
     }
 }

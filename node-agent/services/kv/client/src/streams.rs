@@ -10,8 +10,8 @@ use kv_api::http::Call;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::answer::bytes;
 use crate::requests::RETRY_DELAY;
+use crate::response::bytes;
 use crate::transport::{SendResult, answer};
 use crate::{Client, Error};
 
@@ -135,7 +135,7 @@ impl Client {
 
     /// Opens a stream on the first member that accepts it.
     async fn open(&self, operation: &Operation) -> Result<EventStream, Error> {
-        let call = Call::new(operation, &kv_api::Terms::default());
+        let call = Call::new(operation, &kv_api::RequestOptions::default());
         let until = Instant::now() + OPEN_TIMEOUT;
         let mut failures = 0;
         loop {

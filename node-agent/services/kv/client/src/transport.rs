@@ -18,7 +18,7 @@ use kv_api::http::Call;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::answer::Answer;
+use crate::response::KvResponse;
 use crate::{Error, Options};
 
 /// Timeout for opening a connection. Members are at the same site or one network away.
@@ -38,7 +38,7 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 )]
 pub(crate) enum SendResult {
     /// The member responded.
-    Answer(Answer),
+    Answer(KvResponse),
     /// The connection failed, so the member did not receive the request.
     NotReached(String),
     /// The member may have applied the request.
@@ -186,13 +186,13 @@ pub(crate) async fn answer(response: Response<Incoming>) -> SendResult {
         Ok(body) => body.to_bytes(),
         Err(error) => return SendResult::InDoubt(error_chain(&*error)),
     };
-    match (status, serde_json::from_slice::<Answer>(&body)) {
+    match (status, serde_json::from_slice::<KvResponse>(&body)) {
         (200 | 202 | 504, Ok(answer)) if answer.error.is_none() => SendResult::Answer(answer),
         // A subscriber received the message but did not reply in time. The caller must decide what that means.
         (504, Ok(answer)) if answer.unknown => SendResult::Answer(answer),
         (
             410,
-            Ok(Answer {
+            Ok(KvResponse {
                 error: Some(error),
                 oldest: Some(oldest),
                 ..
@@ -200,7 +200,7 @@ pub(crate) async fn answer(response: Response<Incoming>) -> SendResult {
         ) => SendResult::Forgotten(oldest, error),
         (
             _,
-            Ok(Answer {
+            Ok(KvResponse {
                 error: Some(error), ..
             }),
         ) => SendResult::Refused(status, error),

@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kv::AccessFiles;
-use kv_client::{Client, Error, Options, Outcome, Terms};
+use kv_client::{CallOptions, Client, Error, Options, Outcome};
 use support::Group;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-const WAIT: Terms = Terms::DEFAULT.blocking();
+const WAIT: CallOptions = CallOptions::DEFAULT.blocking();
 
 fn endpoints(group: &Group, numbers: &[usize]) -> Options {
     Options::at(
@@ -41,7 +41,7 @@ async fn every_operation_is_answered() {
     assert_eq!((swapped.valid, swapped.value.as_str()), (true, "text"));
     let differs = client.swap("a/b c", "other", "never", WAIT).await.unwrap();
     assert_eq!((differs.valid, differs.value.as_str()), (false, "text"));
-    let local = client.get("a/b c", Terms::default().local()).await.unwrap();
+    let local = client.get("a/b c", CallOptions::default().local()).await.unwrap();
     assert!(local.valid || !local.remembered, "{local:?}");
     assert!(client.delete("a/b c", WAIT).await.unwrap().valid);
     assert!(!client.delete("a/b c", WAIT).await.unwrap().valid);
@@ -145,7 +145,7 @@ async fn a_write_whose_response_is_lost_is_retried_and_applied_once() {
     let (proxy, _) = swallowing(group.address(0), "POST").await;
     let client = Client::new(endpoints(&group, &[0])).unwrap();
     let lonely = Client::new(Options::at([format!("http://{proxy}")])).unwrap();
-    let unreached = lonely.swap("k", "mine", "x", Terms::default()).await;
+    let unreached = lonely.swap("k", "mine", "x", CallOptions::default()).await;
     assert!(
         matches!(&unreached, Err(Error::Unreachable(_)) | Ok(_)),
         "no session could be opened: {unreached:?}"
@@ -154,7 +154,7 @@ async fn a_write_whose_response_is_lost_is_retried_and_applied_once() {
     let lonely = Client::new(Options::at([format!("http://{proxy}")])).unwrap();
     // This opens the session and takes sequence number 1, so the proxy drops the responses to the next write.
     assert!(lonely.set("first", "", WAIT).await.unwrap().valid);
-    let terms = Terms::default().within(Duration::from_secs(3));
+    let terms = CallOptions::default().within(Duration::from_secs(3));
     let unknown = lonely.swap("k", "mine", "settled", terms).await.unwrap();
     assert!(unknown.unknown && !unknown.timeout, "{unknown:?}");
     let outcome = client.cancel(unknown.ticket.unwrap(), WAIT).await.unwrap();
@@ -170,12 +170,15 @@ async fn the_last_member_queues_offline_writes_for_a_client_without_a_session() 
     group.stop((leader + 2) % 3).await;
     group.stop(leader).await;
     let client = Client::new(endpoints(&group, &[leader, last])).unwrap();
-    let short = Terms::default().within(Duration::from_millis(300));
+    let short = CallOptions::default().within(Duration::from_millis(300));
     let timed_out = client.set("k", "never", short).await.unwrap();
     assert!(timed_out.timeout && !timed_out.valid, "{timed_out:?}");
-    let remembered = client.set("k", "v", Terms::default().local()).await.unwrap();
+    let remembered = client
+        .set("k", "v", CallOptions::default().local())
+        .await
+        .unwrap();
     assert!(remembered.valid && remembered.remembered, "{remembered:?}");
-    let shown = client.get("k", Terms::default().local()).await.unwrap();
+    let shown = client.get("k", CallOptions::default().local()).await.unwrap();
     assert_eq!((shown.value.as_str(), shown.remembered), ("v", true));
     group.stop(last).await;
     let error = client.get("k", short).await.unwrap_err();
@@ -221,7 +224,7 @@ async fn tokens_and_certificates_are_shown_and_checked() {
     };
     let refused = Client::new(another)
         .unwrap()
-        .get("a/k", Terms::default())
+        .get("a/k", CallOptions::default())
         .await
         .unwrap_err();
     assert!(matches!(refused, Error::Unreachable(_)), "{refused}");
@@ -251,7 +254,7 @@ async fn client_shows_its_certificate_to_a_store_that_asks_for_one() {
     assert!(client.set("k", "v", WAIT).await.unwrap().valid);
     let refused = Client::new(options.clone())
         .unwrap()
-        .get("k", Terms::default())
+        .get("k", CallOptions::default())
         .await;
     assert!(refused.is_err(), "{refused:?}");
     let swapped = Client::with_certificate(options, &file("key.pem"), &file("cert.pem"));

@@ -8,13 +8,13 @@ mod support;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::{Client, Error, KeptLease, Lifetime, Options, Terms};
+use kv_client::{CallOptions, Client, Error, KeptLease, Lifetime, Options};
 use support::{Group, VALUE_BYTES_MAX, eventually};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-const WAIT: Terms = Terms::DEFAULT.blocking();
+const WAIT: CallOptions = CallOptions::DEFAULT.blocking();
 /// Longer than any test, so no lease expires by itself.
 const TTL: Duration = Duration::from_secs(600);
 

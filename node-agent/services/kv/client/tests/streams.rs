@@ -5,10 +5,10 @@
 #[path = "../../tests/support/mod.rs"]
 mod support;
 
-use kv_client::{Client, Error, Options, Terms};
+use kv_client::{CallOptions, Client, Error, Options};
 use support::{Group, VALUE_BYTES_MAX, eventually};
 
-const WAIT: Terms = Terms::DEFAULT.blocking();
+const WAIT: CallOptions = CallOptions::DEFAULT.blocking();
 
 /// A client that prefers the members in this order.
 fn client(group: &Group, numbers: &[usize]) -> Client {

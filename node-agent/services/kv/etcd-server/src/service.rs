@@ -9,7 +9,7 @@ use etcd_api::etcdserverpb::ResponseHeader;
 use futures::stream::BoxStream;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use kv_api::{Refusal, Terms};
+use kv_api::{Refusal, RequestOptions};
 use kv_requests::access::{self, ETCD_TOKEN, Grant, ended_by};
 use kv_requests::budget::{Cutoff, Taken};
 use kv_requests::deadline::Deadline;
@@ -45,7 +45,7 @@ pub(crate) struct EtcdService {
 
 /// The client of one call: its rights and deadline.
 pub(crate) struct EtcdCaller {
-    terms: Terms,
+    terms: RequestOptions,
     pub(crate) grant: Grant,
     pub(crate) deadline: Deadline,
 }
@@ -128,7 +128,7 @@ impl EtcdService {
             ));
         }
         Ok(EtcdCaller {
-            terms: Terms::default(),
+            terms: RequestOptions::default(),
             grant: Grant::EVERYTHING,
             deadline: self.deadline(metadata.as_ref()),
         })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hyper::header::HeaderMap;
-use kv_api::{Answer, Operation, Outbox, Refusal, Row, Step, Terms, Value};
+use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, Row, Step, Value};
 use kv_requests::access::{Grant, Level, ended_by};
 use kv_requests::budget::Taken;
 use kv_requests::deadline::{Deadline, now};
@@ -28,7 +28,7 @@ const OUTBOX_ROWS_MAX: usize = 200;
 )]
 pub enum NativeResponse {
     /// The response of most operations.
-    Answer(Answer),
+    Answer(ApiResponse),
     /// The contents of the outbox.
     Outbox(Outbox),
     /// The events of a watch or a subscription.
@@ -81,7 +81,7 @@ impl NativeApi {
     pub async fn respond(
         &self,
         mut operation: Operation,
-        terms: &Terms,
+        terms: &RequestOptions,
         grant: &Grant,
         until: &Shutdown,
     ) -> Result<(NativeResponse, Taken), Refusal> {
@@ -119,7 +119,7 @@ impl NativeApi {
     pub async fn execute(
         &self,
         operation: Operation,
-        terms: &Terms,
+        terms: &RequestOptions,
         grant: &Grant,
         until: &Shutdown,
     ) -> Result<NativeResponse, Refusal> {
@@ -181,7 +181,7 @@ impl NativeApi {
     async fn route(
         &self,
         operation: Operation,
-        terms: &Terms,
+        terms: &RequestOptions,
         grant: &Grant,
         until: &Shutdown,
     ) -> Result<NativeResponse, Refusal> {
@@ -296,7 +296,7 @@ impl NativeApi {
         Ok(NativeResponse::Answer(answer))
     }
 
-    async fn write(&self, change: Change, requester: Requester<'_>) -> Result<Answer, Refusal> {
+    async fn write(&self, change: Change, requester: Requester<'_>) -> Result<ApiResponse, Refusal> {
         outcomes::written(self.handles.writes.submit(&change, requester).await, &change)
     }
 
@@ -308,12 +308,12 @@ impl NativeApi {
         log: &Value,
         whole_lines: bool,
         requester: Requester<'_>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<ApiResponse, Refusal> {
         let copy = lines::considered(log.as_ref(), whole_lines);
         let digests = lines::digests(copy)?;
         let answer = self.write(Change::Extract { server, digests }, requester).await?;
         Ok(match answer.start {
-            Some(start) => Answer {
+            Some(start) => ApiResponse {
                 value: Value::from(lines::suffix(copy, start)),
                 ..answer
             },
@@ -369,7 +369,7 @@ const fn is_read(operation: &Operation) -> bool {
 }
 
 /// Bytes of memory that a response allocates or keeps alive.
-fn memory(answer: &Answer) -> usize {
+fn memory(answer: &ApiResponse) -> usize {
     let rows = [&answer.items, &answer.results, &answer.entries]
         .into_iter()
         .flatten()

@@ -11,7 +11,7 @@ use hyper::header::{
 };
 use hyper::{Method, Request, Response, StatusCode};
 use kv_api::http::{body_bytes_max, head, is_json, read_body};
-use kv_api::{Answer, Operation, Refusal};
+use kv_api::{ApiResponse, Operation, Refusal};
 use kv_requests::budget::{Cutoff, Taken};
 use kv_requests::deadline::now;
 use kv_requests::events::EventStream;
@@ -112,7 +112,7 @@ fn streamed(messages: impl Stream<Item = Outgoing> + Send + 'static) -> HttpResp
     Response::new(Either::Right(StreamBody::new(frames.boxed())))
 }
 
-const fn status(answer: &Answer) -> StatusCode {
+const fn status(answer: &ApiResponse) -> StatusCode {
     if answer.remembered && answer.timeout {
         StatusCode::ACCEPTED
     } else if answer.timeout && answer.outcome.is_none() || answer.unknown {
@@ -125,7 +125,7 @@ const fn status(answer: &Answer) -> StatusCode {
 /// The response for a refusal.
 #[must_use]
 pub fn refused(refusal: &Refusal) -> HttpResponse {
-    let mut response = complete(refusal.status, JSON, Answer::from(refusal).to_json());
+    let mut response = complete(refusal.status, JSON, ApiResponse::from(refusal).to_json());
     let headers = response.headers_mut();
     if refusal.status == StatusCode::UNAUTHORIZED {
         // RFC 9110 §11.6.1: a 401 names the scheme that would do.

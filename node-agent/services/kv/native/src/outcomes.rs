@@ -1,7 +1,7 @@
 //! Translates the results of the request layer into responses and refusals.
 
 use hyper::StatusCode;
-use kv_api::{Answer, Fate, Refusal, Row};
+use kv_api::{ApiResponse, Refusal, RequestOutcome, Row};
 use kv_requests::RequestError;
 use kv_requests::access::Grant;
 use kv_requests::rows::{found, timeout};
@@ -10,10 +10,13 @@ use kv_store::etcd::Declined;
 use kv_store::{Change, Outcome};
 
 /// The response to a write.
-pub(crate) fn written(result: Result<Outcome, RequestError>, change: &Change) -> Result<Answer, Refusal> {
+pub(crate) fn written(
+    result: Result<Outcome, RequestError>,
+    change: &Change,
+) -> Result<ApiResponse, Refusal> {
     match (result, change) {
         (Ok(done @ Outcome::Done { .. }), Change::Swap { new, .. } | Change::SwapFor { new, .. }) => {
-            Ok(Answer {
+            Ok(ApiResponse {
                 value: new.clone(),
                 ..of(&done)
             })
@@ -24,22 +27,22 @@ pub(crate) fn written(result: Result<Outcome, RequestError>, change: &Change) ->
 }
 
 /// The response to a write with `consistent=false`.
-pub(crate) fn offline(result: Result<OfflineOutcome, RequestError>) -> Result<Answer, Refusal> {
+pub(crate) fn offline(result: Result<OfflineOutcome, RequestError>) -> Result<ApiResponse, Refusal> {
     Ok(match result {
         Ok(OfflineOutcome::Committed(outcome)) => of(&outcome),
-        Ok(OfflineOutcome::Queued) => Answer {
+        Ok(OfflineOutcome::Queued) => ApiResponse {
             valid: true,
             timeout: true,
             remembered: true,
-            ..Answer::default()
+            ..ApiResponse::default()
         },
-        Ok(OfflineOutcome::Merged) => Answer {
+        Ok(OfflineOutcome::Merged) => ApiResponse {
             valid: true,
-            ..Answer::default()
+            ..ApiResponse::default()
         },
-        Ok(OfflineOutcome::Dropped(item)) => Answer {
+        Ok(OfflineOutcome::Dropped(item)) => ApiResponse {
             valid: false,
-            outcome: Some(Fate::Dropped),
+            outcome: Some(RequestOutcome::Dropped),
             ..found(item.as_ref())
         },
         Err(error) => return failed(error),
@@ -47,13 +50,13 @@ pub(crate) fn offline(result: Result<OfflineOutcome, RequestError>) -> Result<An
 }
 
 /// The response to the deletion of a prefix.
-pub(crate) fn deleted(result: Result<Option<(Outcome, bool)>, RequestError>) -> Result<Answer, Refusal> {
+pub(crate) fn deleted(result: Result<Option<(Outcome, bool)>, RequestError>) -> Result<ApiResponse, Refusal> {
     let (answer, more) = match result {
         Ok(Some((outcome, more))) => (of(&outcome), more),
         Ok(None) => {
-            return Ok(Answer {
+            return Ok(ApiResponse {
                 deleted: Some(0),
-                ..Answer::default()
+                ..ApiResponse::default()
             });
         }
         Err(error) => return failed(error),
@@ -62,7 +65,7 @@ pub(crate) fn deleted(result: Result<Option<(Outcome, bool)>, RequestError>) -> 
         return Ok(answer);
     };
     let deleted = results.iter().filter(|row| row.valid == Some(true)).count();
-    Ok(Answer {
+    Ok(ApiResponse {
         valid: deleted > 0,
         deleted: Some(deleted as u64),
         more,
@@ -72,31 +75,34 @@ pub(crate) fn deleted(result: Result<Option<(Outcome, bool)>, RequestError>) -> 
 }
 
 /// The response to opening a session.
-pub(crate) fn opened(result: Result<u64, RequestError>) -> Result<Answer, Refusal> {
-    let answer = |session| Answer {
+pub(crate) fn opened(result: Result<u64, RequestError>) -> Result<ApiResponse, Refusal> {
+    let answer = |session| ApiResponse {
         valid: true,
         session: Some(session),
-        ..Answer::default()
+        ..ApiResponse::default()
     };
     result.map(answer).or_else(failed)
 }
 
 /// The response to a lookup or cancellation of an earlier request.
-pub(crate) fn fate(grant: &Grant, result: Result<Option<Outcome>, RequestError>) -> Result<Answer, Refusal> {
+pub(crate) fn fate(
+    grant: &Grant,
+    result: Result<Option<Outcome>, RequestError>,
+) -> Result<ApiResponse, Refusal> {
     let answer = |outcome: Option<Outcome>| grant.hide_values(with_fate(outcome.as_ref()));
     result.map(answer).or_else(failed)
 }
 
 /// The response to a failed request. A timeout and an unknown outcome are regular responses; the rest are refusals.
-pub(crate) fn failed(error: RequestError) -> Result<Answer, Refusal> {
+pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
     let refuse = |status| Err(Refusal::new(status, error.to_string()));
     let advise = |status, advice: &str| Err(Refusal::new(status, format!("{error}{advice}")));
     match &error {
         RequestError::Timeout | RequestError::Recovering => Ok(timeout()),
-        RequestError::Unknown(ticket) => Ok(Answer {
+        RequestError::Unknown(ticket) => Ok(ApiResponse {
             unknown: true,
             ticket: Some(*ticket),
-            ..Answer::default()
+            ..ApiResponse::default()
         }),
         RequestError::Denied(refusal) => Err(refusal.clone()),
         RequestError::TooLarge { bytes_max } => Err(Refusal::too_large(*bytes_max)),
@@ -123,73 +129,73 @@ pub(crate) fn failed(error: RequestError) -> Result<Answer, Refusal> {
             StatusCode::FORBIDDEN,
             ": grant one of your own with POST /v1/leases",
         ),
-        RequestError::Declined(_) => Ok(Answer::default()),
+        RequestError::Declined(_) => Ok(ApiResponse::default()),
     }
 }
 
-fn of(outcome: &Outcome) -> Answer {
+fn of(outcome: &Outcome) -> ApiResponse {
     match outcome {
-        Outcome::Done { revision } => Answer {
+        Outcome::Done { revision } => ApiResponse {
             valid: true,
             revision: Some(*revision),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
         Outcome::Differs {
             value: Some(value),
             revision,
-        } => Answer {
+        } => ApiResponse {
             value: value.clone(),
             revision: Some(*revision),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
         Outcome::Cancelled => timeout(),
-        Outcome::Extracted { start, gap, total } => Answer {
+        Outcome::Extracted { start, gap, total } => ApiResponse {
             valid: true,
             gap: *gap,
             start: Some(*start),
             total: Some(*total),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
         Outcome::Transacted {
             holds,
             made,
             revision,
-        } => Answer {
+        } => ApiResponse {
             valid: *holds,
             revision: Some(*revision),
             results: Some(made.iter().map(Row::from).collect()),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
-        Outcome::Appended { index } => Answer {
+        Outcome::Appended { index } => ApiResponse {
             valid: true,
             index: Some(*index),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
-        Outcome::Leased { lease, ttl_ms } => Answer {
+        Outcome::Leased { lease, ttl_ms } => ApiResponse {
             valid: true,
             lease: Some(*lease),
             ttl_ms: Some(*ttl_ms),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
-        _ => Answer::default(),
+        _ => ApiResponse::default(),
     }
 }
 
-fn with_fate(outcome: Option<&Outcome>) -> Answer {
+fn with_fate(outcome: Option<&Outcome>) -> ApiResponse {
     let fate = match outcome {
-        None => Fate::None,
+        None => RequestOutcome::None,
         Some(
             Outcome::Done { .. }
             | Outcome::Extracted { .. }
             | Outcome::Transacted { .. }
             | Outcome::Leased { .. }
             | Outcome::Appended { .. },
-        ) => Fate::Done,
-        Some(Outcome::Cancelled) => Fate::Cancelled,
-        Some(Outcome::NoSession | Outcome::Forgotten) => Fate::Forgotten,
-        Some(_) => Fate::Differs,
+        ) => RequestOutcome::Done,
+        Some(Outcome::Cancelled) => RequestOutcome::Cancelled,
+        Some(Outcome::NoSession | Outcome::Forgotten) => RequestOutcome::Forgotten,
+        Some(_) => RequestOutcome::Differs,
     };
-    Answer {
+    ApiResponse {
         outcome: Some(fate),
         ..outcome.map(of).unwrap_or_default()
     }

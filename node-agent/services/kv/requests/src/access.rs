@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub use authenticator::{AccessFiles, Authenticator, ETCD_TOKEN, ended_by};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use kv_api::{Answer, Operation, Refusal, Row, Value};
+use kv_api::{ApiResponse, Operation, Refusal, Row, Value};
 use kv_store::etcd::{self, Span, Txn};
 use kv_store::{Change, KvState, Owner, Step, Transaction};
 use serde::{Deserialize, Serialize};
@@ -335,11 +335,11 @@ impl Grant {
     /// Removes the values from the outcome of an earlier request, unless the caller may read all keys. Its token may have
     /// lost rights since that request.
     #[must_use]
-    pub fn hide_values(&self, answer: Answer) -> Answer {
+    pub fn hide_values(&self, answer: ApiResponse) -> ApiResponse {
         if self.allows(Level::Read, "") {
             return answer;
         }
-        Answer {
+        ApiResponse {
             value: Value::empty(),
             results: None,
             ..answer
@@ -348,7 +348,7 @@ impl Grant {
 
     /// Removes the keys that the caller may not read from the description of a lease.
     #[must_use]
-    pub fn hide_unreadable_keys(&self, mut answer: Answer) -> Answer {
+    pub fn hide_unreadable_keys(&self, mut answer: ApiResponse) -> ApiResponse {
         let may_read = |row: &Row| match (&row.key, row.key_encoding) {
             (None, _) => true,
             (Some(key), None) => self.allows(Level::Read, key),

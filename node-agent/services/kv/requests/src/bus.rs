@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use hyper::StatusCode;
-use kv_api::{Answer, Refusal, Token};
+use kv_api::{ApiResponse, Refusal, Token};
 use kv_store::{KvState, Value};
 use replication::{NodeId, Replica, Shutdown};
 use tokio::time::sleep;
@@ -88,7 +88,7 @@ impl Bus {
         address: Arc<str>,
         message: Value,
         deadline: Deadline,
-    ) -> Result<Answer, Busy> {
+    ) -> Result<ApiResponse, Busy> {
         let local = &self.local;
         let delivered_here = local.publish(
             &address,
@@ -107,11 +107,11 @@ impl Bus {
         .await;
         let unreached = peers.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
         let unreached: Vec<String> = unreached.map(|(peer, _)| peer.name.clone()).collect();
-        Ok(Answer {
+        Ok(ApiResponse {
             valid: unreached.is_empty(),
             delivered: Some(delivered_here + answers.into_iter().flatten().sum::<u64>()),
             unreached: (!unreached.is_empty()).then_some(unreached),
-            ..Answer::default()
+            ..ApiResponse::default()
         })
     }
 
@@ -121,7 +121,7 @@ impl Bus {
         address: Arc<str>,
         message: Value,
         deadline: Deadline,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<ApiResponse, Refusal> {
         let Some(mut wait) = self.local.wait(self.replica.id()) else {
             return Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -133,15 +133,15 @@ impl Bus {
             () = reached(deadline.at) => return Ok(timeout()),
         }
         tokio::select! {
-            reply = &mut wait.reply => Ok(Answer {
+            reply = &mut wait.reply => Ok(ApiResponse {
                 valid: true,
                 value: reply.unwrap_or_default(),
-                ..Answer::default()
+                ..ApiResponse::default()
             }),
-            () = reached(deadline.at) => Ok(Answer {
+            () = reached(deadline.at) => Ok(ApiResponse {
                 unknown: true,
                 error: Some("a subscriber was given the message, and did not reply in time".to_owned()),
-                ..Answer::default()
+                ..ApiResponse::default()
             }),
         }
     }
@@ -213,7 +213,7 @@ impl Bus {
     }
 
     /// Replies to a message that was sent.
-    pub async fn reply(&self, token: Token, reply: Value) -> Result<Answer, Refusal> {
+    pub async fn reply(&self, token: Token, reply: Value) -> Result<ApiResponse, Refusal> {
         let taken = if token.member == self.replica.id() {
             Some(u64::from(self.local.reply(token, reply)))
         } else {
@@ -229,9 +229,9 @@ impl Bus {
                 StatusCode::GONE,
                 "nobody waits for this reply (any more)",
             )),
-            Some(_) => Ok(Answer {
+            Some(_) => Ok(ApiResponse {
                 valid: true,
-                ..Answer::default()
+                ..ApiResponse::default()
             }),
             None => Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,

@@ -4,7 +4,7 @@ pub(crate) mod expiry;
 
 use std::sync::Arc;
 
-use kv_api::{Answer, Row};
+use kv_api::{ApiResponse, Row};
 use kv_store::etcd::{Declined, Span};
 use kv_store::{Key, KvState};
 use replication::Replica;
@@ -45,7 +45,7 @@ impl Leases {
     ///
     /// # Errors
     /// When the lease belongs to another token, or the deadline passes.
-    pub async fn describe(&self, id: u64, requester: Requester<'_>) -> Result<Answer, RequestError> {
+    pub async fn describe(&self, id: u64, requester: Requester<'_>) -> Result<ApiResponse, RequestError> {
         let read = |state: &KvState| {
             let lease = lookup(state, id);
             let expires = lease.as_ref().map(|lease| lease.expires_ms);
@@ -60,15 +60,15 @@ impl Leases {
             self.barrier.unexpired(requester.deadline, read).await
         };
         let Some((expires_ms, (items, more))) = found.ok_or(RequestError::Timeout)?? else {
-            return Ok(Answer::default());
+            return Ok(ApiResponse::default());
         };
-        Ok(requester.grant.hide_unreadable_keys(Answer {
+        Ok(requester.grant.hide_unreadable_keys(ApiResponse {
             valid: true,
             lease: Some(id),
             ttl_ms: Some(self.remaining_ms(expires_ms)),
             items: Some(items),
             more,
-            ..Answer::default()
+            ..ApiResponse::default()
         }))
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use kv_api::{KEY_BYTES_MAX, Refusal, Terms};
+use kv_api::{KEY_BYTES_MAX, Refusal, RequestOptions};
 use kv_store::etcd::{
     Compare, Delete, Field, Order, Pair, Put, Range, Relation, Span, Step, StepDone, Target, Txn, TxnDone,
 };
@@ -85,7 +85,7 @@ impl Drop for QueueGuard<'_> {
         };
         let locks = self.locks.clone();
         let cleanup = async move {
-            let (terms, grant) = (Terms::default(), Grant::EVERYTHING);
+            let (terms, grant) = (RequestOptions::default(), Grant::EVERYTHING);
             let member = Requester {
                 terms: &terms,
                 grant: &grant,

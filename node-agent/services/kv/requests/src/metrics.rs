@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_api::{Answer, Operation};
+use kv_api::{ApiResponse, Operation};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
@@ -171,13 +171,13 @@ pub const fn operation(operation: &Operation) -> &'static str {
 }
 
 /// The label of an answer's outcome.
-pub const fn outcome(answer: &Answer) -> &'static str {
+pub const fn outcome(answer: &ApiResponse) -> &'static str {
     match answer {
-        Answer { error: Some(_), .. } => "refused",
-        Answer { remembered: true, .. } => "remembered",
-        Answer { unknown: true, .. } => "unknown",
-        Answer { timeout: true, .. } => "timeout",
-        Answer { valid: true, .. } => "ok",
+        ApiResponse { error: Some(_), .. } => "refused",
+        ApiResponse { remembered: true, .. } => "remembered",
+        ApiResponse { unknown: true, .. } => "unknown",
+        ApiResponse { timeout: true, .. } => "timeout",
+        ApiResponse { valid: true, .. } => "ok",
         _ => "not_valid",
     }
 }

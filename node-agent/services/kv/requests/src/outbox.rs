@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use base::blocking;
 use kv_api::{OutboxWrite, Value};
-use kv_store::{Change, Item, KvState, Outcome, Owner, Remembered};
+use kv_store::{Change, Item, KvState, OfflineWrite, Outcome, Owner};
 use replication::{NodeId, Replica};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
@@ -44,7 +44,7 @@ pub(crate) enum Merger {
 
 impl Merger {
     /// Merges writes; `None` if no outcome was reported.
-    async fn merge(&self, member: NodeId, writes: Vec<(Owner, Remembered)>) -> Option<Outcome> {
+    async fn merge(&self, member: NodeId, writes: Vec<(Owner, OfflineWrite)>) -> Option<Outcome> {
         match self {
             Self::Leader(batcher) => batcher.propose_internal(Change::merge(member, writes)).await.ok(),
             Self::Upstream(upstream) => upstream.merge(member, writes).await,

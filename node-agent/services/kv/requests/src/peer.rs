@@ -13,7 +13,7 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_store::{Command, Outcome, Owner, Remembered, Value};
+use kv_store::{Command, OfflineWrite, Outcome, Owner, Value};
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ pub enum Question {
         /// The id under which the cache numbers its writes.
         member: NodeId,
         /// The writes with the owners of their requests, merged in this order.
-        remembered: Vec<(Owner, Remembered)>,
+        remembered: Vec<(Owner, OfflineWrite)>,
     },
     /// Asks what the group holds. The answer comes in parts, each a [`Told`].
     Follow(Follow),
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_caches() {
-        let remembered = Remembered {
+        let remembered = OfflineWrite {
             number: 1,
             session: 0,
             seq: 0,

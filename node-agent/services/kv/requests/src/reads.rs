@@ -7,9 +7,9 @@ mod overlay;
 use std::sync::Arc;
 
 use base::blocking;
-use kv_api::{Answer, Refusal, Row};
-use kv_store::KvState;
+use kv_api::{ApiResponse, Refusal, Row};
 use kv_store::etcd::{Declined, Found, Range, Txn, TxnDone};
+use kv_store::{KvState, Span};
 use replication::Replica;
 use tokio::sync::Semaphore;
 
@@ -61,7 +61,7 @@ impl Reads {
     }
 
     /// Reads one key. The caller has checked the client's rights.
-    pub async fn get(&self, key: &str, requester: Requester<'_>) -> Answer {
+    pub async fn get(&self, key: &str, requester: Requester<'_>) -> ApiResponse {
         let deadline = requester.deadline;
         if requester.terms.local {
             return self.get_local(key, deadline).await;
@@ -74,12 +74,12 @@ impl Reads {
     }
 
     /// The newest value that this member knows, including queued offline writes.
-    async fn get_local(&self, key: &str, deadline: Deadline) -> Answer {
+    async fn get_local(&self, key: &str, deadline: Deadline) -> ApiResponse {
         if !self.barrier.recovered(deadline).await {
             return timeout();
         }
         match self.outbox.shows(key) {
-            (Some(Shown(item)), _) => Answer {
+            (Some(Shown(item)), _) => ApiResponse {
                 revision: None,
                 remembered: true,
                 ..found(item.as_ref())
@@ -105,7 +105,7 @@ impl Reads {
         after: Option<&str>,
         limit: usize,
         requester: Requester<'_>,
-    ) -> Answer {
+    ) -> ApiResponse {
         if requester.terms.local {
             if !self.barrier.recovered(requester.deadline).await {
                 return timeout();
@@ -116,9 +116,7 @@ impl Reads {
             return page;
         }
         let read = |state: &KvState| {
-            let items = state
-                .range(prefix, after)
-                .map(|(key, item)| rows::item(key, item));
+            let items = state.scan(&Span::page(prefix, after)).map(rows::pair);
             let page = page(items, limit, state.revision());
             let keys = page.items.iter().flatten().filter_map(|row| row.key.as_deref());
             let expires = keys.filter_map(|key| state.ends(key)).min();
@@ -140,7 +138,7 @@ impl Reads {
         from: Option<u64>,
         limit: usize,
         requester: Requester<'_>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<ApiResponse, Refusal> {
         let read = |state: &KvState| journal::page(state, journal, from, limit);
         let read = if requester.terms.local {
             match self.barrier.recovered(requester.deadline).await {
@@ -221,7 +219,7 @@ impl Reads {
 }
 
 /// A response with as many rows as `limit` and [`PAGE_BYTES_MAX`] allow.
-fn page(rows: impl Iterator<Item = Row>, limit: usize, revision: u64) -> Answer {
+fn page(rows: impl Iterator<Item = Row>, limit: usize, revision: u64) -> ApiResponse {
     let (mut items, mut bytes, mut is_cut) = (Vec::new(), 0, false);
     for row in rows {
         if items.len() == limit || bytes >= PAGE_BYTES_MAX {
@@ -231,11 +229,11 @@ fn page(rows: impl Iterator<Item = Row>, limit: usize, revision: u64) -> Answer 
         bytes += row.value.len() + row.key.as_ref().map_or(0, |key| key.len());
         items.push(row);
     }
-    Answer {
+    ApiResponse {
         valid: true,
         revision: Some(revision),
         items: Some(items),
         more: is_cut,
-        ..Answer::default()
+        ..ApiResponse::default()
     }
 }

@@ -1,6 +1,6 @@
 //! The client on whose behalf a request runs.
 
-use kv_api::Terms;
+use kv_api::RequestOptions;
 use kv_store::Owner;
 
 use crate::access::Grant;
@@ -10,7 +10,7 @@ use crate::deadline::Deadline;
 #[derive(Clone, Copy)]
 pub struct Requester<'a> {
     /// Consistency, timeout and request ID, as the client sent them.
-    pub terms: &'a Terms,
+    pub terms: &'a RequestOptions,
     /// The client's rights.
     pub grant: &'a Grant,
     /// When the client stops waiting.

@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use kv_api::http::Encoding;
-use kv_api::{Answer, Row};
-use kv_store::{Item, Key};
+use kv_api::{ApiResponse, Row};
+use kv_store::{Item, Key, PairRef};
 
 /// A row with only the key: as text if it is UTF-8, otherwise in base64.
 #[must_use]
@@ -29,25 +29,34 @@ pub(crate) fn item(key: &Key, item: &Item) -> Row {
     }
 }
 
+/// Like [`item`], for a key from a scan.
+pub(crate) fn pair(pair: PairRef<'_>) -> Row {
+    Row {
+        value: pair.value().clone(),
+        revision: Some(pair.modified()),
+        ..key(pair.key())
+    }
+}
+
 /// The response to a read of one key.
 #[must_use]
-pub fn found(item: Option<&Item>) -> Answer {
+pub fn found(item: Option<&Item>) -> ApiResponse {
     match item {
-        Some(item) => Answer {
+        Some(item) => ApiResponse {
             valid: true,
             value: item.value.clone(),
             revision: Some(item.revision),
-            ..Answer::default()
+            ..ApiResponse::default()
         },
-        None => Answer::default(),
+        None => ApiResponse::default(),
     }
 }
 
 /// The response to a request that timed out: it was not applied and never will be.
 #[must_use]
-pub fn timeout() -> Answer {
-    Answer {
+pub fn timeout() -> ApiResponse {
+    ApiResponse {
         timeout: true,
-        ..Answer::default()
+        ..ApiResponse::default()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use kv_store::{Outcome, Owner, Remembered};
+use kv_store::{OfflineWrite, Outcome, Owner};
 use replication::NodeId;
 use tokio::sync::watch;
 
@@ -24,5 +24,5 @@ pub trait Upstream: Send + Sync {
     fn tokens_alarm(&self) -> Option<String>;
 
     /// Asks the group to merge queued offline writes. Returns `None` if no member reported the outcome.
-    fn merge(&self, member: NodeId, writes: Vec<(Owner, Remembered)>) -> BoxFuture<'_, Option<Outcome>>;
+    fn merge(&self, member: NodeId, writes: Vec<(Owner, OfflineWrite)>) -> BoxFuture<'_, Option<Outcome>>;
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_api::{KEY_BYTES_MAX, STEPS_MAX, Value};
-use kv_store::{Change, KvState, Outcome, Step, Transaction};
+use kv_store::{Change, KvState, Outcome, Span, Step, Transaction};
 use replication::Replica;
 
 use crate::access::Grant;
@@ -136,8 +136,8 @@ impl Writes {
         let read = |state: &KvState| {
             // Keys that are not UTF-8 can only be deleted through etcd's API.
             let mut keys = state
-                .range(prefix, None)
-                .filter_map(|(key, _)| key.text().map(Arc::from));
+                .scan(&Span::page(prefix, None))
+                .filter_map(|pair| pair.key().text().map(Arc::from));
             let first: Vec<Arc<str>> = keys.by_ref().take(STEPS_MAX).collect();
             (first, keys.next().is_some())
         };

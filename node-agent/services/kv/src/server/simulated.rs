@@ -11,7 +11,9 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, Response, StatusCode};
-use kv_api::{Answer, Lifetime, Operation, Refusal, Repeats, Step, Terms, Transaction, Value};
+use kv_api::{
+    ApiResponse, Lifetime, Operation, Refusal, RequestOptions, RetrySafety, Step, Transaction, Value,
+};
 use kv_native::{DEFAULT_TIMEOUT, NativeResponse};
 use kv_requests::Settings;
 use kv_requests::access::{AccessFiles, Grant};
@@ -132,7 +134,11 @@ impl Front {
     ///
     /// # Errors
     /// When it is refused.
-    pub async fn perform(&self, mut operation: Operation, terms: &Terms) -> Result<Answer, Refusal> {
+    pub async fn perform(
+        &self,
+        mut operation: Operation,
+        terms: &RequestOptions,
+    ) -> Result<ApiResponse, Refusal> {
         match &operation {
             Operation::Get { key } if !terms.local && is_planted("local-read") => {
                 let item = self
@@ -155,7 +161,7 @@ impl Front {
                 let answer = self.carry_out(Operation::Get { key: key.clone() }, terms).await?;
                 if answer.timeout || answer.value != *old {
                     let valid = false;
-                    return Ok(Answer { valid, ..answer });
+                    return Ok(ApiResponse { valid, ..answer });
                 }
                 operation = set(key, new);
             }
@@ -165,14 +171,14 @@ impl Front {
                 if let Some(Step::Set { key, value, .. }) = then.first() {
                     // A request of its own, without the client's number.
                     let request = None;
-                    let alone = Terms { request, ..*terms };
+                    let alone = RequestOptions { request, ..*terms };
                     self.carry_out(set(key, value), &alone).await.ok();
                 }
             }
             _ => {}
         }
         let is_renewal = matches!(operation, Operation::KeepAlive { .. });
-        let is_change = operation.repeats() == Repeats::ByNumber && !terms.local;
+        let is_change = operation.repeats() == RetrySafety::ByNumber && !terms.local;
         let performed = self.carry_out(operation, terms);
         if is_change && !terms.blocking && is_planted("timeout-without-cancel") {
             return tokio::select! {
@@ -188,25 +194,25 @@ impl Front {
                     && is_planted("ended-lease-kept-alive") =>
             {
                 let valid = true;
-                Ok(Answer {
+                Ok(ApiResponse {
                     valid,
-                    ..Answer::default()
+                    ..ApiResponse::default()
                 })
             }
             answer => answer,
         }
     }
 
-    async fn carry_out(&self, operation: Operation, terms: &Terms) -> Result<Answer, Refusal> {
+    async fn carry_out(&self, operation: Operation, terms: &RequestOptions) -> Result<ApiResponse, Refusal> {
         let (grant, until) = (Grant::EVERYTHING, Shutdown::new());
         let performed = self.0.native.execute(operation, terms, &grant, &until);
         match performed.await? {
             NativeResponse::Answer(answer) => Ok(answer),
-            NativeResponse::Outbox(_) | NativeResponse::Events(_) => Ok(Answer::default()),
+            NativeResponse::Outbox(_) | NativeResponse::Events(_) => Ok(ApiResponse::default()),
         }
     }
 
-    async fn get_by_own_clock(&self, key: &str, terms: &Terms) -> Answer {
+    async fn get_by_own_clock(&self, key: &str, terms: &RequestOptions) -> ApiResponse {
         let read = |state: &KvState| (state.get(key).cloned(), state.ends(key));
         let deadline = match terms.blocking {
             true => Deadline::NONE,

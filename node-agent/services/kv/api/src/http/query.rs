@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::text::{escaped, unescaped};
 use crate::operation::{out_of_range, prefix, within};
 use crate::{
-    LIMIT, LIMIT_MAX, Lifetime, Operation, Refusal, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Terms, Ticket, Token,
+    LIMIT, LIMIT_MAX, Lifetime, Operation, Refusal, RequestOptions, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Ticket,
+    Token,
 };
 
 /// All query parameters and where they apply, for the error message about an unknown one.
@@ -124,8 +125,8 @@ impl Query {
     }
 
     /// The request options that the parameters specify.
-    pub(super) fn terms(&self) -> Result<Terms, Refusal> {
-        let terms = Terms {
+    pub(super) fn terms(&self) -> Result<RequestOptions, Refusal> {
+        let terms = RequestOptions {
             local: self.consistent == Some(false),
             blocking: self.blocking,
             timeout: self.timeout_ms.map(Duration::from_millis),
@@ -137,7 +138,11 @@ impl Query {
     }
 
     /// Moves the parameters that the operation accepts into it, and rejects all others. Returns the value of `raw`.
-    pub(super) fn complete(&mut self, operation: &mut Operation, terms: &mut Terms) -> Result<bool, Refusal> {
+    pub(super) fn complete(
+        &mut self,
+        operation: &mut Operation,
+        terms: &mut RequestOptions,
+    ) -> Result<bool, Refusal> {
         let mut raw = false;
         match operation {
             Operation::Set { lifetime, .. } | Operation::Swap { lifetime, .. } => {
@@ -213,7 +218,7 @@ impl Query {
 }
 
 /// Appends the query string for an operation and its options to a path.
-pub(super) fn write(operation: &Operation, terms: &Terms, path: &mut String) {
+pub(super) fn write(operation: &Operation, terms: &RequestOptions, path: &mut String) {
     let mut separator = '?';
     let mut put = |name: &str, value: &dyn Display| {
         // Writing to a String cannot fail.

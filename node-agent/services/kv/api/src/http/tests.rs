@@ -70,7 +70,7 @@ fn bad_heads_are_refused_in_words() {
 fn terms_are_read() {
     let query = "consistent=false&timeoutMs=250&session=3&seq=9&floor=7";
     let terms = head(&Method::PUT, "/v1/kv/k", Some(query)).unwrap().terms;
-    let expected = Terms {
+    let expected = RequestOptions {
         local: true,
         blocking: false,
         timeout: Some(Duration::from_millis(250)),
@@ -215,9 +215,9 @@ fn all() -> Vec<Operation> {
 
 #[test]
 fn every_operation_is_read_back_from_its_request() {
-    let terms = Terms {
+    let terms = RequestOptions {
         timeout: Some(Duration::from_millis(20)),
-        ..Terms::default()
+        ..RequestOptions::default()
     };
     for operation in all() {
         let Call { method, path, body } = Call::new(&operation, &terms);

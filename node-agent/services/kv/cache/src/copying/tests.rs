@@ -1,7 +1,7 @@
 //! A cache and its group, without a line between them: what one asks, the other answers.
 
 use kv_requests::peer::{self, Next};
-use kv_store::{Change, Command, Event, Policy, Remembered, Request, Value};
+use kv_store::{Change, Command, Event, OfflineWrite, Policy, Request, Value};
 use proptest::prelude::*;
 use replication::{LogTime, State as _};
 
@@ -163,7 +163,7 @@ fn part_that_is_taken_in_twice_changes_nothing_more() {
     let mut pair = Pair::new(&[], u64::MAX);
     pair.change(set("a", "1"));
     pair.follow(99);
-    let write = |number, policy| Remembered {
+    let write = |number, policy| OfflineWrite {
         number,
         session: 0,
         seq: 0,

@@ -8,7 +8,9 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hyper::StatusCode;
-use kv_api::{Fate, LIMIT, LIMIT_MAX, Lifetime, Refusal, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Ticket, within};
+use kv_api::{
+    LIMIT, LIMIT_MAX, Lifetime, Refusal, RequestOutcome, TIMEOUT_MS_MAX, TTL_SECONDS_MAX, Ticket, within,
+};
 use kv_requests::events::StreamEvent;
 use kv_store::Event;
 use kv_transport::outgoing::Outgoing;
@@ -52,10 +54,10 @@ pub(super) fn lifetime(ttl_seconds: u32, lease: u64) -> Result<Lifetime, Refusal
     Lifetime::new(given(ttl_seconds), given(lease))
 }
 
-pub(super) fn terms(terms: Option<proto::Terms>) -> Result<kv_api::Terms, Refusal> {
+pub(super) fn terms(terms: Option<proto::Terms>) -> Result<kv_api::RequestOptions, Refusal> {
     let terms = terms.unwrap_or_default();
     let timeout = given(terms.timeout_ms).map(|ms| within("timeoutMs", ms, &(1..=TIMEOUT_MS_MAX)));
-    let read = kv_api::Terms {
+    let read = kv_api::RequestOptions {
         local: terms.local,
         blocking: terms.blocking,
         timeout: timeout.transpose()?.map(Duration::from_millis),
@@ -68,14 +70,14 @@ pub(super) fn terms(terms: Option<proto::Terms>) -> Result<kv_api::Terms, Refusa
 
 /// The request that a message asks about.
 pub(super) fn ticket(message: &TicketRequest) -> Result<Ticket, Refusal> {
-    let named = kv_api::Terms::default().numbered(given(message.session), given(message.seq))?;
+    let named = kv_api::RequestOptions::default().numbered(given(message.session), given(message.seq))?;
     named
         .request
         .ok_or_else(|| Refusal::bad("name the request: `session` and `seq`"))
 }
 
-impl From<kv_api::Answer> for Answer {
-    fn from(answer: kv_api::Answer) -> Self {
+impl From<kv_api::ApiResponse> for Answer {
+    fn from(answer: kv_api::ApiResponse) -> Self {
         let rows = |rows: Option<Vec<kv_api::Row>>| rows.into_iter().flatten().map(Row::from).collect();
         Self {
             items: rows(answer.items),
@@ -94,7 +96,7 @@ impl From<kv_api::Answer> for Answer {
             unknown: answer.unknown,
             ticket: answer.ticket.map(String::from).unwrap_or_default(),
             session: answer.session.unwrap_or_default(),
-            outcome: answer.outcome.map_or("", Fate::name).to_owned(),
+            outcome: answer.outcome.map_or("", RequestOutcome::name).to_owned(),
             index: answer.index.unwrap_or_default(),
             entries: answer.entries.into_iter().flatten().map(Entry::from).collect(),
             deleted: answer.deleted.unwrap_or_default(),

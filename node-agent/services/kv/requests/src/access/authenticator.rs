@@ -16,7 +16,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::Refusal;
-use kv_store::{Owner, Remembered};
+use kv_store::{OfflineWrite, Owner};
 use replication::{NodeId, ServeError};
 use rustls::ServerConfig;
 use subtle::ConstantTimeEq as _;
@@ -161,7 +161,7 @@ impl Authenticator {
     }
 
     /// Voids the offline writes of an edge cache whose owners may no longer write their keys.
-    pub(crate) fn void_forbidden(&self, cache: NodeId, writes: &mut [(Owner, Remembered)]) {
+    pub(crate) fn void_forbidden(&self, cache: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
         let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
         for (owner, write) in writes {
             let of_owner = || self.tokens(|tokens| tokens.table().writable_by(*owner));

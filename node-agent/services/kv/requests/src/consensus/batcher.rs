@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use kv_store::{Caller, Change, Command, Outcome, Owner, Remembered, Request};
+use kv_store::{Caller, Change, Command, OfflineWrite, Outcome, Owner, Request};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
@@ -302,6 +302,6 @@ fn size(change: &Change) -> usize {
     }
 }
 
-fn size_of_one(one: &Remembered) -> usize {
+fn size_of_one(one: &OfflineWrite) -> usize {
     one.key.len() + one.value.as_ref().map_or(0, |value| value.as_ref().len())
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_store::{Audience, KvState, Outcome, RequestId};
+use kv_store::{KvState, Outcome, OutcomeSink, RequestId};
 use replication::Replica;
 
 use crate::deadline::{Deadline, now, reached};
@@ -63,7 +63,7 @@ impl Slot {
     }
 }
 
-impl Audience for Outcomes {
+impl OutcomeSink for Outcomes {
     fn bytes_wanted(&self, request: RequestId) -> usize {
         let slots = self.slots();
         let waiting = slots.range((request, 0)..=(request, u64::MAX));

@@ -126,7 +126,7 @@ impl Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kv_store::{Owner, Policy, Remembered};
+    use kv_store::{OfflineWrite, Owner, Policy};
 
     #[test]
     fn torn_file_opens_on_a_full_disk_and_is_rewritten_later() {
@@ -166,7 +166,7 @@ mod tests {
     fn a_torn_tail_takes_no_write_from_its_owner() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("outbox");
-        let write = Remembered {
+        let write = OfflineWrite {
             number: 1,
             session: 2,
             seq: 3,

@@ -9,7 +9,7 @@
 //! A record that cannot be read is a torn tail when nothing readable follows: it was never acknowledged. Else
 //! it is damage, and what could be read is used.
 
-use kv_store::{Owner, Remembered};
+use kv_store::{OfflineWrite, Owner};
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -26,9 +26,9 @@ pub enum Stored {
     /// The last number that was used before this file began.
     Last(u64),
     /// A write, and the node id that the member had when it accepted it.
-    Write(NodeId, Remembered),
+    Write(NodeId, OfflineWrite),
     /// As [`Stored::Write`], with the owner of the original request.
-    WriteFor(NodeId, Remembered, Owner),
+    WriteFor(NodeId, OfflineWrite, Owner),
 }
 
 impl From<Own> for Stored {
@@ -112,7 +112,7 @@ impl Recovered {
         }
     }
 
-    fn take_write(&mut self, member: NodeId, write: Remembered, owner: Owner) {
+    fn take_write(&mut self, member: NodeId, write: OfflineWrite, owner: Owner) {
         self.last = self.last.max(write.number);
         self.writes.push(Own { member, write, owner });
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_store::{Item, Lineage, Owner, Policy, Remembered, Value};
+use kv_store::{Item, Lineage, OfflineWrite, Owner, Policy, Value};
 use replication::NodeId;
 
 use super::log::Recovered;
@@ -25,7 +25,7 @@ pub struct Own {
     /// Node id that the member had when it accepted the write.
     pub member: NodeId,
     /// The write, as it will be merged.
-    pub write: Remembered,
+    pub write: OfflineWrite,
     /// Owner of the original request: always at an edge cache, and at a member if the leader may have ordered the request.
     pub owner: Owner,
 }
@@ -148,7 +148,7 @@ impl Writes {
         Own {
             member: draft.member,
             owner: draft.owner,
-            write: Remembered {
+            write: OfflineWrite {
                 number: self.last,
                 session,
                 seq,
@@ -202,7 +202,7 @@ impl Writes {
     /// The first writes up to the number `upto`, as many as fit into one log entry, with the owners of their
     /// requests; and the node id under which the member accepted them.
     #[must_use]
-    pub fn first_batch(&self, upto: u64) -> Option<(NodeId, Vec<(Owner, Remembered)>)> {
+    pub fn first_batch(&self, upto: u64) -> Option<(NodeId, Vec<(Owner, OfflineWrite)>)> {
         let member = self.writes.values().next()?.member;
         let mut bytes = 0;
         let batch: Vec<_> = self

@@ -1,16 +1,21 @@
 //! Pages of a journal.
 
 use hyper::StatusCode;
-use kv_api::{Answer, Refusal, Row};
+use kv_api::{ApiResponse, Refusal, Row};
 use kv_store::{Compacted, Entry, KvState};
 
 /// A page ends once its entries reach this size.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Up to `limit` entries of the journal `name`, starting at index `from`.
-pub(super) fn page(state: &KvState, name: &str, from: Option<u64>, limit: usize) -> Result<Answer, Refusal> {
+pub(super) fn page(
+    state: &KvState,
+    name: &str,
+    from: Option<u64>,
+    limit: usize,
+) -> Result<ApiResponse, Refusal> {
     let entries = match state.journal(name, from) {
-        None => return Ok(Answer::default()),
+        None => return Ok(ApiResponse::default()),
         Some(Err(Compacted { oldest })) => {
             return Err(Refusal {
                 oldest: Some(oldest),
@@ -39,11 +44,11 @@ pub(super) fn page(state: &KvState, name: &str, from: Option<u64>, limit: usize)
         };
         rows.push(row);
     }
-    Ok(Answer {
+    Ok(ApiResponse {
         valid: true,
         index: Some(state.journal_last(name)),
         entries: Some(rows),
         more: is_cut,
-        ..Answer::default()
+        ..ApiResponse::default()
     })
 }

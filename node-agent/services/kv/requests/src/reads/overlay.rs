@@ -24,13 +24,11 @@ pub(super) fn list(
     let queued = outbox.keys(|key| key.starts_with(prefix) && after.is_none_or(|after| key > after));
     let (mut rows, revision) = replica.local(|state| {
         let unexpired = state
-            .range(prefix, after)
-            .filter(|(key, _)| state.ends(key).is_none_or(|ends| ends > now));
+            .scan(&Span::page(prefix, after))
+            .filter(|pair| state.ends(pair.key()).is_none_or(|ends| ends > now));
         // Each queued write may delete a row, so one more row is read for each.
         let items = unexpired.take(limit + 1 + queued.len());
-        let rows: BTreeMap<Key, Row> = items
-            .map(|(key, item)| (key.clone(), rows::item(key, item)))
-            .collect();
+        let rows: BTreeMap<Key, Row> = items.map(|pair| (pair.key().clone(), rows::pair(pair))).collect();
         (rows, state.revision())
     });
     for key in queued {

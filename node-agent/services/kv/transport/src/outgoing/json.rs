@@ -2,15 +2,15 @@
 
 use std::mem;
 
-use kv_api::{Answer, Row, Value};
+use kv_api::{ApiResponse, Row, Value};
 
 use super::{Form, Outgoing};
 
 /// An empty value. These bytes occur nowhere else, since quotes within strings are escaped.
 const EMPTY: &str = r#""value":"""#;
 
-/// The same bytes as [`Answer::to_json`].
-pub fn answer(mut answer: Answer) -> Outgoing {
+/// The same bytes as [`ApiResponse::to_json`].
+pub fn answer(mut answer: ApiResponse) -> Outgoing {
     // In the order of the fields.
     let lists = [&mut answer.items, &mut answer.results, &mut answer.entries];
     let rows = lists.into_iter().flatten().flatten();
@@ -106,13 +106,13 @@ mod tests {
             revision: Some(3),
             ..Row::default()
         };
-        let whole = Answer {
+        let whole = ApiResponse {
             value: all_characters.repeat(200).as_str().into(),
             items: Some(vec![row(b""), row(&vec![0xff; 70_001])]),
             results: Some(vec![row(EMPTY.as_bytes())]),
             entries: Some(vec![row(b"\xfe")]),
             error: Some(EMPTY.to_owned()),
-            ..Answer::default()
+            ..ApiResponse::default()
         };
         let (expected, streamed) = (whole.to_json(), answer(whole));
         assert_eq!(streamed.len(), expected.len());

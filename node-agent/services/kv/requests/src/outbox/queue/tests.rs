@@ -19,7 +19,7 @@ fn add(
     value: Option<&str>,
     policy: Policy,
     present: Option<&Item>,
-) -> Remembered {
+) -> OfflineWrite {
     let own = outbox.draw_up(draft(key, value, policy), present, 0);
     outbox.keep(own.clone());
     own.write

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use kv_api::{Fate, Ticket};
+use kv_api::{RequestOutcome, Ticket};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -11,13 +11,13 @@ use crate::Error;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct Answer {
+pub struct KvResponse {
     /// Whether the operation succeeded or found what was requested.
     pub valid: bool,
     /// Whether the request timed out without a quorum. It was not applied and never will be, unless `remembered` is
     /// set.
     pub timeout: bool,
-    /// The value; base64-encoded if `encoding` is set. See [`Answer::bytes`].
+    /// The value; base64-encoded if `encoding` is set. See [`KvResponse::bytes`].
     #[serde(default)]
     pub value: String,
     /// `base64` if the value is not valid UTF-8.
@@ -38,7 +38,7 @@ pub struct Answer {
     pub ticket: Option<Ticket>,
     /// The outcome of the request that was looked up or cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outcome: Option<Fate>,
+    pub outcome: Option<RequestOutcome>,
     /// The keys of a range, or of a lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<Row>,
@@ -85,7 +85,7 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-impl Answer {
+impl KvResponse {
     /// The stored bytes, decoded from base64 if necessary.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {

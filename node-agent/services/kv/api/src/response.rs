@@ -11,10 +11,10 @@ use crate::{Refusal, Ticket, Token, Value, value};
 // The field comments become descriptions in `docs/openapi.json`. `serde(default)` is off in tests, which generate that
 // file, to keep the defaults out of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Answer"))]
 #[cfg_attr(not(test), serde(default))]
 #[serde(rename_all = "camelCase")]
-pub struct Answer {
+pub struct ApiResponse {
     /// Whether the operation succeeded or found what was requested.
     pub valid: bool,
     /// Whether the request timed out without a quorum. It was not applied and never will be, unless `remembered` is
@@ -45,7 +45,7 @@ pub struct Answer {
     pub session: Option<u64>,
     /// The outcome of the request that was looked up or cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub outcome: Option<Fate>,
+    pub outcome: Option<RequestOutcome>,
     /// Whether log lines may be missing, because the copy does not continue what was extracted before.
     #[serde(skip_serializing_if = "is_false")]
     pub gap: bool,
@@ -93,7 +93,7 @@ pub struct Answer {
     pub error: Option<String>,
 }
 
-impl Answer {
+impl ApiResponse {
     /// Serializes the response as JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
@@ -101,7 +101,7 @@ impl Answer {
     }
 }
 
-impl From<&Refusal> for Answer {
+impl From<&Refusal> for ApiResponse {
     fn from(refusal: &Refusal) -> Self {
         Self {
             timeout: refusal.timeout,
@@ -122,7 +122,7 @@ const fn is_false(value: &bool) -> bool {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
-pub enum Fate {
+pub enum RequestOutcome {
     /// The request was queued as an offline write and lost a conflict.
     Dropped,
     /// The request was applied.
@@ -137,7 +137,7 @@ pub enum Fate {
     Forgotten,
 }
 
-impl Fate {
+impl RequestOutcome {
     /// The name that responses use.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -249,17 +249,17 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_text_are_answered_in_base64() {
-        let answer = Answer {
+        let answer = ApiResponse {
             value: Value::from(&[0xff][..]),
             revision: Some(1),
-            ..Answer::default()
+            ..ApiResponse::default()
         };
         assert_eq!(
             String::from_utf8(answer.to_json()).unwrap(),
             r#"{"valid":false,"timeout":false,"value":"/w==","encoding":"base64","revision":1}"#
         );
         assert_eq!(
-            Answer::default().to_json(),
+            ApiResponse::default().to_json(),
             br#"{"valid":false,"timeout":false,"value":""}"#
         );
     }
