@@ -18,7 +18,7 @@ impl Life {
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let life = yasna::parse_der(certificate, |certificate| {
             certificate.read_sequence(|parts| {
-                let life = parts.next().read_sequence(read_life);
+                let life = parts.next().read_sequence(read_validity);
                 skip_rest(parts)?;
                 life
             })
@@ -41,7 +41,7 @@ impl Life {
 }
 
 /// Reads the validity from a `TBSCertificate`, skipping the version, serial number, algorithm and issuer before it.
-fn read_life(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Life> {
+fn read_validity(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Life> {
     for _ in 0..4 {
         parts.next().read_der()?;
     }

@@ -114,7 +114,7 @@ pub fn plan(observed: &Observed, wanted: &[WantedMember]) -> Step {
         return stuck;
     }
     match &observed.initialization {
-        Initialization::Never | Initialization::Asked { .. } => found(observed, first),
+        Initialization::Never | Initialization::Asked { .. } => bootstrap(observed, first),
         Initialization::Done { .. } => match Group::of(observed, wanted) {
             Some(group) => group.next(),
             None => leaderless(observed, wanted),
@@ -177,7 +177,7 @@ fn is_bootstrapped_as(group_id: &str, asked: &str) -> bool {
 }
 
 /// The next step while the marker does not yet say that the group exists.
-fn found(observed: &Observed, first: &WantedMember) -> Step {
+fn bootstrap(observed: &Observed, first: &WantedMember) -> Step {
     // A member that has an identity proves that the group exists, whatever the marker says.
     if let Some(group_id) = answered(observed).find_map(group_of) {
         return Step::RecordInitialized {

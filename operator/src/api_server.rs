@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 
 /// A client with connections of its own. Its requests are counted under `purpose`.
 pub(crate) async fn connect(metrics: &Metrics, purpose: &'static str) -> anyhow::Result<Client> {
-    let client = ClientBuilder::try_from(with_timeouts(infer().await?, SILENCE_MAX))
+    let client = ClientBuilder::try_from(with_timeouts(infer().await?, READ_TIMEOUT))
         .context(PREPARING)?
         .with_layer(&MapRequestLayer::new(count(metrics, purpose)))
         .build();
@@ -38,8 +38,8 @@ pub(crate) async fn connect_for_watches(metrics: &Metrics, purpose: &'static str
         .context(PREPARING)?;
     let mut connector = TimeoutConnector::new(tls);
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    connector.set_read_timeout(Some(WATCH_SILENCE_MAX));
-    connector.set_write_timeout(Some(SILENCE_MAX));
+    connector.set_read_timeout(Some(WATCH_READ_TIMEOUT));
+    connector.set_write_timeout(Some(READ_TIMEOUT));
     connector.set_reset_reader_on_write(true);
     let service = ServiceBuilder::new()
         .layer(MapRequestLayer::new(count(metrics, purpose)))
@@ -70,10 +70,10 @@ fn count(
 }
 
 /// Sets timeouts, because `kube` by default waits forever for a response.
-fn with_timeouts(mut config: Config, silence_max: Duration) -> Config {
+fn with_timeouts(mut config: Config, read_timeout: Duration) -> Config {
     config.connect_timeout = Some(CONNECT_TIMEOUT);
-    config.read_timeout = Some(silence_max);
-    config.write_timeout = Some(silence_max);
+    config.read_timeout = Some(read_timeout);
+    config.write_timeout = Some(read_timeout);
     // Otherwise the connection's idle time before the request would count toward the read timeout.
     config.reset_reader_on_write = true;
     config
@@ -85,13 +85,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PREPARING: &str = "preparing requests to the API server";
 
 /// Read timeout while a response is awaited.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Server-side timeout of a watch, in seconds, after which it is resumed. `kube` allows at most 294.
 pub(crate) const WATCH_SECONDS: u32 = 290;
 
 /// Read timeout on connections that carry watches.
-const WATCH_SILENCE_MAX: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 10);
+const WATCH_READ_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 10);
 
 /// TCP keepalive idle time and probe interval. With [`PROBES_MAX`], a dead watch connection delays a change by at most
 /// about 30 s.
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn request_that_nobody_answers_ends() {
+    async fn request_without_a_response_times_out() {
         // The kernel accepts the connection, but the test never reads from it.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", silent.local_addr().unwrap());

@@ -26,10 +26,10 @@ use crate::certificates::token;
 use crate::ip_family::IpFamily;
 use crate::kinds::Group;
 use crate::members::{AskMember, Members};
-use crate::memory::{Applied, Memory, version};
+use crate::memory::{Applied, ResourceState, version};
 use crate::names::{DATA_CLAIM, INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER};
 use crate::observe::{self, GroupSecret, NotOurs, ReadSecret, is_owned};
-use crate::plan::obstacles::Failure;
+use crate::plan::failures::Failure;
 use crate::plan::slices::SliceState;
 use crate::plan::{Action, Observed};
 use crate::validate::{Storage, Validated};
@@ -96,7 +96,7 @@ pub(crate) async fn children(
     client: &Client,
     group: &Validated,
     children: &[Child],
-    memory: &mut Memory,
+    memory: &mut ResourceState,
 ) -> Result<(), Apply> {
     for child in children {
         let key = (child.api.kind.clone(), child.name.clone());
@@ -237,7 +237,7 @@ pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> 
 pub(crate) async fn prune_network_policies(
     client: &Client,
     group: &Validated,
-    memory: &mut Memory,
+    memory: &mut ResourceState,
 ) -> Result<(), Apply> {
     if group.ingress.is_none() && !memory.has_no_network_policy {
         for set in group.sets() {
@@ -294,7 +294,7 @@ pub(crate) fn post() -> PostParams {
 }
 
 /// Creates a missing EndpointSlice, pointing at the leader if one is known.
-pub(crate) async fn make_slice(
+pub(crate) async fn create_slice(
     client: &Client,
     group: &Validated,
     family: IpFamily,
@@ -392,7 +392,7 @@ pub(crate) async fn delete_slice(
 }
 
 /// The clients and observed state needed to execute an [`Action`].
-pub(crate) struct Hands<'a> {
+pub(crate) struct ActionExecutor<'a> {
     pub client: &'a Client,
     pub members: &'a Members,
     pub group: &'a Validated,
@@ -400,9 +400,9 @@ pub(crate) struct Hands<'a> {
     pub secret: &'a mut GroupSecret,
 }
 
-impl Hands<'_> {
+impl ActionExecutor<'_> {
     /// Executes the one action of a plan.
-    pub(crate) async fn carry_out(&mut self, action: &Action, memory: &mut Memory) -> Result<(), Apply> {
+    pub(crate) async fn execute(&mut self, action: &Action, memory: &mut ResourceState) -> Result<(), Apply> {
         match action {
             Action::Nothing => Ok(()),
             Action::Membership(step) => self.step(step, memory).await,
@@ -428,7 +428,7 @@ impl Hands<'_> {
         }
     }
 
-    async fn step(&mut self, step: &Step, memory: &mut Memory) -> Result<(), Apply> {
+    async fn step(&mut self, step: &Step, memory: &mut ResourceState) -> Result<(), Apply> {
         match step {
             Step::RecordInitialized { group_id } => {
                 let done = Initialization::Done {
@@ -455,7 +455,7 @@ impl Hands<'_> {
         let places = observe::places(self.observed.pods.values());
         let offer = self
             .members
-            .carry_out(step, &places, group_id, &self.secret.token)
+            .execute(step, &places, group_id, &self.secret.token)
             .await?;
         if offer.is_some() {
             memory.offer = offer;

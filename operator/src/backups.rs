@@ -1,6 +1,6 @@
 //! The backup controller: runs each `QuorateBackup`, one at a time per group, and creates them on schedule. Does I/O.
 
-mod round;
+mod reconciler;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -25,9 +25,8 @@ use crate::build::scheduled_backup;
 use crate::controller::Shared;
 use crate::names::MANAGED_BY;
 use crate::plan::Observed;
-use crate::plan::backups::{self as plan, Summary};
+use crate::plan::backups::{self as plan, BackupSummary};
 use crate::validate::Validated;
-use round::round;
 
 /// Watch caches of all `QuorateBackup` objects. Cheap to clone.
 #[derive(Clone, Default)]
@@ -45,13 +44,13 @@ impl Backups {
     }
 
     /// Creates a `QuorateBackup` if the schedule is due, and summarizes the state of the group's backups.
-    pub(crate) async fn look(
+    pub(crate) async fn schedule_and_summarize(
         &self,
         client: &Client,
         group: &Validated,
         observed: &Observed,
         former: Option<&GroupStatus>,
-    ) -> Result<Option<Summary>, Apply> {
+    ) -> Result<Option<BackupSummary>, Apply> {
         let Some(spec) = &group.backup else {
             return Ok(None);
         };
@@ -75,7 +74,7 @@ impl Backups {
             let backup = scheduled_backup(group, QuorateBackupSpec { of, trial }, now);
             order(client, group, &backup).await?;
         }
-        Ok(Some(Summary {
+        Ok(Some(BackupSummary {
             standing: plan::standing(group, &taken, last_trial.as_ref(), now.as_second()),
             last_trial,
         }))
@@ -113,7 +112,7 @@ struct Context {
 pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
     let client = shared.watching.clone();
     let api = api_in::<QuorateBackup>(&client, namespace.as_deref());
-    wait_for_definition(&api).await;
+    wait_for_crd(&api).await;
     let (store, writer) = reflector::store();
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
     let backups = watcher(api, config.clone())
@@ -143,7 +142,7 @@ pub(crate) async fn run(shared: Shared, namespace: Option<String>) {
     };
     let work = Controller::for_stream(backups, store)
         .owns_stream(jobs)
-        .with_config(Config::default().concurrency(ROUNDS_AT_ONCE_MAX))
+        .with_config(Config::default().concurrency(CONCURRENT_RECONCILES_MAX))
         .run(
             reconcile,
             |_, _, _| Action::requeue(RETRY_AFTER),
@@ -170,7 +169,7 @@ where
 }
 
 /// Waits until the `QuorateBackup` CRD is installed. Groups are reconciled in the meantime.
-async fn wait_for_definition(api: &Api<QuorateBackup>) {
+async fn wait_for_crd(api: &Api<QuorateBackup>) {
     let mut said = false;
     while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
         if !said {
@@ -180,15 +179,15 @@ async fn wait_for_definition(api: &Api<QuorateBackup>) {
             );
             said = true;
         }
-        tokio::time::sleep(DEFINITION_INTERVAL).await;
+        tokio::time::sleep(CRD_POLL_INTERVAL).await;
     }
 }
 
 async fn reconcile(backup: Arc<QuorateBackup>, context: Arc<Context>) -> kube::Result<Action> {
     let outcome = match backup.spec.of.kind {
-        GroupKind::TftpCluster => round::<TftpCluster>(&backup, &context).await,
-        GroupKind::KvCluster => round::<KvCluster>(&backup, &context).await,
-        GroupKind::AdcHub => round::<AdcHub>(&backup, &context).await,
+        GroupKind::TftpCluster => reconciler::reconcile::<TftpCluster>(&backup, &context).await,
+        GroupKind::KvCluster => reconciler::reconcile::<KvCluster>(&backup, &context).await,
+        GroupKind::AdcHub => reconciler::reconcile::<AdcHub>(&backup, &context).await,
     };
     if let Err(error) = &outcome {
         let name = backup.name_any();
@@ -202,10 +201,10 @@ async fn reconcile(backup: Arc<QuorateBackup>, context: Arc<Context>) -> kube::R
 }
 
 /// Maximum concurrent reconciles of backups.
-const ROUNDS_AT_ONCE_MAX: u16 = 8;
+const CONCURRENT_RECONCILES_MAX: u16 = 8;
 
 /// Delay before a retry after an error or a missing prerequisite.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Interval between checks for the CRD.
-const DEFINITION_INTERVAL: Duration = Duration::from_secs(60);
+const CRD_POLL_INTERVAL: Duration = Duration::from_secs(60);

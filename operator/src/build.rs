@@ -24,11 +24,10 @@ use serde::Serialize;
 use crate::validate::Validated;
 
 pub(crate) use backup_job::{backup_job, scheduled_backup};
-pub(crate) use endpoint_slice::{LeaderEndpoint, leader_slice, leads_to, slice_state};
+pub(crate) use endpoint_slice::{LeaderEndpoint, leader_slice, routed_pod, slice_state};
 pub(crate) use pod_monitor::resource as pod_monitor_resource;
 pub(crate) use secrets::{
-    Authority, PREVIOUS_KEY, PeerCertificates, authority_secret, password_key_secret, peer_tls_secret,
-    token_secret,
+    Ca, PREVIOUS_KEY, PeerCertificates, ca_secret, password_key_secret, peer_tls_secret, token_secret,
 };
 
 /// An object to apply.
@@ -66,7 +65,7 @@ impl Child {
 
 /// Observed state that the objects depend on, in addition to the resource itself.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Surroundings {
+pub(crate) struct BuildInputs {
     /// Number of pods to run now. While members are leaving the group, this exceeds the resource's `replicas`: see
     /// `plan.rs`. For edge caches it always equals `replicas`. Zero while the group hibernates.
     pub pods: i32,
@@ -83,7 +82,7 @@ pub(crate) struct Surroundings {
 
 /// Builds every object that is applied as a whole, each after its dependencies. The Secrets and the leader's
 /// EndpointSlice are excluded, because their content must not be regenerated.
-pub(crate) fn children(group: &Validated, around: &Surroundings) -> Vec<Child> {
+pub(crate) fn children(group: &Validated, inputs: &BuildInputs) -> Vec<Child> {
     let mut children = vec![
         Child::of(&rbac::service_account(group)),
         Child::of(&rbac::role(group)),
@@ -98,10 +97,10 @@ pub(crate) fn children(group: &Validated, around: &Surroundings) -> Vec<Child> {
     if group.serves_everywhere {
         children.push(Child::of(&services::leader(group)));
     }
-    if !around.is_between_stateful_sets {
-        children.push(Child::of(&stateful_set::stateful_set(group, around)));
+    if !inputs.is_between_stateful_sets {
+        children.push(Child::of(&stateful_set::stateful_set(group, inputs)));
     }
-    if around.has_pod_monitors {
+    if inputs.has_pod_monitors {
         children.push(Child::dynamic(
             pod_monitor::resource(),
             &pod_monitor::pod_monitor(group),
@@ -113,15 +112,15 @@ pub(crate) fn children(group: &Validated, around: &Surroundings) -> Vec<Child> {
 
 /// Builds the objects for the edge caches at one site. Caches have no leader and no quorum, so they need fewer objects
 /// than members.
-pub(crate) fn caches(caches: &Validated, around: &Surroundings) -> Vec<Child> {
+pub(crate) fn caches(caches: &Validated, inputs: &BuildInputs) -> Vec<Child> {
     let mut children = vec![
         Child::of(&config_map::config_map(caches)),
         Child::of(&services::pods(caches)),
         Child::of(&services::caches(caches)),
     ];
     children.extend(network_policy::network_policy(caches).as_ref().map(Child::of));
-    if !around.is_between_stateful_sets {
-        children.push(Child::of(&stateful_set::stateful_set(caches, around)));
+    if !inputs.is_between_stateful_sets {
+        children.push(Child::of(&stateful_set::stateful_set(caches, inputs)));
     }
     inherit(caches, &mut children);
     children

@@ -9,7 +9,7 @@ use rcgen::{
     KeyUsagePurpose, date_time_ymd,
 };
 
-use crate::build::{Authority, PeerCertificates};
+use crate::build::{Ca, PeerCertificates};
 
 /// A new token.
 pub(crate) fn token() -> String {
@@ -18,23 +18,22 @@ pub(crate) fn token() -> String {
 }
 
 /// Certificate parameters shared by all CAs of a group.
-fn authority_of(group: &str) -> CertificateParams {
-    let mut authority = CertificateParams::default();
-    authority
-        .distinguished_name
-        .push(DnType::CommonName, rotation::authority_name(group));
-    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    authority
+fn ca_params(group: &str) -> CertificateParams {
+    let mut ca = CertificateParams::default();
+    ca.distinguished_name
+        .push(DnType::CommonName, rotation::ca_name(group));
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    ca
 }
 
 /// Generates a new CA for a group. `now` is a Unix time in seconds. The CAs in `previous` (PEM) stay trusted.
-pub(crate) fn authority(group: &str, previous: String, now: i64) -> Result<Authority, rcgen::Error> {
-    let mut authority = authority_of(group);
-    valid(&mut authority, now, now.saturating_add(AUTHORITY_SECONDS));
+pub(crate) fn ca(group: &str, previous: String, now: i64) -> Result<Ca, rcgen::Error> {
+    let mut ca = ca_params(group);
+    valid(&mut ca, now, now.saturating_add(CA_SECONDS));
     let key = KeyPair::generate()?;
-    Ok(Authority {
-        certificate: authority.self_signed(&key)?.pem(),
+    Ok(Ca {
+        certificate: ca.self_signed(&key)?.pem(),
         key: key.serialize_pem(),
         previous,
     })
@@ -42,11 +41,11 @@ pub(crate) fn authority(group: &str, previous: String, now: i64) -> Result<Autho
 
 /// Issues the certificate that all members share. It expires no later than its CA.
 pub(crate) fn members(
-    authority: &Authority,
+    ca: &Ca,
     (group, server_name): (&str, &str),
     now: i64,
 ) -> Result<PeerCertificates, rcgen::Error> {
-    let issuer = Issuer::new(authority_of(group), KeyPair::from_pem(&authority.key)?);
+    let issuer = Issuer::new(ca_params(group), KeyPair::from_pem(&ca.key)?);
     let mut member = CertificateParams::new(vec![server_name.to_owned()])?;
     member.distinguished_name.push(DnType::CommonName, server_name);
     member.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -54,11 +53,11 @@ pub(crate) fn members(
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
-    let end = rotation::end(&authority.certificate).unwrap_or(now);
+    let end = rotation::end(&ca.certificate).unwrap_or(now);
     valid(&mut member, now, end.min(now.saturating_add(MEMBERS_SECONDS)));
     let key = KeyPair::generate()?;
     Ok(PeerCertificates {
-        authorities: rotation::trusted(authority, now),
+        ca_bundle: rotation::trusted(ca, now),
         certificate: member.signed_by(&key, &issuer)?.pem(),
         key: key.serialize_pem(),
     })
@@ -79,7 +78,7 @@ const TOKEN_BYTES: usize = 32;
 const DAY: i64 = 24 * 3600;
 
 /// Validity of a CA certificate: five years.
-pub(crate) const AUTHORITY_SECONDS: i64 = 5 * 365 * DAY;
+pub(crate) const CA_SECONDS: i64 = 5 * 365 * DAY;
 
 /// Validity of the members' certificate: three months.
 pub(crate) const MEMBERS_SECONDS: i64 = 90 * DAY;

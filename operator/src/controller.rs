@@ -1,8 +1,8 @@
-//! Runs one controller per kind of resource and scope (one namespace, or all). `controller/reconcile.rs` orders the
+//! Runs one controller per kind of resource and scope (one namespace, or all). `controller/reconciler.rs` orders the
 //! steps of a reconcile.
 
+mod reconciler;
 mod recorders;
-mod round;
 mod watches;
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::apply::Apply;
 use crate::backups::Backups;
 use crate::kinds::Group;
 use crate::members::Members;
-use crate::memory::Memories;
+use crate::memory::ResourceStates;
 use crate::metrics::Metrics;
 use crate::observe::Stores;
 use crate::status::events;
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
 struct Context {
     shared: Shared,
     stores: Stores,
-    memories: Arc<Memories>,
+    memories: Arc<ResourceStates>,
     /// Whether the watches have listed every existing object once. Before that, an object that exists may
     /// look missing.
     is_filled: watch::Receiver<bool>,
@@ -63,14 +63,14 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         Some(namespace) => Api::namespaced(shared.watching.clone(), namespace),
         None => Api::all(shared.watching.clone()),
     };
-    let memories = Arc::new(Memories::default());
+    let memories = Arc::new(ResourceStates::default());
     let metrics = shared.metrics.clone();
     let (resources, trigger) = watches::resources(api);
     metrics.show(resources.clone());
     let scope = watches::Scope::of::<K>(shared.watching.clone(), namespace, Arc::clone(&memories));
     let (stores, controller) = scope.attach(
         Controller::for_stream(trigger, resources.clone())
-            .with_config(Config::default().concurrency(ROUNDS_AT_ONCE_MAX)),
+            .with_config(Config::default().concurrency(CONCURRENT_RECONCILES_MAX)),
     );
     let (filled, is_filled) = watch::channel(false);
     let first_look = {
@@ -89,7 +89,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         is_filled,
         memories: Arc::clone(&memories),
     });
-    let rounds = controller
+    let reconciles = controller
         .run(reconcile::<K>, on_error::<K>, context)
         .for_each(|ended| {
             // `reconcile` logs its own errors. Only errors of the queue are logged here.
@@ -110,7 +110,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         }
     };
     tokio::select! {
-        () = rounds => {}
+        () = reconciles => {}
         () = tidy => {}
         () = first_look => {}
     }
@@ -118,14 +118,14 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
 
 /// A failed reconcile. It is retried with exponential backoff.
 #[derive(Debug, thiserror::Error)]
-#[error("{complaint}")]
-struct RoundFailed {
-    complaint: String,
+#[error("{last_error}")]
+struct ReconcileFailed {
+    last_error: String,
     failures: u32,
     is_conflict: bool,
 }
 
-async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<Action, RoundFailed> {
+async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<Action, ReconcileFailed> {
     // This cannot fail: the sender lives as long as the controller.
     context
         .is_filled
@@ -142,7 +142,7 @@ async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<
     let mut memory = memory.lock().await;
     let began = Instant::now();
     memory.notice(seen);
-    let outcome = round::round(&*resource, &context, &mut memory).await;
+    let outcome = reconciler::reconcile(&*resource, &context, &mut memory).await;
     let kind = K::kind(&());
     context
         .shared
@@ -151,7 +151,7 @@ async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<
     match outcome {
         Ok(again_after) => {
             memory.failures = 0;
-            memory.complaint.clear();
+            memory.last_error.clear();
             Ok(again_after.map_or_else(Action::await_change, Action::requeue))
         }
         Err(error) => Err(complain(&*resource, &context, &mut memory, error).await),
@@ -161,34 +161,34 @@ async fn reconcile<K: Group>(resource: Arc<K>, context: Arc<Context>) -> Result<
 async fn complain<K: Group>(
     resource: &K,
     context: &Context,
-    memory: &mut crate::memory::Memory,
+    memory: &mut crate::memory::ResourceState,
     error: Apply,
-) -> RoundFailed {
+) -> ReconcileFailed {
     let is_conflict = error.is_conflict();
-    let complaint = error_chain(&error);
+    let last_error = error_chain(&error);
     if !is_conflict {
         memory.failures = memory.failures.saturating_add(1);
-        if memory.complaint != complaint {
-            memory.complaint.clone_from(&complaint);
+        if memory.last_error != last_error {
+            memory.last_error.clone_from(&last_error);
             tracing::warn!(
                 kind = %K::kind(&()),
                 namespace = resource.namespace(),
                 name = resource.name_any(),
-                error = complaint,
+                error = last_error,
                 "the resource could not be made as it is to be; it is tried again"
             );
-            let event = events::warning("ReconcileFailed", &complaint);
-            round::publish(context, resource, &event).await;
+            let event = events::warning("ReconcileFailed", &last_error);
+            reconciler::publish(context, resource, &event).await;
         }
     }
-    RoundFailed {
-        complaint,
+    ReconcileFailed {
+        last_error,
         failures: memory.failures,
         is_conflict,
     }
 }
 
-fn on_error<K: Group>(_: Arc<K>, error: &RoundFailed, _: Arc<Context>) -> Action {
+fn on_error<K: Group>(_: Arc<K>, error: &ReconcileFailed, _: Arc<Context>) -> Action {
     if error.is_conflict {
         return Action::requeue(CONFLICT_RETRY);
     }
@@ -200,7 +200,7 @@ fn on_error<K: Group>(_: Arc<K>, error: &RoundFailed, _: Arc<Context>) -> Action
 }
 
 /// Maximum concurrent reconciles per controller. They spend most of their time waiting for members.
-const ROUNDS_AT_ONCE_MAX: u16 = 32;
+const CONCURRENT_RECONCILES_MAX: u16 = 32;
 
 /// How often the in-memory state of deleted resources is dropped.
 const TIDY_INTERVAL: Duration = Duration::from_secs(30);

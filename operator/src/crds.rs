@@ -17,25 +17,25 @@ use serde_json::Value;
 use crate::kinds::{self, Group};
 
 /// The CRDs of all kinds.
-fn definitions() -> Vec<CustomResourceDefinition> {
-    struct Definitions(Vec<CustomResourceDefinition>);
-    impl kinds::Visitor for Definitions {
+fn crds() -> Vec<CustomResourceDefinition> {
+    struct CrdCollector(Vec<CustomResourceDefinition>);
+    impl kinds::Visitor for CrdCollector {
         fn visit<K: Group>(&mut self) {
             self.0.push(K::crd());
         }
     }
-    let mut definitions = Definitions(Vec::new());
-    kinds::each(&mut definitions);
-    definitions.0.push(QuorateBackup::crd());
-    definitions.0
+    let mut crds = CrdCollector(Vec::new());
+    kinds::each(&mut crds);
+    crds.0.push(QuorateBackup::crd());
+    crds.0
 }
 
 /// The text of each file, by its name.
 fn files() -> anyhow::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
-    for definition in definitions() {
-        let plural = definition.spec.names.plural.clone();
-        let mut value = serde_json::to_value(definition).context("writing a definition as JSON")?;
+    for crd in crds() {
+        let plural = crd.spec.names.plural.clone();
+        let mut value = serde_json::to_value(crd).context("writing a definition as JSON")?;
         convention::apply(&mut value);
         let yaml = serde_yaml::to_string(&value).context("writing a definition as YAML")?;
         files.insert(format!("{plural}.yaml"), format!("{HEADER}{yaml}"));
@@ -54,8 +54,8 @@ pub(crate) fn write(out: &Path) -> anyhow::Result<()> {
 }
 
 /// The schema of a CRD's only version.
-fn schema(definition: &mut Value) -> Option<&mut Value> {
-    definition.pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
+fn schema(crd: &mut Value) -> Option<&mut Value> {
+    crd.pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
 }
 
 const HEADER: &str = "# Written by `quorate-operator crds`. Do not edit: change api/src instead.\n";

@@ -37,7 +37,7 @@ impl Candidate {
     pub(crate) async fn acquire(&mut self) {
         let mut said = false;
         loop {
-            match self.round().await {
+            match self.try_acquire_or_renew().await {
                 Ok(true) => {
                     tracing::info!(lease = self.name, identity = self.identity, "this operator works");
                     return;
@@ -75,7 +75,7 @@ impl Candidate {
             let deadline = renewed + RENEW_DEADLINE;
             // One hanging request must not use up the whole renewal deadline.
             let until = deadline.min(began + REQUEST_TIMEOUT);
-            match tokio::time::timeout_at(until, self.round()).await {
+            match tokio::time::timeout_at(until, self.try_acquire_or_renew()).await {
                 Ok(Ok(true)) => renewed = began,
                 Ok(Ok(false)) => {
                     tracing::error!(lease = self.name, "another operator took the lease");
@@ -122,7 +122,7 @@ impl Candidate {
     }
 
     /// Takes or renews the Lease if that is allowed. Returns whether this process holds it now.
-    async fn round(&mut self) -> Result<bool, kube::Error> {
+    async fn try_acquire_or_renew(&mut self) -> Result<bool, kube::Error> {
         let found = self.api.get_opt(&self.name).await?;
         let now = Instant::now();
         let Some(mut lease) = found else {

@@ -116,7 +116,7 @@ impl Members {
 
     /// Sends the request of a membership step. Returns the identity that the leader made for a new member, if
     /// it made one. `group_id` is used by [`Step::Initialize`] only. Steps that ask no member do nothing.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute(
         &self,
         step: &Step,
         places: &[Place],

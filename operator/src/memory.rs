@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::ip_family::IpFamily;
 use crate::plan::Progress;
-use crate::plan::claims::Wanted;
+use crate::plan::claims::ClaimInputs;
 use crate::plan::slices::SliceState;
 
 /// An object's kind and name.
@@ -35,7 +35,7 @@ pub(crate) fn lasting<T: PartialEq>(since: &mut Since<T>, seen: T, now: Instant)
 
 /// The in-memory state of one resource.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct ResourceState {
     /// What was last applied of each child object.
     pub applied: BTreeMap<ChildKey, Applied>,
     /// Identity that the leader allocated for a new member, until it is sent to that member.
@@ -49,7 +49,7 @@ pub(crate) struct Memory {
     /// The ConfigMaps that were current when the old ones were last pruned.
     pub pruned_for: Vec<String>,
     /// The state that each StatefulSet's volume claims were last reconciled against, by StatefulSet name.
-    pub claims: BTreeMap<String, Wanted>,
+    pub claims: BTreeMap<String, ClaimInputs>,
     /// The states of the leader's EndpointSlices.
     pub slices: BTreeMap<IpFamily, Since<SliceState>>,
     /// The status that was last written, and when.
@@ -60,7 +60,7 @@ pub(crate) struct Memory {
     /// Number of consecutive failed reconciles.
     pub failures: u32,
     /// The last error that was logged, so that it is not logged again at each retry.
-    pub complaint: String,
+    pub last_error: String,
 }
 
 /// Fingerprint of the last apply of a child object.
@@ -74,28 +74,28 @@ pub(crate) struct Applied {
 
 /// The in-memory state of all resources, by UID.
 #[derive(Debug, Default)]
-pub(crate) struct Memories {
+pub(crate) struct ResourceStates {
     entries: Mutex<BTreeMap<String, Entry>>,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
-    memory: Arc<tokio::sync::Mutex<Memory>>,
-    seen: Seen,
+    memory: Arc<tokio::sync::Mutex<ResourceState>>,
+    seen: ChildEvents,
 }
 
 /// Watch events of a resource's children since the last reconcile.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ChildEvents {
     /// Versions that the watches reported; `None` for a child that was deleted.
     versions: BTreeMap<ChildKey, Option<String>>,
     /// Whether a watch restarted and may have missed events.
     is_incomplete: bool,
 }
 
-impl Memories {
+impl ResourceStates {
     /// Returns a resource's state, and drains the watch events of its children.
-    pub(crate) fn take(&self, uid: &str) -> (Arc<tokio::sync::Mutex<Memory>>, Seen) {
+    pub(crate) fn take(&self, uid: &str) -> (Arc<tokio::sync::Mutex<ResourceState>>, ChildEvents) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry(uid.to_owned()).or_default();
         (Arc::clone(&entry.memory), std::mem::take(&mut entry.seen))
@@ -143,9 +143,9 @@ impl Memories {
     }
 }
 
-impl Memory {
+impl ResourceState {
     /// Forgets children that were changed or deleted since they were applied, so that they are applied again.
-    pub(crate) fn notice(&mut self, seen: Seen) {
+    pub(crate) fn notice(&mut self, seen: ChildEvents) {
         if seen.is_incomplete {
             self.applied.clear();
         }
@@ -189,7 +189,7 @@ mod tests {
 
     /// Whether the object still counts as applied after an event.
     fn is_applied_after(event: &watcher::Event<PodDisruptionBudget>) -> bool {
-        let memories = Memories::default();
+        let memories = ResourceStates::default();
         let key = ("PodDisruptionBudget".to_owned(), "boot".to_owned());
         let (memory, _) = memories.take("1");
         let mut memory = memory.try_lock().unwrap();

@@ -244,7 +244,7 @@ impl Names {
     }
 
     /// The Secret with the peer CA's certificate and key. Members do not mount it.
-    pub(crate) fn authority_secret(&self) -> String {
+    pub(crate) fn ca_secret(&self) -> String {
         format!("{}-peer-ca", self.resource)
     }
 

@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn object_of_another_resource_is_left_alone_and_nobody_is_told_to_delete_it() {
+    fn error_never_advises_deleting_another_resources_object() {
         let owner = |kind: &str, uid: &str| json!([{"apiVersion": "quorate.dev/v1alpha1", "kind": kind, "name": "chat", "uid": uid, "controller": true}]);
         assert_eq!(said(owner("KvCluster", "2")), "");
         let hub = said(owner("AdcHub", "1"));

@@ -15,7 +15,7 @@ use operator_api::resources::{
 };
 use operator_api::{LeaderEpoch, MemberStatus, ServiceKind};
 
-use crate::plan::backups::{Standing, Summary};
+use crate::plan::backups::{BackupHealth, BackupSummary};
 use crate::plan::{Observed, Plan, Progress, recovery};
 use crate::validate::Validated;
 
@@ -31,11 +31,11 @@ pub(crate) struct Report<'a> {
     /// The pod that the Service routes to.
     pub route: Option<String>,
     /// State of the group's backups; `None` without an archive, and until the backups are listed.
-    pub backups: Option<&'a Summary>,
+    pub backups: Option<&'a BackupSummary>,
     /// The error of this reconcile, if any.
     pub problem: Option<&'a str>,
     /// For how many seconds the group's progress has been the same.
-    pub stands_seconds: u64,
+    pub unchanged_seconds: u64,
 }
 
 /// The status of a group. Conditions that did not change keep their transition time.
@@ -90,12 +90,12 @@ pub(crate) fn blocked(
     let mut status = former.cloned().unwrap_or_default();
     status.observed_generation = generation;
     let mut verdicts = vec![
-        Verdict::new("Ready", false, reason, why.to_owned()),
-        Verdict::new("Progressing", false, reason, why.to_owned()),
-        Verdict::new("Degraded", true, reason, why.to_owned()),
+        ConditionValue::new("Ready", false, reason, why.to_owned()),
+        ConditionValue::new("Progressing", false, reason, why.to_owned()),
+        ConditionValue::new("Degraded", true, reason, why.to_owned()),
     ];
     if status.conditions.is_empty() {
-        verdicts.push(Verdict::new("Available", false, reason, why.to_owned()));
+        verdicts.push(ConditionValue::new("Available", false, reason, why.to_owned()));
     }
     let others = status
         .conditions
@@ -127,14 +127,14 @@ pub(crate) fn must_be_written(
     }
 }
 
-struct Verdict {
+struct ConditionValue {
     type_: &'static str,
     is_true: bool,
     reason: &'static str,
     message: String,
 }
 
-impl Verdict {
+impl ConditionValue {
     const fn new(type_: &'static str, is_true: bool, reason: &'static str, message: String) -> Self {
         Self {
             type_,
@@ -185,9 +185,9 @@ fn conditions(report: &Report<'_>, ready: usize, former: Option<&GroupStatus>, n
 }
 
 /// The `Ready` condition: the leader serves clients, the Service routes to it, and every member is ready.
-fn ready_verdict(report: &Report<'_>, ready: usize) -> Verdict {
+fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
     let wanted = report.group.replicas_usize();
-    let verdict = |is_true, reason, message| Verdict::new("Ready", is_true, reason, message);
+    let verdict = |is_true, reason, message| ConditionValue::new("Ready", is_true, reason, message);
     if report.plan.is_hibernation() {
         return verdict(false, "Hibernated", hibernates(report));
     }
@@ -226,7 +226,7 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> Verdict {
     )
 }
 
-fn available(report: &Report<'_>) -> Verdict {
+fn available(report: &Report<'_>) -> ConditionValue {
     let detail = |leader: &MemberStatus| leader.detail.clone();
     match report.observed.leader() {
         // For example, the leader cannot open its client port.
@@ -234,22 +234,22 @@ fn available(report: &Report<'_>) -> Verdict {
             let why = detail(leader).and_then(|detail| detail.alarm);
             let why = why.unwrap_or_else(|| "it does not say why".to_owned());
             let message = format!("{} leads and cannot serve: {why}", leader.name);
-            Verdict::new("Available", false, "NotServing", message)
+            ConditionValue::new("Available", false, "NotServing", message)
         }
-        Some(leader) => Verdict::new(
+        Some(leader) => ConditionValue::new(
             "Available",
             true,
             "Serving",
             format!("{} serves clients, and a quorum hears it", leader.name),
         ),
         None if report.plan.is_hibernation() => {
-            Verdict::new("Available", false, "Hibernated", hibernates(report))
+            ConditionValue::new("Available", false, "Hibernated", hibernates(report))
         }
-        None => Verdict::new("Available", false, "NotServing", no_leader(report)),
+        None => ConditionValue::new("Available", false, "NotServing", no_leader(report)),
     }
 }
 
-fn leader_elected(report: &Report<'_>) -> Verdict {
+fn leader_elected(report: &Report<'_>) -> ConditionValue {
     match leader(report.observed) {
         Some(leader) => {
             let detail = report.observed.leader().and_then(|leader| leader.detail.as_ref());
@@ -259,9 +259,9 @@ fn leader_elected(report: &Report<'_>) -> Verdict {
             };
             let why = detail
                 .and_then(|detail| detail.succession.as_ref())
-                .and_then(why_it_leads);
+                .and_then(takeover_note);
             let why = why.unwrap_or_default();
-            Verdict::new(
+            ConditionValue::new(
                 "LeaderElected",
                 true,
                 reason,
@@ -269,14 +269,14 @@ fn leader_elected(report: &Report<'_>) -> Verdict {
             )
         }
         None if report.plan.is_hibernation() => {
-            Verdict::new("LeaderElected", false, "Hibernated", hibernates(report))
+            ConditionValue::new("LeaderElected", false, "Hibernated", hibernates(report))
         }
-        None => Verdict::new("LeaderElected", false, "NoLeader", no_leader(report)),
+        None => ConditionValue::new("LeaderElected", false, "NoLeader", no_leader(report)),
     }
 }
 
 /// Suffix for the `LeaderElected` message that says how the leader took over; `None` if it had no predecessor.
-fn why_it_leads(succession: &Succession) -> Option<String> {
+fn takeover_note(succession: &Succession) -> Option<String> {
     let former = succession.former.as_ref()?;
     let seconds = Duration::from_millis(succession.pause_ms).as_secs_f64();
     Some(if succession.handed_over {
@@ -315,22 +315,22 @@ fn standing(report: &Report<'_>) -> String {
     }
 }
 
-fn progressing(report: &Report<'_>) -> Verdict {
+fn progressing(report: &Report<'_>) -> ConditionValue {
     match &report.plan.progress {
-        Progress::Complete => Verdict::new(
+        Progress::Complete => ConditionValue::new(
             "Progressing",
             false,
             events::COMPLETE,
             "the group is as the resource asks".to_owned(),
         ),
-        Progress::Moving(reason, why) => Verdict::new("Progressing", true, reason, why.clone()),
-        Progress::Halted(reason, why) => Verdict::new("Progressing", false, reason, why.clone()),
+        Progress::Moving(reason, why) => ConditionValue::new("Progressing", true, reason, why.clone()),
+        Progress::Halted(reason, why) => ConditionValue::new("Progressing", false, reason, why.clone()),
     }
 }
 
 /// The `Degraded` condition: the group needs an administrator, or runs with reduced redundancy.
-fn degraded(report: &Report<'_>) -> Verdict {
-    let verdict = |reason, message| Verdict::new("Degraded", true, reason, message);
+fn degraded(report: &Report<'_>) -> ConditionValue {
+    let verdict = |reason, message| ConditionValue::new("Degraded", true, reason, message);
     if let Progress::Halted(reason, why) = &report.plan.progress {
         return verdict(reason, why.clone());
     }
@@ -371,7 +371,7 @@ fn degraded(report: &Report<'_>) -> Verdict {
     }
     let deadline = u64::try_from(report.group.upgrade.progress_deadline_seconds).unwrap_or(u64::MAX);
     if let Progress::Moving(_, why) = &report.plan.progress
-        && report.stands_seconds > deadline
+        && report.unchanged_seconds > deadline
     {
         return verdict(
             "ProgressDeadlineExceeded",
@@ -381,7 +381,7 @@ fn degraded(report: &Report<'_>) -> Verdict {
             ),
         );
     }
-    Verdict::new(
+    ConditionValue::new(
         "Degraded",
         false,
         "AsWanted",
@@ -415,13 +415,13 @@ fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, Stri
 
 /// The `ClientsMustRepeat` condition. Behind NAT a new leader cannot send first, so a transfer resumes only when the
 /// client retransmits.
-fn clients_must_repeat(report: &Report<'_>) -> Option<Verdict> {
+fn clients_must_repeat(report: &Report<'_>) -> Option<ConditionValue> {
     (report.group.names.kind == ServiceKind::Tftp).then(|| {
         if let Some(address) = report.group.agent.leader_addresses().next() {
             let message = format!("GRUB may download from {address}: a new leader has that address, and goes on");
-            return Verdict::new("ClientsMustRepeat", false, "AddressFollowsLeader", message);
+            return ConditionValue::new("ClientsMustRepeat", false, "AddressFollowsLeader", message);
         }
-        Verdict::new(
+        ConditionValue::new(
             "ClientsMustRepeat",
             true,
             "AddressTranslation",
@@ -433,22 +433,24 @@ fn clients_must_repeat(report: &Report<'_>) -> Option<Verdict> {
 }
 
 /// The `BackedUp` condition. It is present after a schedule's first backup, and while any backup has a problem.
-fn backed_up(standing: &Standing) -> Verdict {
+fn backed_up(standing: &BackupHealth) -> ConditionValue {
     match standing {
-        Standing::Kept(name) => Verdict::new("BackedUp", true, "Kept", format!("the archive has {name}")),
-        Standing::Missed(reason, why) => Verdict::new("BackedUp", false, reason, why.clone()),
+        BackupHealth::Kept(name) => {
+            ConditionValue::new("BackedUp", true, "Kept", format!("the archive has {name}"))
+        }
+        BackupHealth::Missed(reason, why) => ConditionValue::new("BackedUp", false, reason, why.clone()),
     }
 }
 
 /// The `Hibernated` condition. It is present only while the group should have no pods; alerts on missing members check
 /// it.
-fn hibernated(report: &Report<'_>) -> Option<Verdict> {
+fn hibernated(report: &Report<'_>) -> Option<ConditionValue> {
     let (is_true, reason) = match report.plan.progress {
         Progress::Complete => (true, "NoPods"),
         _ => (false, "PodsEnd"),
     };
     let is_to = report.plan.is_hibernation();
-    is_to.then(|| Verdict::new("Hibernated", is_true, reason, hibernates(report)))
+    is_to.then(|| ConditionValue::new("Hibernated", is_true, reason, hibernates(report)))
 }
 
 fn hibernates(report: &Report<'_>) -> String {
@@ -460,20 +462,20 @@ fn hibernates(report: &Report<'_>) -> String {
     }
 }
 
-fn paused(report: &Report<'_>) -> Verdict {
+fn paused(report: &Report<'_>) -> ConditionValue {
     if report.group.is_paused {
         let pending = match &report.plan.progress {
             Progress::Complete => "nothing is pending".to_owned(),
             Progress::Moving(_, why) | Progress::Halted(_, why) => format!("pending: {why}"),
         };
-        return Verdict::new(
+        return ConditionValue::new(
             "Paused",
             true,
             "PausedByAnnotation",
             format!("the operator changes nothing while quorate.dev/pause is \"true\"; {pending}"),
         );
     }
-    Verdict::new("Paused", false, "NotPaused", "the operator works".to_owned())
+    ConditionValue::new("Paused", false, "NotPaused", "the operator works".to_owned())
 }
 
 fn leader(observed: &Observed) -> Option<LeaderRef> {

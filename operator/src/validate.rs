@@ -4,11 +4,11 @@
 //! added here.
 
 mod caches;
+mod config_text;
 mod network_policy;
-mod part;
 mod pod;
+mod pod_fragment;
 mod schedule;
-mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -115,7 +115,7 @@ impl Validated {
         if let Some(tls) = &mut self.agent.peer_tls {
             tls.optional = true;
         }
-        self.config_text = text::config_text(&self.agent);
+        self.config_text = config_text::config_text(&self.agent);
         self.config_hash = hash(&self.config_text);
         self
     }
@@ -206,7 +206,7 @@ pub(crate) fn validate<K: Group>(resource: &K, settings: &Settings) -> Result<Va
     agent.client_address = ports
         .first()
         .map(|port| client_address(&agent, &names, port.service_port));
-    let config_text = text::config_text(&agent);
+    let config_text = config_text::config_text(&agent);
     let mut group = Validated {
         owner: resource.controller_owner_ref(&()).unwrap_or_default(),
         generation: resource.meta().generation,

@@ -392,7 +392,7 @@ struct World {
     late: Vec<(String, u64)>,
     /// Ids that were handed to a disk.
     joined: BTreeSet<u64>,
-    founded: u32,
+    bootstrapped: u32,
 }
 
 /// How a request of the driver ends.
@@ -513,7 +513,7 @@ impl World {
         }
     }
 
-    fn found(&mut self, member: &str, arrives: bool) {
+    fn bootstrap(&mut self, member: &str, arrives: bool) {
         let is_done = self.mark.as_ref().is_some_and(|(done, _)| *done);
         assert!(!is_done, "initialised again");
         let founder = self
@@ -523,7 +523,7 @@ impl World {
             .clone();
         assert_eq!(founder, member, "two founders");
         if arrives {
-            self.founded += 1;
+            self.bootstrapped += 1;
             self.index += 1;
             self.members.clear();
             self.record(member, self.index, true);
@@ -535,7 +535,7 @@ impl World {
     fn perform(&mut self, step: &Step, fate: Fate) {
         let arrives = fate != Fate::LostOnTheWay;
         match step {
-            Step::Initialize { member } => self.found(member, arrives),
+            Step::Initialize { member } => self.bootstrap(member, arrives),
             Step::RecordInitialized { .. } => self.mark = Some((true, String::new())),
             Step::AddLearner { member, .. } if arrives => {
                 self.index += 1;
@@ -693,7 +693,7 @@ proptest! {
         prop_assert!(world.members.iter().all(|member| member.voter && world.live(member)));
         prop_assert_eq!(world.members.len(), count);
         prop_assert_eq!(world.machines.len(), count);
-        prop_assert_eq!(world.founded, 1);
+        prop_assert_eq!(world.bootstrapped, 1);
     }
 }
 

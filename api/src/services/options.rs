@@ -108,10 +108,10 @@ pub(super) fn camel_case(field: &str) -> String {
 pub struct Unknown(BTreeMap<String, Value>);
 
 impl Unknown {
-    /// Fails if there is an unknown field. The error names the field and `place`, the object that contains it.
-    pub(super) fn refuse(&self, place: &str) -> Result<(), String> {
+    /// Fails if there is an unknown field. The error names the field and `object`, the object that contains it.
+    pub(super) fn refuse(&self, object: &str) -> Result<(), String> {
         match self.0.keys().next() {
-            Some(name) => Err(format!("{place}: there is no field `{}`", name.escape_debug())),
+            Some(name) => Err(format!("{object}: there is no field `{}`", name.escape_debug())),
             None => Ok(()),
         }
     }

@@ -9,23 +9,27 @@ use kube::Client;
 use operator_api::membership::recovery::Quorum;
 use serde::Deserialize;
 
-use crate::reach::{self, Member};
+use crate::port_forward::{self, Member};
 use crate::view::Group;
-use crate::{act, gather::Selection};
+use crate::{commands, gather::Selection};
 
 /// Writes a backup that includes every write acknowledged so far or, without a leader, everything that the most
 /// up-to-date survivor has applied. The file appears only when it is complete and verified.
 pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) -> anyhow::Result<String> {
-    let (kind, resource) = act::one_resource(client, selection).await?;
-    let group = act::settled(client, kind, &resource).await;
-    let (at_least, givers, caveat) = match group.quorum() {
+    let (kind, resource) = commands::one_resource(client, selection).await?;
+    let group = commands::settled(client, kind, &resource).await;
+    let (at_least, backup_sources, caveat) = match group.quorum() {
         Quorum::Missing(outage) => {
             let newest = outage.survivors.iter().max_by_key(|status| status.applied_index);
             let newest = newest.context("no member holds data")?;
             let caveat = "The group has no leader: the backup may lack its last writes.\n";
             (newest.applied_index, vec![newest.name.clone()], caveat)
         }
-        _ => (act::leader(&group)?.status.commit_index, givers(&group), ""),
+        _ => (
+            commands::leader(&group)?.status.commit_index,
+            backup_sources(&group),
+            "",
+        ),
     };
     ensure!(
         kind.service.state_is_everything(),
@@ -33,9 +37,9 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
          its specification, or a QuorateBackup)",
         group.title()
     );
-    let token = reach::token(client, &group.namespace, &group.name).await?;
+    let token = port_forward::token(client, &group.namespace, &group.name).await?;
     let mut problem = anyhow::anyhow!("no member answers");
-    for name in givers {
+    for name in backup_sources {
         let member = Member {
             client,
             namespace: &group.namespace,
@@ -62,7 +66,7 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
 
 /// The members to request a backup from, in order. Followers come first, because serializing the state briefly stalls a
 /// member.
-fn givers(group: &Group) -> Vec<String> {
+fn backup_sources(group: &Group) -> Vec<String> {
     let leader = group.leader().map(|leader| leader.status.name.clone());
     let others = group.answered().map(|status| status.name.clone());
     let mut names: Vec<_> = others.filter(|name| Some(name) != leader.as_ref()).collect();
@@ -117,9 +121,9 @@ pub(crate) fn check(bytes: &[u8]) -> anyhow::Result<Header> {
 
 /// Reads the header of a file that a group can be restored from: a backup or an etcd snapshot. Members validate the
 /// latter.
-pub(crate) fn beginning(bytes: &[u8]) -> anyhow::Result<Header> {
-    match bytes.get(ETCD_MARK_AT..ETCD_MARK_AT + ETCD_MARK.len()) {
-        Some(mark) if mark == ETCD_MARK => Ok(Header {
+pub(crate) fn restorable_header(bytes: &[u8]) -> anyhow::Result<Header> {
+    match bytes.get(ETCD_MAGIC_OFFSET..ETCD_MAGIC_OFFSET + ETCD_MAGIC.len()) {
+        Some(mark) if mark == ETCD_MAGIC => Ok(Header {
             service: "kv".to_owned(),
             member: "an etcd".to_owned(),
             index: 0,
@@ -130,8 +134,8 @@ pub(crate) fn beginning(bytes: &[u8]) -> anyhow::Result<Header> {
 
 /// An etcd snapshot is a bbolt database, whose first page has this magic number after the page header
 /// (`bbolt/internal/common`).
-const ETCD_MARK: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
-const ETCD_MARK_AT: usize = 16;
+const ETCD_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+const ETCD_MAGIC_OFFSET: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -157,13 +161,13 @@ mod tests {
         }
         bytes[0] = b'q';
         assert!(check(&bytes).unwrap_err().to_string().contains("no backup"));
-        assert!(beginning(&bytes).is_err());
+        assert!(restorable_header(&bytes).is_err());
         bytes[16..20].copy_from_slice(b"\xed\xda\x0c\xed");
-        assert_eq!(beginning(&bytes).unwrap().service, "kv");
+        assert_eq!(restorable_header(&bytes).unwrap().service, "kv");
     }
 
     #[test]
     fn the_leader_is_asked_last() {
-        assert_eq!(givers(&group()), ["boot-0", "boot-2", "boot-1"]);
+        assert_eq!(backup_sources(&group()), ["boot-0", "boot-2", "boot-1"]);
     }
 }

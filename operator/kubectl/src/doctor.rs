@@ -167,12 +167,12 @@ fn counted(count: usize, thing: &str) -> String {
 }
 
 /// Collects the findings about the cluster, or about one group.
-pub(crate) struct Notes {
+pub(crate) struct Findings {
     about: String,
     findings: Vec<Finding>,
 }
 
-impl Notes {
+impl Findings {
     fn new(about: String) -> Self {
         Self {
             about,
@@ -210,7 +210,7 @@ impl Notes {
 
 /// Merges the installed operators with those known only by their Lease. An uninstalled operator may have left a stale
 /// Lease, so if another operator exists, such a Lease counts only while it is being renewed.
-pub(crate) fn without_remains(installed: Vec<Operator>, outside: Vec<Operator>) -> Vec<Operator> {
+pub(crate) fn without_stale_leases(installed: Vec<Operator>, outside: Vec<Operator>) -> Vec<Operator> {
     let is_at_work = |operator: &Operator| matches!(&operator.lease, Ok(Some(lease)) if lease.is_renewed);
     let is_alone = installed.is_empty() && !outside.iter().any(is_at_work);
     let counted = outside
@@ -220,7 +220,7 @@ pub(crate) fn without_remains(installed: Vec<Operator>, outside: Vec<Operator>) 
 }
 
 fn cluster_findings(cluster: &Cluster) -> Vec<Finding> {
-    let mut notes = Notes::new("cluster".to_owned());
+    let mut notes = Findings::new("cluster".to_owned());
     match &cluster.version {
         Err(why) => notes.unknown("version", why),
         Ok((major, minor)) if (*major, *minor) < OLDEST => notes.problem(
@@ -279,7 +279,7 @@ fn cluster_findings(cluster: &Cluster) -> Vec<Finding> {
     notes.findings
 }
 
-fn operator_findings(notes: &mut Notes, operator: &Operator) {
+fn operator_findings(notes: &mut Findings, operator: &Operator) {
     let name = &operator.name;
     let Some(pods) = operator.pods else {
         return outside_findings(notes, operator);
@@ -327,7 +327,7 @@ fn operator_findings(notes: &mut Notes, operator: &Operator) {
 }
 
 /// Checks an operator that runs without a Deployment, of which only the Lease is visible.
-fn outside_findings(notes: &mut Notes, operator: &Operator) {
+fn outside_findings(notes: &mut Findings, operator: &Operator) {
     let name = &operator.name;
     match &operator.lease {
         Err(why) => notes.unknown("lease", why),

@@ -124,7 +124,7 @@ pub(crate) fn answer(name: &str) -> MemberStatus {
 }
 
 /// Modifies a member's status.
-pub(crate) fn said(group: &mut Group, name: &str, change: impl FnOnce(&mut MemberStatus)) {
+pub(crate) fn edit_status(group: &mut Group, name: &str, change: impl FnOnce(&mut MemberStatus)) {
     let Some(Ok(status)) = group.answers.get_mut(name) else {
         panic!("{name} said nothing");
     };

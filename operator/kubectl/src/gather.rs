@@ -12,7 +12,7 @@ use kube::{Api, Client, ResourceExt};
 use operator_api::MemberStatus;
 use operator_api::epoch::LEADER_EPOCH_ANNOTATION;
 
-use crate::reach::Member;
+use crate::port_forward::Member;
 use crate::view::{Address, Budget, Group, KINDS, Kind, Pod, Route, Volume};
 
 /// The groups that the command line selects.
@@ -31,10 +31,10 @@ pub(crate) fn resource(kind: &Kind) -> ApiResource {
 }
 
 /// A resource with its kind.
-pub(crate) type Found = (&'static Kind, DynamicObject);
+pub(crate) type FoundResource = (&'static Kind, DynamicObject);
 
 /// Finds the selected resources, sorted. Fails if a name matches no resource.
-pub(crate) async fn find(client: &Client, selection: &Selection) -> anyhow::Result<Vec<Found>> {
+pub(crate) async fn find(client: &Client, selection: &Selection) -> anyhow::Result<Vec<FoundResource>> {
     let mut found = Vec::new();
     for kind in &KINDS {
         let api: Api<DynamicObject> = match &selection.namespace {
@@ -63,7 +63,7 @@ pub(crate) async fn find(client: &Client, selection: &Selection) -> anyhow::Resu
 }
 
 /// Whether a name from the command line matches this resource.
-fn is_meant((kind, resource): &Found, typed: &str) -> bool {
+fn is_meant((kind, resource): &FoundResource, typed: &str) -> bool {
     let (of_kind, name) = match typed.split_once('/') {
         Some((of_kind, name)) => (Some(of_kind.to_ascii_lowercase()), name),
         None => (None, typed),
@@ -77,7 +77,7 @@ fn is_meant((kind, resource): &Found, typed: &str) -> bool {
 }
 
 /// Fetches the state of several groups concurrently.
-pub(crate) async fn groups(client: &Client, found: Vec<Found>) -> Vec<Group> {
+pub(crate) async fn groups(client: &Client, found: Vec<FoundResource>) -> Vec<Group> {
     stream::iter(found)
         .map(|(kind, resource)| group(client, kind, resource))
         .buffered(GROUPS_AT_ONCE_MAX)

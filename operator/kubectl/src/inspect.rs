@@ -11,7 +11,7 @@ use k8s_openapi::api::coordination::v1 as coordination;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
-use crate::doctor::{Cluster, Lease, Operator, OperatorPods, Policy, without_remains};
+use crate::doctor::{Cluster, Lease, Operator, OperatorPods, Policy, without_stale_leases};
 
 /// Fetches all cluster-wide state concurrently.
 pub(crate) async fn cluster(client: &Client) -> Cluster {
@@ -87,7 +87,7 @@ async fn operators(client: &Client) -> Result<Vec<Operator>, String> {
         outside(client, leases_of(&found.items)),
     );
     match outside {
-        Ok(outside) => Ok(without_remains(own, outside)),
+        Ok(outside) => Ok(without_stale_leases(own, outside)),
         Err(why) if own.is_empty() => Err(why),
         Err(_) => Ok(own),
     }
@@ -161,13 +161,13 @@ fn lease_name(deployment: &Deployment) -> String {
 /// ours.
 async fn lease(client: &Client, namespace: &str, name: &str) -> Result<Option<Lease>, String> {
     let leases: Api<coordination::Lease> = Api::namespaced(client.clone(), namespace);
-    let look = async || leases.get_opt(name).await.map_err(|error| error.to_string());
-    let Some(first) = look().await? else {
+    let poll = async || leases.get_opt(name).await.map_err(|error| error.to_string());
+    let Some(first) = poll().await? else {
         return Ok(None);
     };
-    for _ in 0..LOOKS {
-        tokio::time::sleep(LOOK_INTERVAL).await;
-        let Some(now) = look().await? else { return Ok(None) };
+    for _ in 0..POLLS_MAX {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(now) = poll().await? else { return Ok(None) };
         if now.metadata.resource_version != first.metadata.resource_version {
             return Ok(Some(read(&now, true)));
         }
@@ -190,7 +190,7 @@ const LEASE: &str = "quorate-operator";
 const POLICY: &str = "quorate-leader-slices";
 
 /// Interval between polls of a Lease. An operator renews it every 2 s.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Number of polls (6 s in total) after which a Lease counts as not renewed.
-const LOOKS: usize = 12;
+const POLLS_MAX: usize = 12;

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::LogParams;
 use kube::{Api, Client};
 
-use crate::act;
+use crate::commands;
 use crate::gather::Selection;
 
 /// Arguments of `kubectl quorate logs`.
@@ -44,12 +44,12 @@ pub(crate) async fn logs(
     print: &mut impl FnMut(&str),
 ) -> anyhow::Result<()> {
     let group = if args.leader {
-        act::one_led(client, selection).await?
+        commands::one_with_leader(client, selection).await?
     } else {
-        act::one(client, selection).await?
+        commands::one(client, selection).await?
     };
     let names = if args.leader {
-        vec![act::leader(&group)?.status.name.clone()]
+        vec![commands::leader(&group)?.status.name.clone()]
     } else if let Some(member) = &args.member {
         vec![member.clone()]
     } else {

@@ -1,14 +1,14 @@
 //! `kubectl-quorate`, the `kubectl quorate` plugin: inspects, diagnoses and operates groups in Kubernetes.
 
-mod act;
 mod backup;
+mod commands;
 mod doctor;
 #[cfg(test)]
 mod fixture;
 mod gather;
 mod inspect;
 mod logs;
-mod reach;
+mod port_forward;
 mod recover;
 mod restore;
 mod tree;
@@ -22,7 +22,7 @@ use kube::Client;
 
 use crate::doctor::{Cluster, Finding, Verdict};
 use crate::gather::Selection;
-use crate::reach::Where;
+use crate::port_forward::ClusterArgs;
 use crate::view::Group;
 
 /// Inspect, diagnose and operate Quorate groups in Kubernetes.
@@ -32,7 +32,7 @@ struct Arguments {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
-    place: Where,
+    cluster: ClusterArgs,
     /// The namespace; by default that of the current context.
     #[arg(short, long, global = true, value_name = "NAME")]
     namespace: Option<String>,
@@ -129,7 +129,7 @@ enum Command {
 async fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
     rustls::crypto::ring::default_provider().install_default().ok();
-    let client = arguments.place.connect().await?;
+    let client = arguments.cluster.connect().await?;
     let namespace = (!arguments.all_namespaces).then(|| {
         let own = arguments.namespace.clone();
         own.unwrap_or_else(|| client.default_namespace().to_owned())
@@ -142,23 +142,23 @@ async fn main() -> anyhow::Result<ExitCode> {
     match arguments.command {
         Command::Status { names } => status(&client, &select(names), output).await?,
         Command::Doctor { names, verbose } => {
-            let show = Show { output, verbose };
-            return look(&client, &select(names), doctor::examine, show).await;
+            let show = DisplayOptions { output, verbose };
+            return diagnose(&client, &select(names), doctor::examine, show).await;
         }
         Command::Upgrade { names, check: _ } => {
-            let show = Show {
+            let show = DisplayOptions {
                 output,
                 verbose: true,
             };
-            return look(&client, &select(names), doctor::examine_upgrade, show).await;
+            return diagnose(&client, &select(names), doctor::examine_upgrade, show).await;
         }
         Command::Leader { name } => leader(&client, &select(vec![name]), output).await?,
         Command::Transfer { name, to } => {
-            let said = act::transfer(&client, &select(vec![name]), to.as_deref()).await?;
-            print(&format!("{said}\n"));
+            let output = commands::transfer(&client, &select(vec![name]), to.as_deref()).await?;
+            print(&format!("{output}\n"));
         }
-        Command::Pause { name } => print(&act::pause(&client, &select(vec![name]), true).await?),
-        Command::Resume { name } => print(&act::pause(&client, &select(vec![name]), false).await?),
+        Command::Pause { name } => print(&commands::pause(&client, &select(vec![name]), true).await?),
+        Command::Resume { name } => print(&commands::pause(&client, &select(vec![name]), false).await?),
         Command::Backup { name, file } => {
             print(&backup::backup(&client, &select(vec![name]), &file).await?);
         }
@@ -178,8 +178,8 @@ async fn main() -> anyhow::Result<ExitCode> {
 }
 
 async fn leader(client: &Client, selection: &Selection, output: Output) -> anyhow::Result<()> {
-    let group = act::one_led(client, selection).await?;
-    let leader = act::leader(&group)?;
+    let group = commands::one_with_leader(client, selection).await?;
+    let leader = commands::leader(&group)?;
     match output {
         Output::Text => print(&format!("{}\n", leader.status.name)),
         Output::Json => print_json(&serde_json::json!({
@@ -197,8 +197,8 @@ async fn status(client: &Client, selection: &Selection, output: Output) -> anyho
         return print_json(&serde_json::json!({ "groups": groups }));
     }
     if groups.is_empty() {
-        let place = selection.namespace.as_deref().unwrap_or("any namespace");
-        print(&format!("there are no groups in {place}; -A looks everywhere\n"));
+        let scope = selection.namespace.as_deref().unwrap_or("any namespace");
+        print(&format!("there are no groups in {scope}; -A looks everywhere\n"));
     }
     for (index, group) in groups.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n" };
@@ -209,18 +209,18 @@ async fn status(client: &Client, selection: &Selection, output: Output) -> anyho
 
 /// How findings are shown.
 #[derive(Clone, Copy)]
-struct Show {
+struct DisplayOptions {
     output: Output,
     /// Whether to list the checks that pass, too.
     verbose: bool,
 }
 
 /// Fetches the state of the cluster and its groups, and prints the findings of `examine`.
-async fn look(
+async fn diagnose(
     client: &Client,
     selection: &Selection,
     examine: fn(&Cluster, &[Group]) -> Vec<Finding>,
-    show: Show,
+    show: DisplayOptions,
 ) -> anyhow::Result<ExitCode> {
     let groups = async {
         let found = gather::find(client, selection).await?;

@@ -15,9 +15,9 @@ use operator_api::membership::recovery;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use crate::act;
+use crate::commands;
 use crate::gather::Selection;
-use crate::reach::{self, Member};
+use crate::port_forward::{self, Member};
 use crate::view::Group;
 
 /// Arguments of `kubectl quorate recover`.
@@ -36,12 +36,12 @@ pub(crate) struct Args {
 /// Creates a new group from a survivor, and waits until the survivor is its leader. The operator then adds the other
 /// members.
 pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args) -> anyhow::Result<String> {
-    let group = act::one(client, selection).await?;
+    let group = commands::one(client, selection).await?;
     let outage = group
         .quorum()
         .recoverable(args.force)
         .map_err(|why| anyhow!(why))?;
-    let token = reach::token(client, &group.namespace, &group.name).await?;
+    let token = port_forward::token(client, &group.namespace, &group.name).await?;
     let asked = outage.survivors.iter();
     let asked = asked.map(|survivor| holdings(member(client, &group, &survivor.name), &token));
     let held = try_join_all(asked).await?;
@@ -54,13 +54,13 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
     let asked = pod.post("/v1/recovery", &token, &request).await;
     asked.with_context(|| format!("asking {name} to recover"))?;
     let new = recovered(pod, survivor).await?;
-    let mut said = format!(
+    let mut output = format!(
         "{name} leads the new group {new}, with all that it held of the group {}.\n",
         outage.group_id
     );
     if group.is_paused {
         writeln!(
-            said,
+            output,
             "No other member joins it before `{}`.",
             group.command("resume")
         )?;
@@ -68,11 +68,11 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
     for gone in &outage.unreachable {
         let replace = group.command("replace");
         writeln!(
-            said,
+            output,
             "If the node of {gone} is gone for good, run `{replace} {gone}`."
         )?;
     }
-    Ok(said + &recovery::missing_files_advice(&holdings(pod, &token).await?))
+    Ok(output + &recovery::missing_files_advice(&holdings(pod, &token).await?))
 }
 
 fn member<'a>(client: &'a Client, group: &'a Group, name: &'a str) -> Member<'a> {
@@ -112,8 +112,8 @@ async fn recovered(pod: Member<'_>, survivor: &MemberStatus) -> anyhow::Result<S
 /// Removes a member from its group, then deletes its volume claim and its pod. The StatefulSet creates both again on a node
 /// that exists, and the operator lets the empty member join.
 pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) -> anyhow::Result<String> {
-    let group = act::one_led(client, selection).await?;
-    let leader = act::leader(&group)?.status;
+    let group = commands::one_with_leader(client, selection).await?;
+    let leader = commands::leader(&group)?.status;
     let node_id = check_replacement(&group, leader, name)?;
     // Read before the removal: the operator may react to it, and what it creates must not be deleted.
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &group.namespace);
@@ -122,7 +122,7 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     let claim = claims.get_opt(&claim).await.context("reading its volume claim")?;
     let pod = pods.get_opt(name).await.context("reading its pod")?;
     if node_id.is_some() {
-        let token = reach::token(client, &group.namespace, &group.name).await?;
+        let token = port_forward::token(client, &group.namespace, &group.name).await?;
         member(client, &group, &leader.name)
             .post("/v1/membership/remove", &token, &MemberRef { node_id })
             .await
@@ -202,7 +202,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{group, said};
+    use crate::fixture::{edit_status, group};
 
     #[test]
     fn replacement_deletes_no_last_copy() {
@@ -214,11 +214,11 @@ mod tests {
         assert_eq!(checked(&group, "boot-2"), Ok(Some(5)));
         assert!(checked(&group, "boot-1").unwrap_err().contains("leads"));
         assert!(checked(&group, "other-0").unwrap_err().contains("no member"));
-        said(&mut group, "boot-0", |status| {
+        edit_status(&mut group, "boot-0", |status| {
             status.detail.as_mut().unwrap().group_id = Some("other".to_owned());
         });
         assert!(checked(&group, "boot-0").unwrap_err().contains("another group"));
-        said(&mut group, "boot-1", |status| {
+        edit_status(&mut group, "boot-1", |status| {
             status.detail.as_mut().unwrap().ready = false;
         });
         assert!(

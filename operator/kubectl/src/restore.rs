@@ -9,10 +9,10 @@ use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use crate::act;
 use crate::backup::{self, Header};
-use crate::gather::{self, Found, Selection};
-use crate::reach::{self, Member};
+use crate::commands;
+use crate::gather::{self, FoundResource, Selection};
+use crate::port_forward::{self, Member};
 use crate::view::KINDS;
 
 /// Arguments of `kubectl quorate restore`.
@@ -38,27 +38,28 @@ pub(crate) async fn restore(
     let bytes: Bytes = std::fs::read(&args.file)
         .with_context(|| format!("reading {}", args.file.display()))?
         .into();
-    let header = backup::beginning(&bytes).with_context(|| format!("{} is not used", args.file.display()))?;
+    let header =
+        backup::restorable_header(&bytes).with_context(|| format!("{} is not used", args.file.display()))?;
     let select = |name: &str| Selection {
         namespace: namespace.clone(),
         names: vec![name.to_owned()],
     };
     if let Some(other) = &args.like {
-        let found = act::one_resource(client, &select(other)).await?;
-        make_like(client, found, &args.name).await?;
+        let found = commands::one_resource(client, &select(other)).await?;
+        create_like(client, found, &args.name).await?;
     }
-    let found = act::one_resource(client, &select(&args.name)).await?;
+    let found = commands::one_resource(client, &select(&args.name)).await?;
     accepts(&found, &header)?;
-    let founder = send(client, &found, &bytes).await?;
+    let first_member = send(client, &found, &bytes).await?;
     wake_operator(client, &found, &header).await?;
-    await_founded(client, &found, &founder).await?;
+    await_bootstrap(client, &found, &first_member).await?;
     let (kind, resource) = &found;
     let when = match header.index {
         0 => String::new(),
         index => format!(" at log index {index}"),
     };
     Ok(format!(
-        "{}/{} begins with {}, what {} held{when}; {founder} founded it\n",
+        "{}/{} begins with {}, what {} held{when}; {first_member} founded it\n",
         kind.kind,
         resource.name_any(),
         shown(&args.file),
@@ -71,7 +72,7 @@ fn shown(file: &Path) -> String {
 }
 
 /// Checks that the resource can be restored from a backup with this header.
-fn accepts((kind, resource): &Found, header: &Header) -> anyhow::Result<()> {
+fn accepts((kind, resource): &FoundResource, header: &Header) -> anyhow::Result<()> {
     let title = format!("{}/{}", kind.kind, resource.name_any());
     ensure!(
         kind.service.state_is_everything(),
@@ -105,7 +106,7 @@ fn restorable() -> String {
 }
 
 /// Creates a resource with a copy of another's spec, set to wait for an uploaded backup.
-async fn make_like(client: &Client, (kind, other): Found, name: &str) -> anyhow::Result<()> {
+async fn create_like(client: &Client, (kind, other): FoundResource, name: &str) -> anyhow::Result<()> {
     let namespace = other.namespace().unwrap_or_default();
     let mut new = DynamicObject::new(name, &gather::resource(kind));
     let mut spec = other.data["spec"].clone();
@@ -123,16 +124,16 @@ async fn make_like(client: &Client, (kind, other): Found, name: &str) -> anyhow:
 }
 
 /// Uploads the backup as soon as the first member is running, and returns that member's name.
-async fn send(client: &Client, (kind, resource): &Found, bytes: &Bytes) -> anyhow::Result<String> {
+async fn send(client: &Client, (kind, resource): &FoundResource, bytes: &Bytes) -> anyhow::Result<String> {
     let (namespace, name) = (resource.namespace().unwrap_or_default(), resource.name_any());
-    let founder = format!("{name}-0");
+    let first_member = format!("{name}-0");
     let member = Member {
         client,
         namespace: &namespace,
-        name: &founder,
+        name: &first_member,
     };
     let mut last = None;
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS_MAX {
         match member.status().await {
             Ok(status) if status.node_id.is_some() => {
                 bail!(
@@ -141,26 +142,30 @@ async fn send(client: &Client, (kind, resource): &Found, bytes: &Bytes) -> anyho
                 );
             }
             Ok(_) => {
-                let token = reach::token(client, &namespace, &name).await?;
+                let token = port_forward::token(client, &namespace, &name).await?;
                 member
                     .put("/v1/backup", &token, bytes.clone())
                     .await
-                    .with_context(|| format!("sending the backup to {founder}"))?;
-                return Ok(founder);
+                    .with_context(|| format!("sending the backup to {first_member}"))?;
+                return Ok(first_member);
             }
             Err(error) => last = Some(error),
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let error = last.context("no look was taken")?;
     Err(error.context(format!(
-        "{founder} does not run: `kubectl quorate doctor {name}` may say why"
+        "{first_member} does not run: `kubectl quorate doctor {name}` may say why"
     )))
 }
 
 /// Changes an annotation of the resource to trigger a reconcile. Otherwise the operator retries the bootstrap only
 /// after a growing backoff.
-async fn wake_operator(client: &Client, (kind, resource): &Found, header: &Header) -> anyhow::Result<()> {
+async fn wake_operator(
+    client: &Client,
+    (kind, resource): &FoundResource,
+    header: &Header,
+) -> anyhow::Result<()> {
     let namespace = resource.namespace().unwrap_or_default();
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &gather::resource(kind));
     let sent = format!("{} at {}", header.member, header.index);
@@ -181,38 +186,42 @@ async fn wake_operator(client: &Client, (kind, resource): &Found, header: &Heade
     Ok(())
 }
 
-async fn await_founded(client: &Client, (_, resource): &Found, founder: &str) -> anyhow::Result<()> {
+async fn await_bootstrap(
+    client: &Client,
+    (_, resource): &FoundResource,
+    first_member: &str,
+) -> anyhow::Result<()> {
     let namespace = resource.namespace().unwrap_or_default();
     let member = Member {
         client,
         namespace: &namespace,
-        name: founder,
+        name: first_member,
     };
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS_MAX {
         if let Ok(status) = member.status().await
             && status.node_id.is_some()
         {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     bail!(
-        "the backup was sent to {founder}, and the group is not founded yet: `kubectl quorate doctor {}` may say why",
+        "the backup was sent to {first_member}, and the group is not founded yet: `kubectl quorate doctor {}` may say why",
         resource.name_any()
     )
 }
 
 /// Interval between polls of the member's status.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum number of polls, two minutes in total: the image may have to be pulled and a volume provisioned.
-const LOOKS: usize = 240;
+const POLLS_MAX: usize = 240;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn found(kind: &str, spec: serde_json::Value) -> Found {
+    fn found(kind: &str, spec: serde_json::Value) -> FoundResource {
         let kind = KINDS.iter().find(|known| known.kind == kind).unwrap();
         let mut resource = DynamicObject::new("new", &gather::resource(kind));
         resource.data = json!({ "spec": spec });

@@ -8,27 +8,27 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::{Apply, create};
-use crate::build::{self, Authority, PREVIOUS_KEY, PeerCertificates};
+use crate::build::{self, Ca, PREVIOUS_KEY, PeerCertificates};
 use crate::certificates;
-use crate::certificates::rotation::{self, Next};
+use crate::certificates::rotation::{self, RotationStep};
 use crate::names::MANAGER;
 use crate::observe::NotOurs;
 use crate::validate::Validated;
 
 /// The contents of both Secrets, as read.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct StoredCertificates {
     /// The CA; `None` if its Secret is missing.
-    pub authority: Option<Authority>,
+    pub ca: Option<Ca>,
     /// The certificates that members mount; `None` if their Secret is missing.
     pub members: Option<PeerCertificates>,
-    authority_version: Option<String>,
+    ca_version: Option<String>,
     members_version: Option<String>,
 }
 
 /// Reads both Secrets. A missing entry reads as an empty string.
-pub(crate) async fn read(client: &Client, group: &Validated) -> Result<Kept, Apply> {
-    let authority = read_one(client, group, group.names.authority_secret()).await?;
+pub(crate) async fn read(client: &Client, group: &Validated) -> Result<StoredCertificates, Apply> {
+    let ca = read_one(client, group, group.names.ca_secret()).await?;
     let members = read_one(client, group, group.names.peer_tls_secret()).await?;
     let version = |secret: &Option<Secret>| secret.as_ref().and_then(ResourceExt::resource_version);
     let text = |secret: &Secret, key: &str| {
@@ -37,16 +37,16 @@ pub(crate) async fn read(client: &Client, group: &Validated) -> Result<Kept, App
             String::from_utf8_lossy(value).into_owned()
         })
     };
-    Ok(Kept {
-        authority_version: version(&authority),
+    Ok(StoredCertificates {
+        ca_version: version(&ca),
         members_version: version(&members),
-        authority: authority.map(|secret| Authority {
+        ca: ca.map(|secret| Ca {
             certificate: text(&secret, "tls.crt"),
             key: text(&secret, "tls.key"),
             previous: text(&secret, PREVIOUS_KEY),
         }),
         members: members.map(|secret| PeerCertificates {
-            authorities: text(&secret, "ca.crt"),
+            ca_bundle: text(&secret, "ca.crt"),
             certificate: text(&secret, "tls.crt"),
             key: text(&secret, "tls.key"),
         }),
@@ -66,49 +66,45 @@ async fn read_one(client: &Client, group: &Validated, name: String) -> Result<Op
 }
 
 /// Executes one rotation step. `now` is a Unix time in seconds.
-pub(crate) async fn carry_out(
+pub(crate) async fn execute(
     client: &Client,
     group: &Validated,
-    kept: &Kept,
-    next: &Next,
+    kept: &StoredCertificates,
+    next: &RotationStep,
     now: i64,
 ) -> Result<(), Apply> {
-    let authority = || {
-        kept.authority.clone().unwrap_or_else(|| Authority {
+    let ca = || {
+        kept.ca.clone().unwrap_or_else(|| Ca {
             certificate: String::new(),
             key: String::new(),
             previous: String::new(),
         })
     };
     let (secret, version) = match next {
-        Next::Nothing | Next::Wait(_) => return Ok(()),
-        Next::Authority { previous, .. } => {
-            let made = certificates::authority(&group.names.resource, previous.clone(), now);
+        RotationStep::Nothing | RotationStep::Wait(_) => return Ok(()),
+        RotationStep::Ca { previous, .. } => {
+            let made = certificates::ca(&group.names.resource, previous.clone(), now);
             let made = made.map_err(Apply::Certificates)?;
-            (build::authority_secret(group, &made), &kept.authority_version)
+            (build::ca_secret(group, &made), &kept.ca_version)
         }
-        Next::Forget => {
-            let alone = Authority {
+        RotationStep::Forget => {
+            let alone = Ca {
                 previous: String::new(),
-                ..authority()
+                ..ca()
             };
-            (build::authority_secret(group, &alone), &kept.authority_version)
+            (build::ca_secret(group, &alone), &kept.ca_version)
         }
-        Next::Members(_) => {
-            let made = certificates::members(
-                &authority(),
-                (&group.names.resource, &group.names.server_name()),
-                now,
-            );
+        RotationStep::Members(_) => {
+            let made = certificates::members(&ca(), (&group.names.resource, &group.names.server_name()), now);
             let made = made.map_err(Apply::Certificates)?;
             (build::peer_tls_secret(group, &made), &kept.members_version)
         }
-        Next::Trust => {
+        RotationStep::Trust => {
             let Some(members) = &kept.members else {
                 return Ok(());
             };
             let members = PeerCertificates {
-                authorities: rotation::trusted(&authority(), now),
+                ca_bundle: rotation::trusted(&ca(), now),
                 ..members.clone()
             };
             (build::peer_tls_secret(group, &members), &kept.members_version)

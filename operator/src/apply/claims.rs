@@ -6,17 +6,17 @@ use kube::api::{Api, DeleteParams, ObjectMeta, Patch, PatchParams, Preconditions
 use serde_json::json;
 
 use super::{Apply, is_gone};
-use crate::memory::Memory;
+use crate::memory::ResourceState;
 use crate::names::{GROUP_ANNOTATION, MANAGER};
-use crate::plan::claims::{Change, Wanted};
+use crate::plan::claims::{Change, ClaimInputs};
 use crate::validate::Validated;
 
 /// Reconciles the claims of one StatefulSet against `wanted`. Sends no request if they are known to match.
 pub(crate) async fn reconcile(
     client: &Client,
     set: &Validated,
-    wanted: Wanted,
-    memory: &mut Memory,
+    wanted: ClaimInputs,
+    memory: &mut ResourceState,
 ) -> Result<(), Apply> {
     let key = set.names.stateful_set();
     if memory.claims.get(&key).is_some_and(|done| done.covers(&wanted)) {
@@ -28,7 +28,7 @@ pub(crate) async fn reconcile(
     // Highest ordinal first, so that after a failure `read` still finds the rest without a gap.
     for (ordinal, claim) in found.iter().rev() {
         let name = set.names.volume_claim(*ordinal);
-        carry_out(&api, &name, claim, wanted.change(set, *ordinal, claim)).await?;
+        execute(&api, &name, claim, wanted.change(set, *ordinal, claim)).await?;
     }
     let exists = |wanted: i32| found.iter().any(|(ordinal, _)| *ordinal == wanted);
     // Kubernetes creates a claim also if it then cannot create the pod, and no watch reports that.
@@ -61,7 +61,7 @@ async fn read(
 }
 
 /// Fails with a conflict if the claim has changed since it was read.
-async fn carry_out(
+async fn execute(
     api: &Api<PersistentVolumeClaim>,
     name: &str,
     claim: &ObjectMeta,

@@ -117,7 +117,7 @@ fn trial_is_not_retried() -> PodFailurePolicy {
 fn pod(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: bool) -> PodSpec {
     let shape = &group.pod;
     let place = archive::config(&spec.archive, &group.names);
-    let mut arguments = taking(group, spec, backup, &place);
+    let mut arguments = backup_arguments(group, spec, backup, &place);
     if prunes {
         arguments.push(format!("--keep-last={}", spec.keep.last));
         arguments.extend(spec.keep.days.map(|days| format!("--keep-days={days}")));
@@ -125,7 +125,12 @@ fn pod(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: boo
     let takes = container(group, spec, BACKUP_CONTAINER, arguments);
     let (before, last) = if backup.spec.trial {
         let trial = ["restore".to_owned(), "--trial".to_owned()].into_iter();
-        let trial = container(group, spec, TRIAL_CONTAINER, trial.chain(at(&place)).collect());
+        let trial = container(
+            group,
+            spec,
+            TRIAL_CONTAINER,
+            trial.chain(archive_options(&place)).collect(),
+        );
         (Some(vec![takes]), trial)
     } else {
         (None, takes)
@@ -162,7 +167,7 @@ fn configuration(group: &Validated) -> impl Iterator<Item = &Volume> {
 }
 
 /// Command-line arguments for taking the backup.
-fn taking(
+fn backup_arguments(
     group: &Validated,
     spec: &BackupSpec,
     backup: &QuorateBackup,
@@ -175,7 +180,7 @@ fn taking(
         format!("--token-file={TOKEN_DIR}/token"),
         "--report=/dev/termination-log".to_owned(),
     ];
-    arguments.extend(at(place));
+    arguments.extend(archive_options(place));
     if !is_scheduled(backup) {
         arguments.push(format!("--name={}", backup.name_any()));
     }
@@ -186,7 +191,7 @@ fn taking(
 }
 
 /// Command-line options that select the archive.
-fn at(place: &ArchiveConfig) -> impl Iterator<Item = String> {
+fn archive_options(place: &ArchiveConfig) -> impl Iterator<Item = String> {
     let path = |option: &str, path: &Option<std::path::PathBuf>| {
         let path = path.as_ref();
         path.map(|path| format!("--{option}={}", path.display()))

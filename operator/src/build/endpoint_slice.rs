@@ -107,7 +107,7 @@ pub(crate) fn slice_state(
 }
 
 /// Name of the pod that a slice routes to.
-pub(crate) fn leads_to(slice: &EndpointSlice) -> Option<String> {
+pub(crate) fn routed_pod(slice: &EndpointSlice) -> Option<String> {
     let ready = slice.endpoints.iter().find(|endpoint| is_ready(endpoint))?;
     ready.target_ref.as_ref()?.name.clone()
 }

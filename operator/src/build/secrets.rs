@@ -29,24 +29,24 @@ pub(crate) fn password_key_secret(group: &Validated, key: &str) -> Secret {
 /// The CA of a group's peer certificates, in PEM. Its key is kept in a Secret that no pod mounts; without the key,
 /// every renewal would need a new CA.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Authority {
+pub(crate) struct Ca {
     pub certificate: String,
     pub key: String,
     /// Certificates of previous CAs that are still trusted.
     pub previous: String,
 }
 
-/// Entry of the Secret that holds [`Authority::previous`].
+/// Entry of the Secret that holds [`Ca::previous`].
 pub(crate) const PREVIOUS_KEY: &str = "previous.crt";
 
-pub(crate) fn authority_secret(group: &Validated, authority: &Authority) -> Secret {
+pub(crate) fn ca_secret(group: &Validated, ca: &Ca) -> Secret {
     let mut secret = secret(
         group,
-        group.names.authority_secret(),
+        group.names.ca_secret(),
         [
-            ("tls.crt", authority.certificate.as_str()),
-            ("tls.key", &authority.key),
-            (PREVIOUS_KEY, &authority.previous),
+            ("tls.crt", ca.certificate.as_str()),
+            ("tls.key", &ca.key),
+            (PREVIOUS_KEY, &ca.previous),
         ],
     );
     secret.type_ = Some("kubernetes.io/tls".to_owned());
@@ -57,7 +57,7 @@ pub(crate) fn authority_secret(group: &Validated, authority: &Authority) -> Secr
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerCertificates {
     /// The CA bundle that members trust.
-    pub authorities: String,
+    pub ca_bundle: String,
     pub certificate: String,
     pub key: String,
 }
@@ -69,7 +69,7 @@ pub(crate) fn peer_tls_secret(group: &Validated, certificates: &PeerCertificates
         group,
         group.names.peer_tls_secret(),
         [
-            ("ca.crt", certificates.authorities.as_str()),
+            ("ca.crt", certificates.ca_bundle.as_str()),
             ("tls.crt", &certificates.certificate),
             ("tls.key", &certificates.key),
         ],

@@ -22,7 +22,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use operator_api::config::VARIABLES;
 use operator_api::resources::WhenUnsatisfiable;
 
-use super::{Surroundings, metadata};
+use super::{BuildInputs, metadata};
 use crate::names::{
     ADMIN_PORT, CERTIFICATES_ANNOTATION, CONFIG_ANNOTATION, CONFIG_DIR, CONFIG_KEY, DATA_CLAIM, DATA_DIR,
     GENERATION_ANNOTATION, PEER_PORT, PEER_TLS_DIR, PEER_TLS_VOLUME, PODS_CERTIFICATES_ANNOTATION,
@@ -30,8 +30,8 @@ use crate::names::{
 };
 use crate::validate::{Storage, Validated};
 
-pub(super) fn stateful_set(group: &Validated, around: &Surroundings) -> StatefulSet {
-    let (claims, retention) = claims(group, around);
+pub(super) fn stateful_set(group: &Validated, inputs: &BuildInputs) -> StatefulSet {
+    let (claims, retention) = claims(group, inputs);
     let generation = group.generation.map(|generation| generation.to_string());
     let is_cache = group.names.cache.is_some();
     StatefulSet {
@@ -39,12 +39,12 @@ pub(super) fn stateful_set(group: &Validated, around: &Surroundings) -> Stateful
             annotations: annotations([
                 (GENERATION_ANNOTATION, generation),
                 (CONFIG_ANNOTATION, Some(group.config_hash.clone())),
-                (PODS_CERTIFICATES_ANNOTATION, around.pods_certificates.clone()),
+                (PODS_CERTIFICATES_ANNOTATION, inputs.pods_certificates.clone()),
             ]),
             ..metadata(group, group.names.stateful_set())
         },
         spec: Some(StatefulSetSpec {
-            replicas: Some(around.pods),
+            replicas: Some(inputs.pods),
             service_name: Some(group.names.pods_service()),
             selector: LabelSelector {
                 match_labels: Some(group.names.selector()),
@@ -63,7 +63,7 @@ pub(super) fn stateful_set(group: &Validated, around: &Surroundings) -> Stateful
             template: PodTemplateSpec {
                 metadata: Some(ObjectMeta {
                     labels: Some(pod_labels(group)),
-                    annotations: pod_annotations(group, around.pods_certificates.clone()),
+                    annotations: pod_annotations(group, inputs.pods_certificates.clone()),
                     ..ObjectMeta::default()
                 }),
                 spec: Some(pod(group)),
@@ -100,7 +100,7 @@ fn annotations<const N: usize>(all: [(&str, Option<String>); N]) -> Option<BTree
 /// `plan/claims.rs` decides when one goes.
 fn claims(
     group: &Validated,
-    around: &Surroundings,
+    inputs: &BuildInputs,
 ) -> (
     Option<Vec<PersistentVolumeClaim>>,
     Option<StatefulSetPersistentVolumeClaimRetentionPolicy>,
@@ -108,7 +108,7 @@ fn claims(
     let Storage::Persistent { size, class, .. } = &group.storage else {
         return (None, None);
     };
-    let size = around.volume_size.as_ref().unwrap_or(size);
+    let size = inputs.volume_size.as_ref().unwrap_or(size);
     let claim = PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(DATA_CLAIM.to_owned()),

@@ -26,8 +26,8 @@ fn service(spec: serde_json::Value) -> Validated {
     validate(&resource, &settings()).unwrap()
 }
 
-fn around(pods: i32) -> Surroundings {
-    Surroundings {
+fn inputs(pods: i32) -> BuildInputs {
+    BuildInputs {
         pods,
         has_pod_monitors: false,
         volume_size: None,
@@ -54,7 +54,7 @@ fn child<'a>(children: &'a [Child], kind: &str, name: &str) -> &'a serde_json::V
 #[test]
 fn shortest_resource_becomes_these_objects() {
     let service = service(serde_json::json!({}));
-    expect_file!["snapshots/shortest.yaml"].assert_eq(&documents(&children(&service, &around(3))));
+    expect_file!["snapshots/shortest.yaml"].assert_eq(&documents(&children(&service, &inputs(3))));
 }
 
 #[test]
@@ -119,9 +119,9 @@ fn every_field_of_the_resource_arrives() {
     }));
     let children = children(
         &service,
-        &Surroundings {
+        &BuildInputs {
             has_pod_monitors: true,
-            ..around(5)
+            ..inputs(5)
         },
     );
     expect_file!["snapshots/every-field.yaml"].assert_eq(&documents(&children));
@@ -132,7 +132,7 @@ fn ephemeral_disk_goes_with_its_pod() {
     let service = service(serde_json::json!({"storage": {
         "type": "Ephemeral", "size": "300Mi", "whenDeleted": "Delete"
     }}));
-    let children = children(&service, &around(1));
+    let children = children(&service, &inputs(1));
     let spec = &child(&children, "StatefulSet", "boot")["spec"];
     assert_eq!(spec.get("volumeClaimTemplates"), None);
     let volumes = spec["template"]["spec"]["volumes"].as_array().unwrap();
@@ -143,12 +143,12 @@ fn ephemeral_disk_goes_with_its_pod() {
 #[test]
 fn labels_of_services_and_of_all_objects_replace_no_pod_and_take_none_of_the_operators() {
     let mut group = service(serde_json::json!({}));
-    let before = children(&group, &around(3));
+    let before = children(&group, &inputs(3));
     // The schema refuses such a label, but a resource may be older than its rules.
     let labels = [("app.kubernetes.io/instance", "other"), ("team", "racks")];
     let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
     (group.metadata.labels, group.service.labels) = (labels.clone().into(), labels.into());
-    let after = children(&group, &around(3));
+    let after = children(&group, &inputs(3));
     for (before, after) in before.iter().zip(&after) {
         let mut expected = before.body.clone();
         expected["metadata"]["labels"]["team"] = "racks".into();
@@ -160,7 +160,7 @@ fn labels_of_services_and_of_all_objects_replace_no_pod_and_take_none_of_the_ope
 fn volumes_stay_when_all_pods_go_and_the_pods_come_back_as_they_were() {
     let set = |spec, pods| {
         let group = service(spec);
-        child(&children(&group, &around(pods)), "StatefulSet", "boot")["spec"].clone()
+        child(&children(&group, &inputs(pods)), "StatefulSet", "boot")["spec"].clone()
     };
     let storage = serde_json::json!({"whenDeleted": "Delete"});
     let awake = set(serde_json::json!({"storage": storage}), 3);
@@ -181,7 +181,7 @@ fn another_configuration_has_another_name_and_so_another_revision() {
     let config_map = |service: &Validated| service.names.config_map(&service.config_hash);
     assert_ne!(config_map(&one), config_map(&other));
     let template = |service: &Validated| {
-        child(&children(service, &around(3)), "StatefulSet", "boot")["spec"]["template"].to_string()
+        child(&children(service, &inputs(3)), "StatefulSet", "boot")["spec"]["template"].to_string()
     };
     assert_ne!(template(&one), template(&other));
     // The pod template does not contain the number of members: scaling restarts no pod.
@@ -208,7 +208,7 @@ fn leader(pod: &str, epoch: &str) -> LeaderEndpoint {
 }
 
 #[test]
-fn first_slice_is_empty_and_needs_repair_once_somebody_leads() {
+fn first_slice_is_empty_and_needs_repair_once_there_is_a_leader() {
     let service = service(serde_json::json!({}));
     let slice = leader_slice(&service, IpFamily::V4, None);
     expect_file!["snapshots/first-slice.yaml"].assert_eq(&serde_yaml::to_string(&slice).unwrap());
@@ -312,7 +312,7 @@ fn members_that_hold_addresses_have_capabilities_and_the_port_of_clients() {
     assert_eq!(config["interface"], "eth1");
     assert_eq!(config["clientAddress"], "[fd00::100]:69");
     assert_eq!(config["service"]["listen"], "[::]:69");
-    let objects = children(&service, &around(3));
+    let objects = children(&service, &inputs(3));
     let pod = &child(&objects, "StatefulSet", "boot")["spec"]["template"]["spec"];
     let container = &pod["containers"][0];
     assert_eq!(container["ports"][0]["containerPort"], 69);
@@ -400,7 +400,7 @@ fn files_over_http_have_a_port_that_leads_to_every_member() {
             .collect();
         assert_eq!(mounts, ["map-file", "client-tls"]);
     }
-    let objects = children(&group, &around(3));
+    let objects = children(&group, &inputs(3));
     let ports = |name| {
         let service = objects
             .iter()
@@ -445,8 +445,8 @@ fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
         (65_536, 7)
     );
     assert_eq!((kv.listen.port(), kv.member_listen.port()), (2390, 2391));
-    let children = children(&service, &around(3));
-    let leads_to = |name: &str, port: &str| {
+    let children = children(&service, &inputs(3));
+    let routed_pod = |name: &str, port: &str| {
         let object = children
             .iter()
             .find(|child| child.api.kind == "Service" && child.name == name)
@@ -457,8 +457,8 @@ fn members_of_a_key_value_store_have_a_port_beside_the_leaders() {
     };
     // The leader's own port is closed during a leader change, so the Service targets the port that every member keeps
     // open.
-    assert_eq!(leads_to("settings", "kv"), (2390.into(), 2391.into()));
-    assert_eq!(leads_to("settings-read", "kv"), (2390.into(), 2391.into()));
+    assert_eq!(routed_pod("settings", "kv"), (2390.into(), 2391.into()));
+    assert_eq!(routed_pod("settings-read", "kv"), (2390.into(), 2391.into()));
     let pod = child(&children, "StatefulSet", "settings");
     let ports = pod["spec"]["template"]["spec"]["containers"][0]["ports"].to_string();
     assert!(ports.contains("2390") && ports.contains("2391"), "{ports}");
@@ -491,9 +491,9 @@ fn with_caches() -> Validated {
 }
 
 #[test]
-fn caches_at_a_place_become_these_objects() {
+fn caches_at_a_site_become_these_objects() {
     let group = with_caches();
-    expect_file!["snapshots/caches.yaml"].assert_eq(&documents(&caches(&group.caches[0], &around(2))));
+    expect_file!["snapshots/caches.yaml"].assert_eq(&documents(&caches(&group.caches[0], &inputs(2))));
     let read = |caches: &Validated| -> operator_api::AgentConfig {
         let read = serde_json::from_str(&caches.config_text).unwrap();
         assert_eq!(read, caches.agent);
@@ -527,11 +527,11 @@ fn selectors(path: &str, value: &serde_json::Value, found: &mut Vec<(String, ser
 #[test]
 fn caches_are_never_taken_for_members() {
     let group = with_caches();
-    let around = Surroundings {
+    let inputs = BuildInputs {
         has_pod_monitors: true,
-        ..around(3)
+        ..inputs(3)
     };
-    let members = children(&group, &around);
+    let members = children(&group, &inputs);
     let labels_of_pods = |objects: &[Child]| {
         let set = child(objects, "StatefulSet", "boot");
         set["spec"]["template"]["metadata"]["labels"].clone()
@@ -541,8 +541,8 @@ fn caches_are_never_taken_for_members() {
         wanted.iter().all(|(name, value)| labels.get(name) == Some(value))
     };
     let member = labels_of_pods(&members);
-    for place in &group.caches {
-        let objects = caches(place, &around);
+    for site in &group.caches {
+        let objects = caches(site, &inputs);
         let cache = labels_of_pods(&objects);
         // Users select the members by one of these labels alone.
         for label in ["app.kubernetes.io/component", "app.kubernetes.io/instance"] {
@@ -589,22 +589,22 @@ fn caches_are_never_taken_for_members() {
 }
 
 #[test]
-fn stateful_set_keeps_its_volume_size_until_it_is_made_anew() {
+fn stateful_set_keeps_its_volume_size_until_it_is_recreated() {
     let service = service(serde_json::json!({"storage": {"size": "8Gi"}}));
-    let size_of = |around: &Surroundings| {
-        let children = children(&service, around);
+    let size_of = |inputs: &BuildInputs| {
+        let children = children(&service, inputs);
         let templates = &child(&children, "StatefulSet", "boot")["spec"]["volumeClaimTemplates"];
         templates[0]["spec"]["resources"]["requests"]["storage"].clone()
     };
-    assert_eq!(size_of(&around(3)), "8Gi");
-    let standing = Surroundings {
+    assert_eq!(size_of(&inputs(3)), "8Gi");
+    let standing = BuildInputs {
         volume_size: Some(Quantity("2Gi".to_owned())),
-        ..around(3)
+        ..inputs(3)
     };
     assert_eq!(size_of(&standing), "2Gi");
-    let between = Surroundings {
+    let between = BuildInputs {
         is_between_stateful_sets: true,
-        ..around(3)
+        ..inputs(3)
     };
     assert!(
         children(&service, &between)
@@ -626,7 +626,7 @@ fn store_mounts_its_tokens_and_certificate() {
     }))
     .unwrap();
     let service = validate(&resource, &settings()).unwrap();
-    let objects = children(&service, &around(3));
+    let objects = children(&service, &inputs(3));
     let pod = &child(&objects, "StatefulSet", "settings")["spec"]["template"]["spec"];
     let volumes = pod["volumes"].as_array().unwrap();
     for (volume, secret) in [
@@ -665,7 +665,7 @@ fn caches_of_a_store_know_its_tokens_and_not_its_backup() {
     let [harbour] = store.caches.as_slice() else {
         panic!("{} places", store.caches.len());
     };
-    let objects = caches(harbour, &around(2));
+    let objects = caches(harbour, &inputs(2));
     let service = child(&objects, "Service", "settings-cache-harbour");
     assert_eq!(service["spec"]["ports"][0]["targetPort"], 2390);
     let pod = &child(&objects, "StatefulSet", "settings-cache-harbour")["spec"]["template"]["spec"];
@@ -697,7 +697,7 @@ fn hub(spec: serde_json::Value) -> Validated {
 #[test]
 fn hub_is_reached_at_every_member_or_at_its_leader() {
     let every = hub(serde_json::json!({}));
-    let objects = children(&every, &around(3));
+    let objects = children(&every, &inputs(3));
     let named = |objects: &[Child], name: &str| {
         let services = objects.iter().filter(|child| child.api.kind == "Service");
         let mut found = services.filter(|child| child.name == name);
@@ -711,7 +711,7 @@ fn hub_is_reached_at_every_member_or_at_its_leader() {
     assert_eq!(slice.metadata.labels.unwrap()[label], "lounge-leader");
 
     let leader = hub(serde_json::json!({"frontends": "Leader"}));
-    let objects = children(&leader, &around(3));
+    let objects = children(&leader, &inputs(3));
     assert_eq!(named(&objects, "lounge").unwrap().get("selector"), None);
     assert_eq!(named(&objects, "lounge-leader"), None);
     let slice = leader_slice(&leader, IpFamily::V4, None);
@@ -724,7 +724,7 @@ fn hub_mounts_its_users_and_certificate() {
         "registeredUsers": {"secretRef": {"name": "people"}},
         "clientTls": {"secretRef": {"name": "front"}},
     }));
-    let objects = children(&service, &around(3));
+    let objects = children(&service, &inputs(3));
     let pod = &child(&objects, "StatefulSet", "lounge")["spec"]["template"]["spec"];
     let volumes = pod["volumes"].as_array().unwrap();
     for (volume, secret) in [("users", "people"), ("client-tls", "front")] {
@@ -757,11 +757,11 @@ fn key_for_passwords_outlives_the_hub_as_its_volumes_do() {
 
 #[test]
 fn pods_that_a_former_operator_annotated_are_not_replaced() {
-    let around = Surroundings {
+    let inputs = BuildInputs {
         pods_certificates: Some("a".to_owned()),
-        ..around(3)
+        ..inputs(3)
     };
-    let children = children(&service(serde_json::json!({})), &around);
+    let children = children(&service(serde_json::json!({})), &inputs);
     let set = child(&children, "StatefulSet", "boot");
     let pods = &set["spec"]["template"]["metadata"]["annotations"];
     assert_eq!(*pods, serde_json::json!({"quorate.dev/certificates": "a"}));

@@ -25,24 +25,24 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use sha2::{Digest, Sha256};
 
-use crate::build::{Authority, PeerCertificates};
+use crate::build::{Ca, PeerCertificates};
 use crate::plan::Observed;
 
 /// The next rotation step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum RotationStep {
     /// The certificates are current, and every member has loaded them.
     Nothing,
     /// Some members have not loaded the newest certificates yet. Holds a message that names them.
     Wait(String),
     /// Generate a new CA.
-    Authority {
+    Ca {
         /// Previous CAs that stay trusted, in PEM, without expired ones.
         previous: String,
-        why: Why,
+        why: RenewalReason,
     },
     /// Issue a certificate for the members.
-    Members(Why),
+    Members(RenewalReason),
     /// Rewrite the members' trust bundle.
     Trust,
     /// Drop the previous CAs, because every member presents a certificate from the current one.
@@ -51,7 +51,7 @@ pub(crate) enum Next {
 
 /// Why a certificate or CA is replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum RenewalReason {
     /// Most of its validity period has elapsed.
     Due,
     /// A new CA has replaced its issuer, and every member trusts the new CA.
@@ -63,17 +63,17 @@ pub(crate) enum Why {
 
 /// Members that are not known to have loaded the newest certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Readers {
+pub(crate) struct StaleMembers {
     /// Members that use other certificates.
     pub behind: Vec<String>,
     /// Members that are unreachable, or do not report their certificates.
     pub silent: Vec<String>,
 }
 
-impl Readers {
+impl StaleMembers {
     /// Compares what the members of a group report with the certificates that they should use.
     pub(crate) fn of(observed: &Observed, members: Option<&PeerCertificates>) -> Self {
-        let wanted = members.map(|members| digest(&members.authorities, &members.certificate));
+        let wanted = members.map(|members| digest(&members.ca_bundle, &members.certificate));
         let mut readers = Self::default();
         for (name, answer) in &observed.answers {
             let detail = answer.as_ref().and_then(|answer| answer.detail.as_ref());
@@ -90,7 +90,7 @@ impl Readers {
         self.behind.is_empty() && self.silent.is_empty()
     }
 
-    fn waiting(&self) -> Next {
+    fn waiting(&self) -> RotationStep {
         let names = self.behind.iter().chain(&self.silent).cloned();
         let names = names.collect::<Vec<_>>().join(", ");
         let mut what = format!("waiting for {names} to read the newest certificates between members");
@@ -98,109 +98,109 @@ impl Readers {
             what.push_str("; nothing is heard of ");
             what.push_str(&self.silent.join(", "));
         }
-        Next::Wait(what)
+        RotationStep::Wait(what)
     }
 }
 
 /// Decides the next rotation step. `now` is a Unix time in seconds.
 pub(crate) fn next(
-    authority: Option<&Authority>,
+    ca: Option<&Ca>,
     members: Option<&PeerCertificates>,
     (group, server_name): (&str, &str),
-    readers: &Readers,
+    readers: &StaleMembers,
     now: i64,
-) -> Next {
-    let Some(authority) = authority else {
-        let known = members.map_or("", |members| &members.authorities);
-        return succeed(&[known], Why::Missing, now);
+) -> RotationStep {
+    let Some(ca) = ca else {
+        let known = members.map_or("", |members| &members.ca_bundle);
+        return succeed(&[known], RenewalReason::Missing, now);
     };
     let known = [
-        authority.certificate.as_str(),
-        &authority.previous,
-        members.map_or("", |members| &members.authorities),
+        ca.certificate.as_str(),
+        &ca.previous,
+        members.map_or("", |members| &members.ca_bundle),
     ];
-    let life = match authority_life(authority, group, now) {
-        Ok(life) => life,
-        Err(why) => return succeed(&known, Why::Unusable(why), now),
+    let validity = match ca_validity(ca, group, now) {
+        Ok(validity) => validity,
+        Err(why) => return succeed(&known, RenewalReason::Unusable(why), now),
     };
-    if life.is_past(RENEW_AFTER, now) {
-        return succeed(&known[..2], Why::Due, now);
+    if validity.is_past(RENEW_AFTER, now) {
+        return succeed(&known[..2], RenewalReason::Due, now);
     }
     let Some(members) = members else {
-        return Next::Members(Why::Missing);
+        return RotationStep::Members(RenewalReason::Missing);
     };
-    let trusted = trusted(authority, now);
-    let life = match members_life(members, &trusted, server_name, now) {
-        Ok(life) => life,
-        Err(why) => return Next::Members(Why::Unusable(why)),
+    let trusted = trusted(ca, now);
+    let validity = match members_validity(members, &trusted, server_name, now) {
+        Ok(validity) => validity,
+        Err(why) => return RotationStep::Members(RenewalReason::Unusable(why)),
     };
-    if members.authorities != trusted {
-        return Next::Trust;
+    if members.ca_bundle != trusted {
+        return RotationStep::Trust;
     }
-    let is_of_this_authority = members_life(members, &authority.certificate, server_name, now).is_ok();
+    let is_from_this_ca = members_validity(members, &ca.certificate, server_name, now).is_ok();
     // Close to expiry, stop waiting for members: an unreachable one may miss the change, but the certificate that all
     // members share must not expire.
-    let is_time = readers.is_everyone_done() || life.is_past(URGENT_AFTER, now);
-    if !is_of_this_authority {
+    let is_time = readers.is_everyone_done() || validity.is_past(URGENT_AFTER, now);
+    if !is_from_this_ca {
         return if is_time {
-            Next::Members(Why::Succession)
+            RotationStep::Members(RenewalReason::Succession)
         } else {
             readers.waiting()
         };
     }
-    if life.is_past(RENEW_AFTER, now) {
-        return Next::Members(Why::Due);
+    if validity.is_past(RENEW_AFTER, now) {
+        return RotationStep::Members(RenewalReason::Due);
     }
-    if trusted != block(&authority.certificate) {
+    if trusted != block(&ca.certificate) {
         return if readers.is_everyone_done() {
-            Next::Forget
+            RotationStep::Forget
         } else {
             readers.waiting()
         };
     }
     if readers.behind.is_empty() {
-        Next::Nothing
+        RotationStep::Nothing
     } else {
         readers.waiting()
     }
 }
 
-fn succeed(known: &[&str], why: Why, now: i64) -> Next {
+fn succeed(known: &[&str], why: RenewalReason, now: i64) -> RotationStep {
     let mut previous = Vec::new();
     for certificate in known.iter().flat_map(|pem| blocks(pem)) {
-        let is_valid = parse(&certificate).is_ok_and(|(_, life)| life.holds(now));
+        let is_valid = parse(&certificate).is_ok_and(|(_, validity)| validity.holds(now));
         if is_valid && !previous.contains(&certificate) && previous.len() < PREVIOUS_MAX {
             previous.push(certificate);
         }
     }
     let previous = previous.concat();
-    Next::Authority { previous, why }
+    RotationStep::Ca { previous, why }
 }
 
 /// The trust bundle for members, in PEM: the current CA, and previous CAs that are still valid.
-pub(crate) fn trusted(authority: &Authority, now: i64) -> String {
-    let holds = |pem: &String| parse(pem).is_ok_and(|(_, life)| life.holds(now));
-    let previous = blocks(&authority.previous).into_iter().filter(holds);
-    let mut all = block(&authority.certificate);
+pub(crate) fn trusted(ca: &Ca, now: i64) -> String {
+    let holds = |pem: &String| parse(pem).is_ok_and(|(_, validity)| validity.holds(now));
+    let previous = blocks(&ca.previous).into_iter().filter(holds);
+    let mut all = block(&ca.certificate);
     all.extend(previous);
     all
 }
 
 /// The subject name shared by all CAs of a group.
-pub(crate) fn authority_name(group: &str) -> String {
+pub(crate) fn ca_name(group: &str) -> String {
     format!("Quorate peers of {group}")
 }
 
 /// A certificate's expiry in Unix seconds; `None` if the text is not a certificate.
 pub(crate) fn end(pem: &str) -> Option<i64> {
-    parse(pem).ok().map(|(_, life)| life.until)
+    parse(pem).ok().map(|(_, validity)| validity.until)
 }
 
 /// The digest that a member reports when it uses these two files: SHA-256 over both, each prefixed with its length (64
 /// bits, little-endian).
-pub(crate) fn digest(authorities: &str, chain: &str) -> String {
+pub(crate) fn digest(ca_bundle: &str, chain: &str) -> String {
     let mut hash = Sha256::new();
-    for file in [authorities, chain] {
+    for file in [ca_bundle, chain] {
         hash.update((file.len() as u64).to_le_bytes());
         hash.update(file);
     }
@@ -210,40 +210,40 @@ pub(crate) fn digest(authorities: &str, chain: &str) -> String {
 fn parse(pem: &str) -> Result<(CertificateDer<'static>, Life), String> {
     let der =
         CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| "is no certificate in PEM".to_owned())?;
-    let life = Life::of(&der).ok_or("is no X.509 certificate")?;
-    Ok((der, life))
+    let validity = Life::of(&der).ok_or("is no X.509 certificate")?;
+    Ok((der, validity))
 }
 
 /// Checks that a CA can issue certificates now. Returns its validity, or why it cannot.
-fn authority_life(authority: &Authority, group: &str, now: i64) -> Result<Life, String> {
-    let (der, life) = parse(&authority.certificate)?;
-    if !life.holds(now) {
+fn ca_validity(ca: &Ca, group: &str, now: i64) -> Result<Life, String> {
+    let (der, validity) = parse(&ca.certificate)?;
+    if !validity.holds(now) {
         return Err("has expired, or is not valid yet".to_owned());
     }
     let has = |part: &[u8]| der.windows(part.len()).any(|bytes| bytes == part);
-    if !has(IS_AUTHORITY) || !has(authority_name(group).as_bytes()) {
+    if !has(CA_EXTENSION) || !has(ca_name(group).as_bytes()) {
         return Err("is not that of this group's authority".to_owned());
     }
-    has_key(der, &authority.key)?;
-    Ok(life)
+    has_key(der, &ca.key)?;
+    Ok(validity)
 }
 
 /// Checks that members with this trust bundle accept the certificate now. Returns its validity, or why they do not.
-fn members_life(
+fn members_validity(
     members: &PeerCertificates,
     trusted: &str,
     server_name: &str,
     now: i64,
 ) -> Result<Life, String> {
-    let (der, life) = parse(&members.certificate)?;
-    if !life.holds(now) {
+    let (der, validity) = parse(&members.certificate)?;
+    if !validity.holds(now) {
         return Err("has expired, or is not valid yet".to_owned());
     }
     let mut roots = RootCertStore::empty();
-    for authority in blocks(trusted) {
-        let (authority, _) = parse(&authority)?;
+    for ca in blocks(trusted) {
+        let (ca, _) = parse(&ca)?;
         roots
-            .add(authority)
+            .add(ca)
             .map_err(|_| "has an authority that cannot be used".to_owned())?;
     }
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
@@ -255,7 +255,7 @@ fn members_life(
         .verify_server_cert(&der, &[], &name, &[], at)
         .map_err(|error| format!("is not accepted by members: {error}"))?;
     has_key(der, &members.key)?;
-    Ok(life)
+    Ok(validity)
 }
 
 fn has_key(certificate: CertificateDer<'static>, key: &str) -> Result<(), String> {
@@ -287,7 +287,7 @@ const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
 /// DER of the basic constraints extension for a CA with path length 0 (RFC 5280 §4.2.1.9), as rcgen encodes it.
-const IS_AUTHORITY: &[u8] = &[
+const CA_EXTENSION: &[u8] = &[
     0x06, 0x03, 0x55, 0x1d, 0x13, 0x01, 0x01, 0xff, 0x04, 0x08, 0x30, 0x06, 0x01, 0x01, 0xff, 0x02, 0x01,
     0x00,
 ];

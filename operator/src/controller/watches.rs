@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api_server::WATCH_SECONDS;
 use crate::kinds::Group;
-use crate::memory::Memories;
+use crate::memory::ResourceStates;
 use crate::names::{MANAGED_BY, PEER_TLS_VOLUME};
 use crate::observe::Stores;
 
@@ -51,12 +51,16 @@ pub(super) struct Scope {
     client: Client,
     namespace: Option<String>,
     config: watcher::Config,
-    memories: Arc<Memories>,
+    memories: Arc<ResourceStates>,
 }
 
 impl Scope {
     /// Selects the objects of resources of kind `K` by their labels.
-    pub(super) fn of<K: Group>(client: Client, namespace: Option<String>, memories: Arc<Memories>) -> Self {
+    pub(super) fn of<K: Group>(
+        client: Client,
+        namespace: Option<String>,
+        memories: Arc<ResourceStates>,
+    ) -> Self {
         let labels = format!("{MANAGED_BY},app.kubernetes.io/component={}", K::SERVICE.name());
         Self {
             client,

@@ -4,12 +4,12 @@ use operator_api::Bytes;
 use serde_json::{Map, Value, json};
 
 /// Fixes up a derived CRD in place.
-pub(super) fn apply(definition: &mut Value) {
-    if let Some(object) = definition.as_object_mut() {
+pub(super) fn apply(crd: &mut Value) {
+    if let Some(object) = crd.as_object_mut() {
         // Only the API server writes a CRD's status.
         object.remove("status");
     }
-    let Some(schema) = super::schema(definition) else {
+    let Some(schema) = super::schema(crd) else {
         return;
     };
     if let Some(status) = schema.pointer_mut("/properties/status") {

@@ -33,7 +33,7 @@ fn cases() -> Vec<Case> {
     serde_json::from_str(include_str!("rules.json")).unwrap()
 }
 
-fn definitions_as_written() -> Vec<Value> {
+fn crds_as_written() -> Vec<Value> {
     let files = files().unwrap();
     let read = |text: &String| serde_yaml::from_str(text).unwrap();
     files.values().map(read).collect()
@@ -59,9 +59,9 @@ fn each(path: &str, schema: &Value, visit: &mut dyn FnMut(&str, &Value)) {
 }
 
 fn for_each_schema(visit: &mut dyn FnMut(&str, &Value)) {
-    for mut definition in definitions_as_written() {
-        let kind = definition["spec"]["names"]["kind"].as_str().unwrap().to_owned();
-        each(&kind, schema(&mut definition).unwrap(), visit);
+    for mut crd in crds_as_written() {
+        let kind = crd["spec"]["names"]["kind"].as_str().unwrap().to_owned();
+        each(&kind, schema(&mut crd).unwrap(), visit);
     }
 }
 
@@ -182,10 +182,10 @@ fn every_rule_has_a_case_and_every_case_a_rule() {
 #[test]
 fn each_rule_accepts_and_rejects() {
     let mut asked = 0;
-    for mut definition in definitions_as_written() {
-        let kind = definition["spec"]["names"]["kind"].as_str().unwrap().to_owned();
+    for mut crd in crds_as_written() {
+        let kind = crd["spec"]["names"]["kind"].as_str().unwrap().to_owned();
         // Where the API server gives rules an empty optional as the old object, kube's validator gives null.
-        let text = schema(&mut definition).unwrap().to_string();
+        let text = schema(&mut crd).unwrap().to_string();
         let text = text.replace("oldSelf.hasValue()", "oldSelf != null");
         let schema: &Value = &serde_json::from_str(&text).unwrap();
         let object = |spec: &Value, name: Option<&str>| {
@@ -221,7 +221,7 @@ fn each_rule_accepts_and_rejects() {
 
 #[test]
 fn samples_can_be_read_and_keep_every_rule() {
-    let mut definitions = definitions_as_written();
+    let mut crds = crds_as_written();
     let mut samples = 0;
     for entry in std::fs::read_dir(tree("crds/samples")).unwrap() {
         let path = entry.unwrap().path();
@@ -229,7 +229,7 @@ fn samples_can_be_read_and_keep_every_rule() {
             let sample: Value = serde_yaml::from_str(document).unwrap();
             // A sample may have ConfigMaps that its resource refers to.
             if sample["kind"] != "ConfigMap" {
-                check_sample(&mut definitions, sample, &path);
+                check_sample(&mut crds, sample, &path);
                 samples += 1;
             }
         }
@@ -237,12 +237,12 @@ fn samples_can_be_read_and_keep_every_rule() {
     assert!(samples >= 3);
 }
 
-fn check_sample(definitions: &mut [Value], mut sample: Value, path: &Path) {
-    let definition = definitions
+fn check_sample(crds: &mut [Value], mut sample: Value, path: &Path) {
+    let crd = crds
         .iter_mut()
-        .find(|definition| definition["spec"]["names"]["kind"] == sample["kind"])
+        .find(|crd| crd["spec"]["names"]["kind"] == sample["kind"])
         .unwrap();
-    let schema = schema(definition).unwrap();
+    let schema = schema(crd).unwrap();
     with_defaults(schema, &mut sample);
     let failed = Validator::new().validate(schema, &sample, None);
     assert!(failed.is_ok(), "{}: {failed:?}", path.display());

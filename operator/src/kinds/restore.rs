@@ -65,7 +65,7 @@ mod tests {
     use operator_api::resources::{AdcHub, KvCluster};
     use serde_json::json;
 
-    use crate::build::{self, Surroundings};
+    use crate::build::{self, BuildInputs};
     use crate::ip_family::IpFamily;
     use crate::kinds::Group;
     use crate::validate::{Settings, validate};
@@ -88,14 +88,14 @@ mod tests {
             ..Settings::default()
         };
         let service = validate(&resource, &settings).unwrap();
-        let around = Surroundings {
+        let inputs = BuildInputs {
             pods: 3,
             has_pod_monitors: false,
             volume_size: None,
             pods_certificates: None,
             is_between_stateful_sets: false,
         };
-        let children = build::children(&service, &around);
+        let children = build::children(&service, &inputs);
         let pods = children.iter().find(|child| child.api.kind == "StatefulSet");
         let read = serde_json::from_str(&service.config_text).unwrap();
         (read, pods.unwrap().body["spec"]["template"]["spec"].clone())

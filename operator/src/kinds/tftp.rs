@@ -169,13 +169,13 @@ fn file_source(source: &TftpSource) -> Result<FileSource, Invalid> {
 }
 
 fn source_mount(source: &TftpSource) -> Option<Mount> {
-    let authorities = source
+    let ca_bundle = source
         .http
         .as_ref()
         .and_then(|file| file.ca_config_map_ref.as_ref());
     let name = match &source.config_map {
         Some(files) => Some(&files.name),
-        None => authorities.map(|reference| &reference.name),
+        None => ca_bundle.map(|reference| &reference.name),
     };
     let config_map = name.map(|name| ConfigMapVolumeSource {
         name: name.clone(),

@@ -14,7 +14,7 @@ use prometheus::{IntGaugeVec, Opts};
 use crate::kinds::Group;
 
 /// Writes the conditions of one kind's resources into the gauges.
-type Look = Box<dyn Fn(&Gauges) + Send + Sync>;
+type GaugeWriter = Box<dyn Fn(&Gauges) + Send + Sync>;
 
 /// The gauges for one scrape.
 struct Gauges {
@@ -46,7 +46,7 @@ impl Gauges {
 
 /// Collects the conditions of all watched resources. Cheap to clone; clones share their state.
 #[derive(Clone, Default)]
-pub(super) struct Conditions(Arc<Mutex<Vec<Look>>>);
+pub(super) struct Conditions(Arc<Mutex<Vec<GaugeWriter>>>);
 
 impl fmt::Debug for Conditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,7 +57,7 @@ impl fmt::Debug for Conditions {
 impl Conditions {
     /// Adds the resources of a kind, in one scope.
     pub(super) fn show<K: Group>(&self, resources: Store<K>) {
-        let look = move |gauges: &Gauges| {
+        let write_gauges = move |gauges: &Gauges| {
             for resource in resources.state() {
                 let about = [
                     &resource.namespace().unwrap_or_default(),
@@ -70,14 +70,14 @@ impl Conditions {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::new(look));
+            .push(Box::new(write_gauges));
     }
 
     /// The conditions as they are now. Deleted resources are not among them.
     pub(super) fn collect(&self) -> Vec<MetricFamily> {
         let gauges = Gauges::new();
-        for look in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            look(&gauges);
+        for write_gauges in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            write_gauges(&gauges);
         }
         [gauges.conditions, gauges.degraded]
             .iter()

@@ -12,14 +12,14 @@ use crate::validate::{Schedule, Validated};
 
 /// What the status of a group says about its backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Summary {
-    pub standing: Option<Standing>,
+pub(crate) struct BackupSummary {
+    pub standing: Option<BackupHealth>,
     pub last_trial: Option<BackupTrial>,
 }
 
 /// The health of a group's backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum BackupHealth {
     /// The latest due backup is in the archive, under this name.
     Kept(String),
     /// A backup was missed or cannot be restored. Holds the condition's reason and message.
@@ -129,7 +129,7 @@ pub(crate) fn standing(
     taken: &[&QuorateBackup],
     last_trial: Option<&BackupTrial>,
     now: i64,
-) -> Option<Standing> {
+) -> Option<BackupHealth> {
     let newest = |wanted: BackupState| {
         let such = taken.iter().copied().filter(|backup| state(backup) == wanted);
         such.max_by_key(|backup| completed(backup))
@@ -147,7 +147,10 @@ pub(crate) fn standing(
             "failed"
         };
         let why = message(backup).unwrap_or("no cause was reported");
-        return Some(Standing::Missed(reason.name(), format!("{name} {how}: {why}")));
+        return Some(BackupHealth::Missed(
+            reason.name(),
+            format!("{name} {how}: {why}"),
+        ));
     }
     let (spec, schedule) = group.backup.as_ref().zip(group.backup_schedule.as_ref())?;
     if let Some(trial) = last_trial.filter(|_| is_trial_failing(spec, last_trial)) {
@@ -155,9 +158,10 @@ pub(crate) fn standing(
             "the test restore of {} failed, and none has passed since",
             trial.backup
         );
-        return Some(Standing::Missed(Reason::TrialFailed.name(), why));
+        return Some(BackupHealth::Missed(Reason::TrialFailed.name(), why));
     }
-    late(schedule, taken, kept, now).or_else(|| Some(Standing::Kept(kept?.status.as_ref()?.backup.clone()?)))
+    late(schedule, taken, kept, now)
+        .or_else(|| Some(BackupHealth::Kept(kept?.status.as_ref()?.backup.clone()?)))
 }
 
 fn late(
@@ -165,7 +169,7 @@ fn late(
     taken: &[&QuorateBackup],
     kept: Option<&QuorateBackup>,
     now: i64,
-) -> Option<Standing> {
+) -> Option<BackupHealth> {
     let due = match kept {
         Some(kept) => schedule.after(created(kept))?,
         None => taken.iter().map(|backup| created(backup)).min()?,
@@ -173,7 +177,7 @@ fn late(
     (now.saturating_sub(due) > LATE_AFTER).then(|| {
         let why = first(taken).and_then(message);
         let why = why.unwrap_or("it takes longer than expected");
-        Standing::Missed(
+        BackupHealth::Missed(
             "BackupLate",
             format!("the backup that was due is not there: {why}"),
         )

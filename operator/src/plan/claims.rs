@@ -13,7 +13,7 @@ use crate::validate::{Storage, Validated};
 
 /// What the claims of one StatefulSet depend on. Claims are not watched: they are read again when this changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ClaimInputs {
     /// Number of pods that the StatefulSet has now. Each must have a claim.
     pub pods: i32,
     is_kept: bool,
@@ -44,7 +44,7 @@ pub(crate) enum Change {
     },
 }
 
-impl Wanted {
+impl ClaimInputs {
     /// The inputs for the members' claims; `None` with ephemeral storage.
     pub(crate) fn of_members(group: &Validated, observed: &Observed, plan: &Plan) -> Option<Self> {
         let detail = observed.leader().and_then(|leader| leader.detail.as_ref());
@@ -112,7 +112,7 @@ impl Wanted {
         // A deleted resource may have left the claim, with the last copy of another group's data.
         let is_of_group = match marked {
             Some(marked) => membership.is_some_and(|membership| membership.group_id == *marked),
-            None => was_made_for(set, claim),
+            None => was_created_for(set, claim),
         };
         let is_used = ordinal < set.replicas.max(self.pods) || member_of.is_some();
         if !is_used && is_of_group && membership.is_some_and(|membership| membership.is_settled) {
@@ -159,7 +159,7 @@ fn group_id(observed: &Observed) -> Option<&String> {
 }
 
 /// Whether the StatefulSet of this very resource created the claim.
-fn was_made_for(set: &Validated, claim: &ObjectMeta) -> bool {
+fn was_created_for(set: &Validated, claim: &ObjectMeta) -> bool {
     let labels = claim.labels.as_ref();
     let has = |(name, value): (&String, &String)| labels.and_then(|labels| labels.get(name)) == Some(value);
     let times = claim.creation_timestamp.as_ref().zip(set.created.as_ref());

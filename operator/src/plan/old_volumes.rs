@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn group_that_was_deleted_goes_on_with_its_volumes() {
+    fn deleted_group_resumes_with_its_volumes() {
         assert_eq!(refused(json!({}), "kv"), "");
         let archive = json!({"type": "PersistentVolumeClaim", "persistentVolumeClaim": {"claimName": "c"}});
         let optional =

@@ -230,7 +230,7 @@ fn group_that_is_as_wanted_is_left_alone() {
 }
 
 #[test]
-fn nobody_founds_a_group_before_a_majority_of_empty_disks_answered() {
+fn bootstrap_waits_for_a_majority_of_empty_disks() {
     let mut world = World::new(3);
     world.observed.initialization = Initialization::Never;
     for ordinal in 0..3 {
@@ -310,7 +310,7 @@ fn member_with_an_empty_disk_gets_a_new_id_after_its_old_one_is_removed() {
 }
 
 #[test]
-fn member_whose_id_was_removed_starts_anew() {
+fn member_whose_id_was_removed_is_reset() {
     let mut world = World::new(3);
     for ordinal in [0, 1] {
         world
@@ -446,14 +446,14 @@ fn group_that_never_ran_is_repaired_by_another_version() {
 }
 
 #[test]
-fn group_of_one_is_replaced_without_a_heir() {
+fn group_of_one_is_replaced_without_a_leadership_transfer() {
     let mut world = World::new(1);
     world.upgrade(&[]);
     world.check("replace boot-0 (uid-0), 1 pods, moving Upgrading");
 }
 
 #[test]
-fn with_on_delete_nobody_is_replaced() {
+fn with_on_delete_no_pod_is_replaced() {
     let mut world = World::new(3);
     world.service = service(serde_json::json!({"upgrade": {"type": "OnDelete"}}));
     world.upgrade(&[]);

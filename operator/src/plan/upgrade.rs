@@ -215,7 +215,7 @@ impl<'a> Rollout<'a> {
     /// Whether the pod does not run its member, so that nothing is lost when it is replaced.
     fn is_broken(&self, pod: &Pod) -> bool {
         let is_silent = self.observed.answer(&pod.name).is_none();
-        is_silent && (pod.trouble.is_some() || pod.unready_seconds > SILENT_SECONDS_MAX)
+        is_silent && (pod.trouble.is_some() || pod.unready_seconds > UNREACHABLE_SECONDS_MAX)
     }
 
     fn is_ready(&self, pod: &Pod) -> bool {
@@ -280,4 +280,4 @@ const LAG_ENTRIES_MAX: u64 = 1000;
 
 /// How long an unreachable pod may be unready before it counts as broken. A process starts within seconds; replaying a
 /// long log takes longer.
-const SILENT_SECONDS_MAX: i64 = 60;
+const UNREACHABLE_SECONDS_MAX: i64 = 60;

@@ -78,7 +78,7 @@ fn report(service: &Validated, observed: &Observed, plan: &Plan, route: Option<&
         route: route.map(str::to_owned),
         backups: None,
         problem: None,
-        stands_seconds: 0,
+        unchanged_seconds: 0,
     };
     status(&report, None, &at(0))
 }
@@ -202,7 +202,7 @@ fn address_that_follows_the_leader_is_shown_while_there_is_one() {
 }
 
 #[test]
-fn caches_are_reported_as_the_member_that_they_asked_last_knows_them() {
+fn cache_report_comes_from_the_member_polled_last() {
     let mut group = service(serde_json::json!({}));
     let mut caches = group.clone();
     caches.names = group.names.of_cache("harbour".to_owned());
@@ -264,7 +264,7 @@ fn leader_that_the_service_does_not_lead_to_is_not_ready() {
 }
 
 #[test]
-fn silent_group_says_who_is_silent() {
+fn unreachable_group_names_its_unreachable_members() {
     let mut observed = observed();
     observed.answers.insert("boot-0".to_owned(), None);
     let waiting = plan(Progress::Moving(
@@ -290,7 +290,7 @@ fn silent_group_says_who_is_silent() {
 }
 
 #[test]
-fn group_that_hibernates_says_so_and_misses_nobody() {
+fn hibernating_group_reports_no_missing_members() {
     let mut observed = observed();
     let hibernation = |progress| Plan {
         pods: 0,
@@ -357,7 +357,7 @@ fn conditions_keep_their_time_until_they_flip() {
             route: route.map(str::to_owned),
             backups: None,
             problem: None,
-            stands_seconds: 0,
+            unchanged_seconds: 0,
         };
         status(&report, Some(&former), &at(60))
     };

@@ -8,7 +8,7 @@ use operator_api::config::{AgentConfig, CacheConfig, Durability, Endpoint, Servi
 use operator_api::resources::{GroupSpec, ServiceSpec};
 
 use super::pod::pod_shape;
-use super::{Settings, Validated, hash, storage, text};
+use super::{Settings, Validated, config_text, hash, storage};
 use crate::kinds::{Caches, ClientPort, Group, Invalid, Mount};
 use crate::names::Names;
 
@@ -23,12 +23,12 @@ pub(super) fn caches<K: Group>(
         .iter()
         .map(|wanted| {
             let group = (resource.group(), resource.cache_mounts());
-            at_one_place(wanted, group, members, settings)
+            at_one_site(wanted, group, members, settings)
         })
         .collect()
 }
 
-fn at_one_place(
+fn at_one_site(
     wanted: &Caches<'_>,
     (group, mounts): (&GroupSpec, Vec<Mount>),
     members: &Validated,
@@ -45,7 +45,7 @@ fn at_one_place(
         ..group.clone()
     };
     let mut pod = pod_shape(&spec, settings)?;
-    pod.tolerations.extend(LINE_IS_DOWN.map(stays));
+    pod.tolerations.extend(DISCONNECTED_TAINTS.map(stays));
     let ports = members.ports.iter().map(|port| ClientPort {
         // Members may use another port because of a virtual IP; caches have none.
         pod_port: port.inner_port,
@@ -54,7 +54,7 @@ fn at_one_place(
     });
     let ports: Vec<_> = ports.collect();
     let agent = agent(wanted, &names, members, &ports)?;
-    let config_text = text::config_text(&agent);
+    let config_text = config_text::config_text(&agent);
     Ok(Validated {
         replicas: wanted.replicas,
         pod,
@@ -143,4 +143,4 @@ fn stays(taint: &str) -> Toleration {
 }
 
 /// The taints of a node that has lost its connection to the API server.
-const LINE_IS_DOWN: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
+const DISCONNECTED_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];

@@ -3,7 +3,7 @@
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use operator_api::resources::{GroupSpec, PodPart};
 
-use super::{Settings, part};
+use super::{Settings, pod_fragment};
 use crate::kinds::Invalid;
 
 /// Sources that are admitted besides the group's own pods. `None` admits all.
@@ -36,6 +36,6 @@ pub(super) fn ingress(spec: &GroupSpec, settings: &Settings) -> Result<Option<In
 
 fn read(field: &str, given: Option<&[PodPart]>) -> Result<Option<Vec<NetworkPolicyPeer>>, Invalid> {
     let Some(given) = given else { return Ok(None) };
-    let peers: Result<Vec<_>, _> = given.iter().map(|peer| part::read(field, peer)).collect();
+    let peers: Result<Vec<_>, _> = given.iter().map(|peer| pod_fragment::read(field, peer)).collect();
     peers.map(Some)
 }

@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use operator_api::config::{POD_USER, VARIABLES};
 use operator_api::resources::{self as api, GroupSpec, Spread, TopologySpreadConstraint};
 
-use super::{Settings, part};
+use super::{Settings, pod_fragment};
 use crate::kinds::Invalid;
 
 /// How members' pods are run.
@@ -72,7 +72,7 @@ pub(super) fn pod_shape(spec: &GroupSpec, settings: &Settings) -> Result<PodShap
         volumes: spec.pod.volumes.iter().map(volume).collect::<Result<_, _>>()?,
         volume_mounts: spec.pod.volume_mounts.iter().map(volume_mount).collect(),
         affinity: match &spec.scheduling.affinity {
-            Some(given) => Some(part::read("scheduling.affinity", given)?),
+            Some(given) => Some(pod_fragment::read("scheduling.affinity", given)?),
             None => None,
         },
         topology_spread: spec.scheduling.topology_spread_constraints.clone(),
@@ -151,13 +151,13 @@ fn variable(given: &api::EnvVar) -> Result<EnvVar, Invalid> {
         name: given.name.clone(),
         value: given.value.clone(),
         value_from: value_from
-            .map(|from| part::read(&format!("{field}.valueFrom"), from))
+            .map(|from| pod_fragment::read(&format!("{field}.valueFrom"), from))
             .transpose()?,
     })
 }
 
 fn volume(given: &api::Volume) -> Result<Volume, Invalid> {
-    let volume: Volume = part::read("pod.volumes", &given.0)?;
+    let volume: Volume = pod_fragment::read("pod.volumes", &given.0)?;
     Ok(Volume {
         name: volume_name(&volume.name),
         ..volume

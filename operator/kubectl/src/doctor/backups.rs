@@ -1,10 +1,10 @@
 //! Checks of a group's backups.
 
-use super::Notes;
+use super::Findings;
 use crate::view::Group;
 
 /// Checks the backups. Reports nothing for a group without an archive.
-pub(super) fn check(group: &Group, notes: &mut Notes) {
+pub(super) fn check(group: &Group, notes: &mut Findings) {
     let Some(spec) = group.spec.as_ref().and_then(|spec| spec.backup.as_ref()) else {
         return;
     };

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use operator_api::membership::recovery::Quorum;
 use operator_api::{LeaderEpoch, Role};
 
-use super::{Finding, Notes};
+use super::{Finding, Findings};
 use crate::view::{Group, Leader};
 
 pub(super) fn findings(group: &Group) -> Vec<Finding> {
-    let mut notes = Notes::new(format!("{}/{}", group.namespace, group.title()));
+    let mut notes = Findings::new(format!("{}/{}", group.namespace, group.title()));
     for unseen in &group.unseen {
         notes.unknown("objects", unseen);
     }
@@ -39,7 +39,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
     notes.findings
 }
 
-fn operator(group: &Group, notes: &mut Notes) {
+fn operator(group: &Group, notes: &mut Findings) {
     if group.is_paused {
         notes.warning(
             "pause",
@@ -70,7 +70,7 @@ fn operator(group: &Group, notes: &mut Notes) {
     }
 }
 
-fn leader(group: &Group, notes: &mut Notes) {
+fn leader(group: &Group, notes: &mut Findings) {
     let Some(leader) = group.leader() else {
         let has_all = group.answered().count() >= group.wanted();
         let advice = match group.lost_quorum() {
@@ -112,7 +112,7 @@ fn leader(group: &Group, notes: &mut Notes) {
     }
 }
 
-fn route(group: &Group, notes: &mut Notes) {
+fn route(group: &Group, notes: &mut Findings) {
     if group.routes.is_empty() {
         notes.problem(
             "route",
@@ -153,7 +153,7 @@ fn route(group: &Group, notes: &mut Notes) {
     }
 }
 
-fn stale(notes: &mut Notes, slice: &str, pod: &str, leader: Leader<'_>) {
+fn stale(notes: &mut Findings, slice: &str, pod: &str, leader: Leader<'_>) {
     notes.problem(
         "route",
         format!("{slice} leads to {pod}, and {} leads", leader.status.name),
@@ -162,7 +162,7 @@ fn stale(notes: &mut Notes, slice: &str, pod: &str, leader: Leader<'_>) {
     );
 }
 
-fn service(group: &Group, notes: &mut Notes) {
+fn service(group: &Group, notes: &mut Findings) {
     let Some(address) = &group.address else {
         notes.problem(
             "service",
@@ -191,7 +191,7 @@ fn service(group: &Group, notes: &mut Notes) {
     }
 }
 
-fn members(group: &Group, notes: &mut Notes) {
+fn members(group: &Group, notes: &mut Findings) {
     for name in group.names() {
         let pod = group.pods.get(&name);
         match group.answers.get(&name) {
@@ -205,7 +205,7 @@ fn members(group: &Group, notes: &mut Notes) {
                 notes.problem(
                     "member",
                     format!("{name} does not answer: {trouble}"),
-                    &silent_advice(group, &name),
+                    &unreachable_advice(group, &name),
                 );
             }
             Some(Ok(status)) => {
@@ -244,7 +244,7 @@ fn members(group: &Group, notes: &mut Notes) {
 }
 
 /// Advice on where to find out why a member is unreachable. A pod has a log only once its container has run.
-fn silent_advice(group: &Group, name: &str) -> String {
+fn unreachable_advice(group: &Group, name: &str) -> String {
     let log = match group.pods.get(name) {
         Some(pod) if pod.restarts > 0 => {
             Some("`kubectl quorate logs --previous` has its last words".to_owned())
@@ -261,7 +261,7 @@ fn silent_advice(group: &Group, name: &str) -> String {
 }
 
 /// Checks how many more members the group can lose.
-fn quorum(group: &Group, notes: &mut Notes) {
+fn quorum(group: &Group, notes: &mut Findings) {
     let Some(leader) = group.leader() else { return };
     let Some(detail) = &leader.status.detail else {
         return;
@@ -298,7 +298,7 @@ fn quorum(group: &Group, notes: &mut Notes) {
 }
 
 /// Checks whether the loss of one node would cost the quorum.
-fn spread(group: &Group, notes: &mut Notes) {
+fn spread(group: &Group, notes: &mut Findings) {
     let mut nodes: BTreeMap<&str, usize> = BTreeMap::new();
     for pod in group.pods.values() {
         if let Some(node) = &pod.node {
@@ -319,7 +319,7 @@ fn spread(group: &Group, notes: &mut Notes) {
     }
 }
 
-fn budget(group: &Group, notes: &mut Notes) {
+fn budget(group: &Group, notes: &mut Findings) {
     match &group.budget {
         None if group
             .unseen
@@ -342,7 +342,7 @@ fn budget(group: &Group, notes: &mut Notes) {
     }
 }
 
-fn storage(group: &Group, notes: &mut Notes) {
+fn storage(group: &Group, notes: &mut Findings) {
     if group.volumes.is_empty() {
         if group
             .unseen

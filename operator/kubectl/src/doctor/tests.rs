@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::fixture::{condition, group, hibernating, said};
+use crate::fixture::{condition, edit_status, group, hibernating};
 
 fn well() -> Cluster {
     Cluster {
@@ -177,7 +177,7 @@ fn lease_of_an_operator_that_is_gone_counts_only_where_no_other_one_is() {
     });
     let counted = |installed: &[Operator], outside: &[&Operator]| -> Vec<String> {
         let outside = outside.iter().copied().cloned().collect();
-        let operators = without_remains(installed.to_vec(), outside);
+        let operators = without_stale_leases(installed.to_vec(), outside);
         operators.into_iter().map(|operator| operator.name).collect()
     };
     assert_eq!(counted(&[], &[&gone]), ["lab/renewed-false"]);
@@ -235,7 +235,7 @@ fn one_member_is_gone_and_another_unwell() {
         .insert("boot-0".to_owned(), Err("its pod is Pending".to_owned()));
     let pod = group.pods.get_mut("boot-0").unwrap();
     (pod.trouble, pod.restarts) = (Some("no node takes it: 0/3 nodes are available".to_owned()), 4);
-    said(&mut group, "boot-2", |status| {
+    edit_status(&mut group, "boot-2", |status| {
         status.applied_index = 90;
         status.detail.as_mut().unwrap().ready = false;
     });
@@ -268,9 +268,9 @@ fn one_member_is_gone_and_another_unwell() {
 }
 
 #[test]
-fn nobody_leads_and_somebody_thinks_he_does() {
+fn no_leader_and_a_deposed_leader() {
     let mut group = group();
-    said(&mut group, "boot-1", |status| {
+    edit_status(&mut group, "boot-1", |status| {
         status.detail.as_mut().unwrap().serving = false;
     });
     check(
@@ -284,7 +284,7 @@ fn nobody_leads_and_somebody_thinks_he_does() {
             14 checks, 1 group: 1 problem, 0 warnings, 0 unknown
         "#]],
     );
-    said(&mut group, "boot-0", |status| {
+    edit_status(&mut group, "boot-0", |status| {
         (status.role, status.term) = (operator_api::Role::Leader, 8);
         status.detail.as_mut().unwrap().serving = true;
     });
@@ -316,7 +316,7 @@ fn group_that_hibernates_has_no_problem() {
 }
 
 #[test]
-fn members_on_one_node_of_a_resource_nobody_looks_after() {
+fn members_on_one_node_of_an_unreconciled_resource() {
     let mut group = group();
     for pod in group.pods.values_mut() {
         pod.node = Some("node-0".to_owned());
@@ -384,7 +384,7 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
         ..group()
     };
     let mut behind = group();
-    said(&mut behind, "boot-2", |status| {
+    edit_status(&mut behind, "boot-2", |status| {
         status.detail.as_mut().unwrap().ready = false
     });
     let mut paused = group();
@@ -431,7 +431,7 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
 fn lost_disks_name_the_recovery_and_the_last_copy() {
     let mut group = group();
     for name in ["boot-0", "boot-1", "boot-2"] {
-        said(&mut group, name, |status| {
+        edit_status(&mut group, name, |status| {
             status.node_id = status.node_id.filter(|_| name == "boot-0");
             let detail = status.detail.as_mut().unwrap();
             (detail.serving, detail.ready) = (false, false);

@@ -3,11 +3,11 @@
 use operator_api::ServiceKind;
 use operator_api::resources::{StorageType, UpgradeType};
 
-use super::{Finding, Notes};
+use super::{Finding, Findings};
 use crate::view::{Group, KINDS};
 
 pub(super) fn findings(group: &Group) -> Vec<Finding> {
-    let mut notes = Notes::new(format!("{}/{}", group.namespace, group.title()));
+    let mut notes = Findings::new(format!("{}/{}", group.namespace, group.title()));
     let Some(spec) = &group.spec else {
         notes.problem(
             "fields",
@@ -59,7 +59,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
 }
 
 /// Which pods are replaced, and in which order.
-fn pods(group: &Group, type_: UpgradeType, notes: &mut Notes) {
+fn pods(group: &Group, type_: UpgradeType, notes: &mut Findings) {
     let Some(leader) = group.leader() else {
         return notes.problem(
             "pods",
@@ -108,7 +108,7 @@ fn pods(group: &Group, type_: UpgradeType, notes: &mut Notes) {
 }
 
 /// Warns that a group of one is down while its pod is replaced.
-fn only_member(storage: StorageType, notes: &mut Notes) {
+fn only_member(storage: StorageType, notes: &mut Findings) {
     if storage == StorageType::Ephemeral {
         notes.problem(
             "storage",

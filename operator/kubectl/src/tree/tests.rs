@@ -1,7 +1,7 @@
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::fixture::{condition, group, hibernating, said};
+use crate::fixture::{condition, edit_status, group, hibernating};
 
 fn check(group: &Group, expected: &Expect) {
     expected.assert_eq(&tree(group));
@@ -31,7 +31,7 @@ fn group_that_lost_its_leader_and_a_disk() {
         .answers
         .insert("boot-1".to_owned(), Err("no answer within 15 s".to_owned()));
     group.pods.get_mut("boot-1").unwrap().trouble = Some("CrashLoopBackOff: its log says why".to_owned());
-    said(&mut group, "boot-2", |status| {
+    edit_status(&mut group, "boot-2", |status| {
         status.node_id = None;
         status.role = operator_api::Role::Learner;
         let detail = status.detail.as_mut().unwrap();

@@ -1,4 +1,4 @@
-use super::super::{AUTHORITY_SECONDS, MEMBERS_SECONDS};
+use super::super::{CA_SECONDS, MEMBERS_SECONDS};
 use super::*;
 use crate::certificates;
 
@@ -12,7 +12,7 @@ type Damage = fn(&mut World);
 
 /// Two Secrets, and three members that reload them on demand.
 struct World {
-    authority: Option<Authority>,
+    ca: Option<Ca>,
     members: Option<PeerCertificates>,
     /// What each member has read.
     read: [Option<PeerCertificates>; 3],
@@ -23,7 +23,7 @@ impl World {
     /// A group that was made at `START`.
     fn new() -> Self {
         let mut world = Self {
-            authority: None,
+            ca: None,
             members: None,
             read: [None, None, None],
             now: START,
@@ -34,9 +34,9 @@ impl World {
         world
     }
 
-    fn readers(&self) -> Readers {
-        let mut readers = Readers::default();
-        let mark = |files: &PeerCertificates| digest(&files.authorities, &files.certificate);
+    fn readers(&self) -> StaleMembers {
+        let mut readers = StaleMembers::default();
+        let mark = |files: &PeerCertificates| digest(&files.ca_bundle, &files.certificate);
         let wanted = self.members.as_ref().map(mark);
         for (member, read) in self.read.iter().enumerate() {
             match read {
@@ -48,9 +48,9 @@ impl World {
         readers
     }
 
-    fn next(&self) -> Next {
-        let (authority, members) = (self.authority.as_ref(), self.members.as_ref());
-        next(authority, members, GROUP, &self.readers(), self.now)
+    fn next(&self) -> RotationStep {
+        let (ca, members) = (self.ca.as_ref(), self.members.as_ref());
+        next(ca, members, GROUP, &self.readers(), self.now)
     }
 
     /// Executes rotation steps until none is left, and checks that members can always authenticate each other.
@@ -59,35 +59,35 @@ impl World {
         loop {
             assert!(steps.len() < 10, "{steps:?}");
             match self.next() {
-                Next::Nothing => {
+                RotationStep::Nothing => {
                     if steps.is_empty() {
                         steps.push("nothing".to_owned());
                     }
                     return steps;
                 }
-                Next::Wait(_) => {
+                RotationStep::Wait(_) => {
                     if !self.read.iter().all(Option::is_none) {
                         steps.push("wait".to_owned());
                     }
                     return steps;
                 }
-                Next::Authority { previous, why } => {
+                RotationStep::Ca { previous, why } => {
                     steps.push(format!("authority {}", word(&why)));
-                    self.authority = Some(certificates::authority("boot", previous, self.now).unwrap());
+                    self.ca = Some(certificates::ca("boot", previous, self.now).unwrap());
                 }
-                Next::Members(why) => {
+                RotationStep::Members(why) => {
                     steps.push(format!("members {}", word(&why)));
-                    let authority = self.authority.as_ref().unwrap();
-                    self.members = Some(certificates::members(authority, GROUP, self.now).unwrap());
+                    let ca = self.ca.as_ref().unwrap();
+                    self.members = Some(certificates::members(ca, GROUP, self.now).unwrap());
                 }
-                Next::Trust => {
+                RotationStep::Trust => {
                     steps.push("trust".to_owned());
-                    let trusted = trusted(self.authority.as_ref().unwrap(), self.now);
-                    self.members.as_mut().unwrap().authorities = trusted;
+                    let trusted = trusted(self.ca.as_ref().unwrap(), self.now);
+                    self.members.as_mut().unwrap().ca_bundle = trusted;
                 }
-                Next::Forget => {
+                RotationStep::Forget => {
                     steps.push("forget".to_owned());
-                    self.authority.as_mut().unwrap().previous.clear();
+                    self.ca.as_mut().unwrap().previous.clear();
                 }
             }
         }
@@ -108,28 +108,22 @@ impl World {
     fn all_understand_each_other(&self) {
         for shown in self.read.iter().flatten() {
             for judge in self.read.iter().flatten() {
-                members_life(shown, &judge.authorities, NAME, self.now).unwrap();
+                members_validity(shown, &judge.ca_bundle, NAME, self.now).unwrap();
             }
         }
     }
 
-    fn is_shown_by(&self, authority: &Authority) -> bool {
-        members_life(
-            self.members.as_ref().unwrap(),
-            &authority.certificate,
-            NAME,
-            self.now,
-        )
-        .is_ok()
+    fn is_shown_by(&self, ca: &Ca) -> bool {
+        members_validity(self.members.as_ref().unwrap(), &ca.certificate, NAME, self.now).is_ok()
     }
 }
 
-fn word(why: &Why) -> &str {
+fn word(why: &RenewalReason) -> &str {
     match why {
-        Why::Due => "Due",
-        Why::Succession => "Succession",
-        Why::Missing => "Missing",
-        Why::Unusable(_) => "Unusable",
+        RenewalReason::Due => "Due",
+        RenewalReason::Succession => "Succession",
+        RenewalReason::Missing => "Missing",
+        RenewalReason::Unusable(_) => "Unusable",
     }
 }
 
@@ -138,7 +132,7 @@ fn nothing_is_due_in_the_first_two_thirds() {
     let mut world = World::new();
     for day in 1..58 {
         world.now = START + day * DAY;
-        assert_eq!(world.next(), Next::Nothing, "day {day}");
+        assert_eq!(world.next(), RotationStep::Nothing, "day {day}");
     }
     // The certificate is backdated by a day.
     world.now = START + 60 * DAY;
@@ -156,25 +150,25 @@ fn nothing_is_due_in_the_first_two_thirds() {
 #[test]
 fn ten_years_pass_and_members_always_understand_each_other() {
     let mut world = World::new();
-    let mut authorities = 0;
-    for look in 1..730 {
-        world.now = START + look * 5 * DAY;
+    let mut ca_bundle = 0;
+    for check in 1..730 {
+        world.now = START + check * 5 * DAY;
         let steps = world.steps();
-        authorities += steps.iter().filter(|step| step.starts_with("authority")).count();
+        ca_bundle += steps.iter().filter(|step| step.starts_with("authority")).count();
         // Kubelets deliver a changed Secret to one node after the other.
         world.all_understand_each_other();
-        let slow = usize::try_from(look % 3).unwrap();
+        let slow = usize::try_from(check % 3).unwrap();
         world.reads(slow);
     }
-    assert_eq!(authorities, 2);
+    assert_eq!(ca_bundle, 2);
 }
 
 #[test]
-fn an_authority_is_succeeded_only_as_fast_as_members_read() {
+fn ca_rotation_waits_for_members_to_reload() {
     let mut world = World::new();
-    let old = world.authority.clone().unwrap();
+    let old = world.ca.clone().unwrap();
     // Shortly after a renewal, so that the members' certificate is not due.
-    world.now = START + AUTHORITY_SECONDS * 2 / 3 - 10 * DAY;
+    world.now = START + CA_SECONDS * 2 / 3 - 10 * DAY;
     world.steps();
     // Time jumped over several renewals, so the certificates that members had read have expired.
     world.read = [None, None, None];
@@ -194,14 +188,14 @@ fn an_authority_is_succeeded_only_as_fast_as_members_read() {
     assert_eq!(world.steps(), ["forget", "trust", "wait"]);
     world.everyone_reads();
     assert_eq!(world.steps(), ["nothing"]);
-    assert_eq!(blocks(&world.members.unwrap().authorities).len(), 1);
+    assert_eq!(blocks(&world.members.unwrap().ca_bundle).len(), 1);
 }
 
 #[test]
 fn one_member_that_never_reads_holds_a_succession_up_until_it_is_urgent() {
     let mut world = World::new();
-    let old = world.authority.clone().unwrap();
-    world.authority = None;
+    let old = world.ca.clone().unwrap();
+    world.ca = None;
     assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
     world.read[1] = None;
     world.now = START + 74 * DAY;
@@ -212,28 +206,28 @@ fn one_member_that_never_reads_holds_a_succession_up_until_it_is_urgent() {
     world.now += DAY;
     assert_eq!(world.steps(), ["members Succession", "wait"]);
     // The old CA stays trusted, because the member that has not reloaded may still present the old certificate.
-    assert_eq!(blocks(&world.members.unwrap().authorities).len(), 2);
+    assert_eq!(blocks(&world.members.unwrap().ca_bundle).len(), 2);
 }
 
 #[test]
-fn what_is_deleted_is_made_anew_and_stays_understood() {
+fn deleted_secrets_are_recreated_without_breaking_trust() {
     let mut world = World::new();
     world.members = None;
     assert_eq!(world.steps(), ["members Missing", "wait"]);
     world.everyone_reads();
-    world.authority = None;
+    world.ca = None;
     assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
     world.everyone_reads();
     assert_eq!(world.steps(), ["members Succession", "wait"]);
     // The CA is lost again, in the middle of its rotation.
-    world.authority = None;
+    world.ca = None;
     assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
     world.members = None;
     assert_eq!(world.steps(), ["members Missing", "wait"]);
 }
 
 #[test]
-fn what_is_damaged_is_replaced_and_said_why() {
+fn damaged_certificates_are_replaced_with_a_reason() {
     let damages: [(&str, Damage); 6] = [
         ("is no certificate in PEM", |world| {
             world.members.as_mut().unwrap().certificate = "oops".to_owned();
@@ -242,25 +236,24 @@ fn what_is_damaged_is_replaced_and_said_why() {
             world.members.as_mut().unwrap().key.clear()
         }),
         ("has a key that is another one's", |world| {
-            world.members.as_mut().unwrap().key = world.authority.as_ref().unwrap().key.clone();
+            world.members.as_mut().unwrap().key = world.ca.as_ref().unwrap().key.clone();
         }),
         ("has expired, or is not valid yet", |world| {
             world.now = START + 91 * DAY
         }),
         ("is not accepted by members", |world| {
-            let authority = world.authority.as_ref().unwrap();
-            world.members =
-                Some(certificates::members(authority, ("boot", "other.default.svc"), START).unwrap());
+            let ca = world.ca.as_ref().unwrap();
+            world.members = Some(certificates::members(ca, ("boot", "other.default.svc"), START).unwrap());
         }),
         ("is not accepted by members", |world| {
-            let stranger = certificates::authority("boot", String::new(), START).unwrap();
+            let stranger = certificates::ca("boot", String::new(), START).unwrap();
             world.members = Some(certificates::members(&stranger, GROUP, START).unwrap());
         }),
     ];
     for (sentence, damage) in damages {
         let mut world = World::new();
         damage(&mut world);
-        let Next::Members(Why::Unusable(why)) = world.next() else {
+        let RotationStep::Members(RenewalReason::Unusable(why)) = world.next() else {
             panic!("{sentence}: {:?}", world.next());
         };
         assert!(why.starts_with(sentence), "{why}");
@@ -272,22 +265,22 @@ fn what_is_damaged_is_replaced_and_said_why() {
 }
 
 #[test]
-fn a_damaged_authority_is_succeeded_and_trusted_on_if_it_can_be() {
+fn damaged_ca_is_replaced_and_stays_trusted_if_possible() {
     let mut world = World::new();
-    world.authority.as_mut().unwrap().key = "oops".to_owned();
+    world.ca.as_mut().unwrap().key = "oops".to_owned();
     assert_eq!(world.steps(), ["authority Unusable", "trust", "wait"]);
-    assert_eq!(blocks(&world.members.as_ref().unwrap().authorities).len(), 2);
+    assert_eq!(blocks(&world.members.as_ref().unwrap().ca_bundle).len(), 2);
     let mut world = World::new();
-    world.authority = Some(certificates::authority("other", String::new(), START).unwrap());
+    world.ca = Some(certificates::ca("other", String::new(), START).unwrap());
     assert_eq!(world.steps()[0], "authority Unusable");
     let mut world = World::new();
-    world.members.as_mut().unwrap().authorities = "oops".to_owned();
+    world.members.as_mut().unwrap().ca_bundle = "oops".to_owned();
     assert_eq!(world.steps(), ["trust", "nothing"][..1]);
     // Every certificate has expired, so members cannot authenticate each other anyway.
     let mut world = World::new();
-    world.now = START + AUTHORITY_SECONDS + DAY;
+    world.now = START + CA_SECONDS + DAY;
     assert_eq!(world.steps(), ["authority Unusable", "members Unusable", "wait"]);
-    assert_eq!(blocks(&world.members.unwrap().authorities).len(), 1);
+    assert_eq!(blocks(&world.members.unwrap().ca_bundle).len(), 1);
 }
 
 /// Members compute the same digest: `node-agent/replication/src/transport/tls.rs`.

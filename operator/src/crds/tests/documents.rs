@@ -11,19 +11,17 @@ const TABLE_END: &str = "<!-- end of options -->";
 /// Begins the list of definitions in `Chart.yaml`, which is the last thing in that file.
 const LIST: &str = "  artifacthub.io/crds: |\n";
 
-fn definition(kind: &str) -> Value {
-    let mut definitions = definitions_as_written().into_iter();
-    let found = definitions.find(|definition| definition["spec"]["names"]["kind"] == kind);
+fn crd(kind: &str) -> Value {
+    let mut crds = crds_as_written().into_iter();
+    let found = crds.find(|crd| crd["spec"]["names"]["kind"] == kind);
     found.unwrap_or_else(|| panic!("there is no kind {kind}"))
 }
 
 /// The table of the options below a field, or of each item of a list.
 fn table(kind: &str, field: &str) -> String {
-    let mut definition = definition(kind);
+    let mut crd = crd(kind);
     let path = format!("spec.{field}").replace('.', "/properties/");
-    let object = schema(&mut definition)
-        .unwrap()
-        .pointer(&format!("/properties/{path}"));
+    let object = schema(&mut crd).unwrap().pointer(&format!("/properties/{path}"));
     let object = object.map(|object| object.get("items").unwrap_or(object));
     let options = object.and_then(|object| object["properties"].as_object());
     let options = options.unwrap_or_else(|| panic!("{kind} has no options in {field}"));
@@ -71,14 +69,14 @@ fn tables_of_options_are_fresh() {
 }
 
 #[test]
-fn chart_lists_every_definition() {
+fn chart_lists_every_crd() {
     let path = tree("charts/quorate/Chart.yaml");
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, _) = text.split_once(LIST).unwrap();
     let mut renewed = before.to_owned() + LIST;
     for kind in &KINDS {
-        let mut definition = definition(kind.kind);
-        let about = schema(&mut definition).unwrap()["description"].as_str().unwrap();
+        let mut crd = crd(kind.kind);
+        let about = schema(&mut crd).unwrap()["description"].as_str().unwrap();
         renewed += &format!(
             "    - kind: {}\n      version: v1alpha1\n      name: {}.{}\n      displayName: {}\n      description: {}\n",
             kind.kind,

@@ -65,7 +65,7 @@ pub(crate) const fn is_overdue(seconds: i64) -> bool {
 
 /// Why a backup whose pod has been starting for this many seconds is stuck; `None` if it is not.
 pub(crate) fn stuck(seconds: i64, cause: Option<&str>) -> Option<String> {
-    let silent = (seconds >= SILENTLY_STUCK_AFTER).then_some("Kubernetes reports no cause");
+    let silent = (seconds >= STUCK_WITHOUT_CAUSE_AFTER).then_some("Kubernetes reports no cause");
     let cause = cause.filter(|_| is_overdue(seconds)).or(silent)?;
     Some(format!("its pod does not start: {cause}"))
 }
@@ -204,7 +204,7 @@ const OTHER_KEY_ADVICE: &str = "the archive holds backups that this key cannot r
 const STUCK_AFTER: i64 = 30;
 
 /// Like [`STUCK_AFTER`], if no cause is known: pulling an image or attaching a volume may take longer than a minute.
-const SILENTLY_STUCK_AFTER: i64 = 120;
+const STUCK_WITHOUT_CAUSE_AFTER: i64 = 120;
 
 #[cfg(test)]
 mod tests {

@@ -74,8 +74,8 @@ fn backup_is_due_at_once_then_by_its_schedule_and_soon_after_a_failure() {
 fn reason(group: &Validated, taken: &[&QuorateBackup], now: i64) -> String {
     match standing(group, taken, last_trial(taken, None).as_ref(), now) {
         None => "none".to_owned(),
-        Some(Standing::Kept(name)) => name,
-        Some(Standing::Missed(reason, _)) => reason.to_owned(),
+        Some(BackupHealth::Kept(name)) => name,
+        Some(BackupHealth::Missed(reason, _)) => reason.to_owned(),
     }
 }
 

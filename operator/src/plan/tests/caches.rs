@@ -3,7 +3,7 @@
 use super::*;
 use crate::names::GROUP_ANNOTATION;
 use crate::plan::caches::{are_current, left_over};
-use crate::plan::claims::{Change, Wanted};
+use crate::plan::claims::{Change, ClaimInputs};
 
 /// A group with caches at the harbour, whose StatefulSet has 2 pods with volumes of 2Gi.
 fn world(caches: serde_json::Value) -> World {
@@ -82,7 +82,7 @@ fn claims_of_caches_go_only_when_the_resource_asks_for_fewer() {
     let claim = serde_json::from_value(claim).unwrap();
     // No pods while the group hibernates.
     for pods in [2, 0] {
-        let wanted = Wanted::of_caches(harbour, &world.observed, pods).unwrap();
+        let wanted = ClaimInputs::of_caches(harbour, &world.observed, pods).unwrap();
         assert_eq!(wanted.change(harbour, 1, &claim), Change::Nothing);
         assert_eq!(wanted.change(harbour, 2, &claim), Change::Delete);
     }

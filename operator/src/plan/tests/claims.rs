@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::names::GROUP_ANNOTATION;
-use crate::plan::claims::{Change, Wanted};
+use crate::plan::claims::{Change, ClaimInputs};
 
 /// A claim of a member of the group `g`.
 fn marked() -> Value {
     json!({"annotations": {GROUP_ANNOTATION: "g"}})
 }
 
-fn wanted(world: &World) -> Wanted {
+fn wanted(world: &World) -> ClaimInputs {
     let plan = plan(&world.service, &world.observed);
-    Wanted::of_members(&world.service, &world.observed, &plan).unwrap()
+    ClaimInputs::of_members(&world.service, &world.observed, &plan).unwrap()
 }
 
 fn change(world: &World, ordinal: i32, claim: Value) -> String {

@@ -28,7 +28,7 @@ fn group_that_hibernates_ends_all_pods_and_wakes_up_with_as_many() {
 }
 
 #[test]
-fn new_group_can_begin_without_pods() {
+fn new_group_can_start_hibernated() {
     let mut world = hibernating(3, 3);
     world.observed.stateful_set = None;
     world.observed.pods.clear();

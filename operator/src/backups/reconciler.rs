@@ -27,8 +27,8 @@ use crate::status::events;
 use crate::validate::validate;
 
 /// Advances a backup of a group of kind `K` by one step.
-pub(super) async fn round<K: Group>(watched: &QuorateBackup, context: &Context) -> kube::Result<Action> {
-    let round = Round {
+pub(super) async fn reconcile<K: Group>(watched: &QuorateBackup, context: &Context) -> kube::Result<Action> {
+    let reconciler = BackupReconciler {
         backup: watched,
         context,
     };
@@ -36,14 +36,17 @@ pub(super) async fn round<K: Group>(watched: &QuorateBackup, context: &Context) 
         return Ok(Action::await_change());
     }
     if plan::state(watched).is_final() {
-        round.remove_job().await?;
+        reconciler.remove_job().await?;
         return Ok(Action::await_change());
     }
     // The watch cache may not have the final status yet, which would cause a duplicate backup.
-    let current = round.api::<QuorateBackup>().get_opt(&watched.name_any()).await?;
+    let current = reconciler
+        .api::<QuorateBackup>()
+        .get_opt(&watched.name_any())
+        .await?;
     match current.filter(|backup| !plan::state(backup).is_final()) {
         Some(backup) => {
-            Round {
+            BackupReconciler {
                 backup: &backup,
                 context,
             }
@@ -54,12 +57,12 @@ pub(super) async fn round<K: Group>(watched: &QuorateBackup, context: &Context) 
     }
 }
 
-struct Round<'a> {
+struct BackupReconciler<'a> {
     backup: &'a QuorateBackup,
     context: &'a Context,
 }
 
-impl Round<'_> {
+impl BackupReconciler<'_> {
     async fn advance<K: Group>(&self) -> kube::Result<Action> {
         let name = self.backup.name_any();
         let Some(job) = self.api::<Job>().get_opt(&name).await? else {

@@ -8,12 +8,12 @@ use kube::{Api, Client, ResourceExt};
 use operator_api::admin::MemberRef;
 use operator_api::membership::recovery::Quorum;
 
-use crate::gather::{self, Found, Selection};
-use crate::reach::{self, Member};
+use crate::gather::{self, FoundResource, Selection};
+use crate::port_forward::{self, Member};
 use crate::view::{Group, Kind, Leader};
 
 /// Finds the one resource that is selected. Fails if there are several, or none.
-pub(crate) async fn one_resource(client: &Client, selection: &Selection) -> anyhow::Result<Found> {
+pub(crate) async fn one_resource(client: &Client, selection: &Selection) -> anyhow::Result<FoundResource> {
     let mut found = gather::find(client, selection).await?;
     if found.len() > 1 {
         let names: Vec<_> = found
@@ -38,30 +38,34 @@ pub(crate) async fn one(client: &Client, selection: &Selection) -> anyhow::Resul
 }
 
 /// Fetches the state of the one selected group, waiting until it has a serving leader.
-pub(crate) async fn one_led(client: &Client, selection: &Selection) -> anyhow::Result<Group> {
+pub(crate) async fn one_with_leader(client: &Client, selection: &Selection) -> anyhow::Result<Group> {
     let (kind, resource) = one_resource(client, selection).await?;
-    led(client, kind, &resource).await
+    with_leader(client, kind, &resource).await
 }
 
 /// Polls a group until it has a serving leader. Fails if none is elected in time.
-async fn led(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> anyhow::Result<Group> {
+async fn with_leader(
+    client: &Client,
+    kind: &'static Kind,
+    resource: &DynamicObject,
+) -> anyhow::Result<Group> {
     let group = settled(client, kind, resource).await;
     leader(&group)?;
     Ok(group)
 }
 
 /// Polls a group until it has a serving leader, so that a brief election does not fail a command. Returns the group
-/// without a leader after [`LOOKS`] polls, or as soon as no election can succeed.
+/// without a leader after [`POLLS_MAX`] polls, or as soon as no election can succeed.
 pub(crate) async fn settled(client: &Client, kind: &'static Kind, resource: &DynamicObject) -> Group {
-    let mut looks = 1;
+    let mut polls = 1;
     loop {
         let group = gather::group(client, kind, resource.clone()).await;
         let is_lost = matches!(group.quorum(), Quorum::Missing(outage) if outage.is_permanent());
-        if group.leader().is_some() || is_lost || looks == LOOKS {
+        if group.leader().is_some() || is_lost || polls == POLLS_MAX {
             return group;
         }
-        looks += 1;
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        polls += 1;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -84,12 +88,12 @@ pub(crate) async fn transfer(
     to: Option<&str>,
 ) -> anyhow::Result<String> {
     let (kind, resource) = one_resource(client, selection).await?;
-    let group = led(client, kind, &resource).await?;
+    let group = with_leader(client, kind, &resource).await?;
     let old = leader(&group)?;
     let body = MemberRef {
         node_id: to.map(|name| node_id(&group, old, name)).transpose()?,
     };
-    let token = reach::token(client, &group.namespace, &group.name).await?;
+    let token = port_forward::token(client, &group.namespace, &group.name).await?;
     let member = Member {
         client,
         namespace: &group.namespace,
@@ -100,7 +104,7 @@ pub(crate) async fn transfer(
         .await
         .with_context(|| format!("asking {} to hand leadership over", old.status.name))?;
     let mut last = "nobody serves yet".to_owned();
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS_MAX {
         let now = gather::group(client, kind, resource.clone()).await;
         if let Some(new) = now.leader().filter(|new| new.epoch > old.epoch) {
             let name = new.status.name.clone();
@@ -113,7 +117,7 @@ pub(crate) async fn transfer(
             }
             last = format!("{name} leads, and the Service does not lead to it yet");
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     bail!("leadership was handed over, but {last}: `kubectl quorate doctor` says more")
 }
@@ -162,8 +166,8 @@ pub(crate) async fn pause(client: &Client, selection: &Selection, is_paused: boo
 }
 
 /// Interval between polls while waiting for a leader.
-const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Maximum number of polls, about 15 s in total: enough for an election, the leader's EndpointSlice update, and a
 /// repair by the operator.
-const LOOKS: usize = 50;
+const POLLS_MAX: usize = 50;

@@ -13,37 +13,37 @@ use operator_api::resources::GroupStatus;
 use tokio::time::Instant;
 
 mod certificates;
-mod obstacles;
+mod preflight;
 
 use super::Context;
-use crate::apply::{self, Apply, Hands};
-use crate::build::{self, Surroundings};
+use crate::apply::{self, ActionExecutor, Apply};
+use crate::build::{self, BuildInputs};
 use crate::kinds::Group;
-use crate::memory::{Memory, lasting};
+use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret};
-use crate::plan::claims::Wanted;
+use crate::plan::claims::ClaimInputs;
 use crate::plan::slices::Repair;
-use crate::plan::{self, Observed, Plan, Progress, StatefulSet, pace};
+use crate::plan::{self, Observed, Plan, Progress, StatefulSet, requeue};
 use crate::status::{self, Report, events};
 use crate::validate::{Validated, validate};
-use obstacles::Begin;
+use preflight::Preflight;
 
 /// Reconciles a resource once. Returns the requeue delay; `None` waits for a watch event.
-pub(super) async fn round<K: Group>(
+pub(super) async fn reconcile<K: Group>(
     resource: &K,
     context: &Context,
-    memory: &mut Memory,
+    memory: &mut ResourceState,
 ) -> Result<Option<Duration>, Apply> {
     let mut group = match validate(resource, &context.shared.settings) {
         Ok(group) => group,
         Err(why) => {
-            obstacles::block(resource, context, memory, ("InvalidSpec", &why.to_string())).await?;
+            preflight::block(resource, context, memory, ("InvalidSpec", &why.to_string())).await?;
             return Ok(None);
         }
     };
-    let mut secret = match obstacles::begin(resource, context, memory, &group).await? {
-        Begin::With(secret) => secret,
-        Begin::Blocked(again_after) => return Ok(Some(again_after)),
+    let mut secret = match preflight::run(resource, context, memory, &group).await? {
+        Preflight::Passed(secret) => secret,
+        Preflight::Blocked(again_after) => return Ok(Some(again_after)),
     };
     let mut observed = observe::observe(
         &group,
@@ -53,7 +53,7 @@ pub(super) async fn round<K: Group>(
         memory.offer.clone(),
     )
     .await;
-    obstacles::notice_refusal(context, memory, &group, &mut observed).await;
+    preflight::notice_refusal(context, memory, &group, &mut observed).await;
     if plan::certificates::are_optional(&group, &observed) {
         group = group.with_optional_certificates();
     }
@@ -63,7 +63,7 @@ pub(super) async fn round<K: Group>(
         memory.claims.clear();
         Ok(Duration::MAX)
     } else {
-        let mut work = Work {
+        let mut work = GroupReconciler {
             resource,
             context,
             group: &group,
@@ -75,7 +75,7 @@ pub(super) async fn round<K: Group>(
     plan.wait_for_certificates(certificates::waits_for(&group, memory));
     memory.secret = Some((secret.token, secret.initialization.clone()));
     let stands = lasting(&mut memory.progress, plan.progress.clone(), Instant::now());
-    if pace::is_stalled(&plan.progress, stands) {
+    if requeue::is_stalled(&plan.progress, stands) {
         // A Secret may have been deleted, so the next reconcile rereads the token and the certificates.
         (memory.secret, memory.renewal) = (None, None);
     }
@@ -89,7 +89,7 @@ pub(super) async fn round<K: Group>(
     let (shared, recorded) = (&context.shared, former.as_ref());
     let backups = shared
         .backups
-        .look(&shared.client, &group, &observed, recorded)
+        .schedule_and_summarize(&shared.client, &group, &observed, recorded)
         .await;
     let facts = Report {
         group: &group,
@@ -99,16 +99,16 @@ pub(super) async fn round<K: Group>(
         route: route(&group, context),
         backups: backups.as_ref().ok().and_then(Option::as_ref),
         problem: problem.as_deref(),
-        stands_seconds: stands.as_secs(),
+        unchanged_seconds: stands.as_secs(),
     };
     let status = status::status(&facts, recorded, &now());
     report(resource, context, memory, status).await?;
     let outcome = backups.and(outcome);
-    outcome.map(|soonest| Some(soonest.min(pace::next_round(&plan.progress, stands))))
+    outcome.map(|soonest| Some(soonest.min(requeue::delay(&plan.progress, stands))))
 }
 
 /// The part of a reconcile that writes to the cluster.
-struct Work<'a, K> {
+struct GroupReconciler<'a, K> {
     resource: &'a K,
     context: &'a Context,
     group: &'a Validated,
@@ -116,31 +116,35 @@ struct Work<'a, K> {
     plan: &'a Plan,
 }
 
-impl<K: Group> Work<'_, K> {
+impl<K: Group> GroupReconciler<'_, K> {
     /// Applies the plan, and returns the maximum delay until the next reconcile.
-    async fn apply(&mut self, memory: &mut Memory, secret: &mut GroupSecret) -> Result<Duration, Apply> {
+    async fn apply(
+        &mut self,
+        memory: &mut ResourceState,
+        secret: &mut GroupSecret,
+    ) -> Result<Duration, Apply> {
         let client = &self.context.shared.client;
         if self.group.issues_certificates {
             self.renew_certificates(memory).await?;
         }
-        let around = self.around(self.plan.pods, self.observed.stateful_set.as_ref());
-        let children = build::children(self.group, &around);
+        let inputs = self.inputs(self.plan.pods, self.observed.stateful_set.as_ref());
+        let children = build::children(self.group, &inputs);
         apply::children(client, self.group, &children, memory).await?;
         apply::prune_network_policies(client, self.group, memory).await?;
         let slices_again = self.slices(memory).await?;
-        let mut hands = Hands {
+        let mut executor = ActionExecutor {
             client,
             members: &self.context.shared.members,
             group: self.group,
             observed: self.observed,
             secret,
         };
-        hands.carry_out(&self.plan.action, memory).await?;
+        executor.execute(&self.plan.action, memory).await?;
         if let Some(event) = events::of_action(&self.plan.action, self.observed) {
             self.publish(&event).await;
         }
         // Claims and caches come last, so that their errors cannot block work on the members.
-        if let Some(wanted) = Wanted::of_members(self.group, self.observed, self.plan) {
+        if let Some(wanted) = ClaimInputs::of_members(self.group, self.observed, self.plan) {
             apply::claims::reconcile(client, self.group, wanted, memory).await?;
         }
         self.caches(memory).await?;
@@ -155,7 +159,7 @@ impl<K: Group> Work<'_, K> {
     }
 
     /// Applies the objects of the edge caches, and deletes those of sites that were removed from the resource.
-    async fn caches(&self, memory: &mut Memory) -> Result<(), Apply> {
+    async fn caches(&self, memory: &mut ResourceState) -> Result<(), Apply> {
         let client = &self.context.shared.client;
         for caches in &self.group.caches {
             let standing = self.observed.caches.get(&caches.names.stateful_set());
@@ -164,9 +168,9 @@ impl<K: Group> Work<'_, K> {
             } else {
                 caches.replicas
             };
-            let around = self.around(pods, standing.map(|set| &set.stateful_set));
-            apply::children(client, caches, &build::caches(caches, &around), memory).await?;
-            if let Some(wanted) = Wanted::of_caches(caches, self.observed, pods) {
+            let inputs = self.inputs(pods, standing.map(|set| &set.stateful_set));
+            apply::children(client, caches, &build::caches(caches, &inputs), memory).await?;
+            if let Some(wanted) = ClaimInputs::of_caches(caches, self.observed, pods) {
                 apply::claims::reconcile(client, caches, wanted, memory).await?;
             }
         }
@@ -183,8 +187,8 @@ impl<K: Group> Work<'_, K> {
     }
 
     /// Collects the observed state that the objects of these pods depend on.
-    fn around(&self, pods: i32, standing: Option<&StatefulSet>) -> Surroundings {
-        Surroundings {
+    fn inputs(&self, pods: i32, standing: Option<&StatefulSet>) -> BuildInputs {
+        BuildInputs {
             pods,
             has_pod_monitors: self.context.shared.has_pod_monitors,
             volume_size: standing
@@ -197,13 +201,13 @@ impl<K: Group> Work<'_, K> {
 
     /// Creates missing EndpointSlices, and repairs those that the leader does not. Returns the delay until the next
     /// check.
-    async fn slices(&self, memory: &mut Memory) -> Result<Duration, Apply> {
+    async fn slices(&self, memory: &mut ResourceState) -> Result<Duration, Apply> {
         let client = &self.context.shared.client;
         let leader = observe::leader_endpoint(self.observed);
         let mut again = Duration::MAX;
         for family in self.group.service.slices.iter().copied() {
             let Some(found) = observe::slice(self.group, &self.context.stores, family) else {
-                apply::make_slice(client, self.group, family, leader.as_ref()).await?;
+                apply::create_slice(client, self.group, family, leader.as_ref()).await?;
                 continue;
             };
             let Some(leader) = &leader else {
@@ -228,7 +232,7 @@ impl<K: Group> Work<'_, K> {
                 }
                 Repair::Recreate => {
                     apply::delete_slice(client, self.group, &found).await?;
-                    again = again.min(pace::MOVING);
+                    again = again.min(requeue::MOVING);
                     format!("{name} claimed a later leader than {pod}, which leads; it is made anew")
                 }
             };
@@ -259,11 +263,11 @@ pub(super) async fn publish<K: Group>(context: &Context, resource: &K, event: &E
 fn route(group: &Validated, context: &Context) -> Option<String> {
     let family = *group.service.slices.first()?;
     let slice = observe::slice(group, &context.stores, family)?;
-    build::leads_to(&slice)
+    build::routed_pod(&slice)
 }
 
 /// The status as it was last written. `resource` may still have an older one until the watch catches up.
-fn former<K: Group>(resource: &K, memory: &Memory) -> Option<GroupStatus> {
+fn former<K: Group>(resource: &K, memory: &ResourceState) -> Option<GroupStatus> {
     match &memory.status {
         Some((written, _)) => Some(written.clone()),
         None => resource.status().cloned(),
@@ -274,7 +278,7 @@ fn former<K: Group>(resource: &K, memory: &Memory) -> Option<GroupStatus> {
 async fn report<K: Group>(
     resource: &K,
     context: &Context,
-    memory: &mut Memory,
+    memory: &mut ResourceState,
     status: GroupStatus,
 ) -> Result<(), Apply> {
     for event in events::of_status(former(resource, memory).as_ref(), &status) {

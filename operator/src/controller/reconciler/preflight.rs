@@ -11,37 +11,37 @@ use super::{former, now, report};
 use crate::apply::{self, Apply};
 use crate::controller::Context;
 use crate::kinds::Group;
-use crate::memory::{Memory, lasting};
+use crate::memory::{ResourceState, lasting};
 use crate::observe::{self, GroupSecret};
-use crate::plan::{Observed, obstacles, old_volumes, pace};
+use crate::plan::{Observed, failures, old_volumes, requeue};
 use crate::status;
 use crate::validate::Validated;
 
 /// The result of a reconcile's preflight checks.
-pub(super) enum Begin {
+pub(super) enum Preflight {
     /// The reconcile can proceed, with the group's Secret.
-    With(GroupSecret),
+    Passed(GroupSecret),
     /// The reconcile is blocked; requeue after this delay.
     Blocked(Duration),
 }
 
 /// Reads or creates the group's Secret before any other object, because owning the Secret claims the name. Then checks
 /// for volumes left by a deleted resource.
-pub(super) async fn begin<K: Group>(
+pub(super) async fn run<K: Group>(
     resource: &K,
     context: &Context,
-    memory: &mut Memory,
+    memory: &mut ResourceState,
     group: &Validated,
-) -> Result<Begin, Apply> {
+) -> Result<Preflight, Apply> {
     let secret = match secret(resource, context, memory, group).await {
         Ok(secret) => secret,
         Err(error) => {
             let has_status = former(resource, memory).is_some();
-            let response = obstacles::without_secret(error.failure(), has_status);
+            let response = failures::without_secret(error.failure(), has_status);
             if let Some(reason) = response.reason {
                 block(resource, context, memory, (reason, &error_chain(&error))).await?;
             }
-            return response.again_after.map(Begin::Blocked).ok_or(error);
+            return response.again_after.map(Preflight::Blocked).ok_or(error);
         }
     };
     if secret.initialization == Initialization::Never && !group.is_paused {
@@ -52,17 +52,17 @@ pub(super) async fn begin<K: Group>(
         })?;
         if let Some(why) = old_volumes::refusal(group, &old) {
             block(resource, context, memory, ("OldVolumes", &why)).await?;
-            return Ok(Begin::Blocked(pace::STALLED));
+            return Ok(Preflight::Blocked(requeue::STALLED));
         }
     }
-    Ok(Begin::With(secret))
+    Ok(Preflight::Passed(secret))
 }
 
 /// The group's Secret. It is read in every reconcile until the group exists, and cached after that.
 async fn secret<K: Group>(
     resource: &K,
     context: &Context,
-    memory: &Memory,
+    memory: &ResourceState,
     group: &Validated,
 ) -> Result<GroupSecret, Apply> {
     if let Some((token, initialization @ Initialization::Done { .. })) = &memory.secret {
@@ -79,7 +79,7 @@ async fn secret<K: Group>(
 pub(super) async fn block<K: Group>(
     resource: &K,
     context: &Context,
-    memory: &mut Memory,
+    memory: &mut ResourceState,
     why: (&'static str, &str),
 ) -> Result<(), Apply> {
     let former = former(resource, memory);
@@ -91,7 +91,7 @@ pub(super) async fn block<K: Group>(
 /// server refused them.
 pub(super) async fn notice_refusal(
     context: &Context,
-    memory: &mut Memory,
+    memory: &mut ResourceState,
     group: &Validated,
     observed: &mut Observed,
 ) {
@@ -101,7 +101,7 @@ pub(super) async fn notice_refusal(
     let missing = stateful_set.missing(group, &observed.pods);
     let are_missing = !missing.is_empty();
     let stands = lasting(&mut memory.are_pods_missing, are_missing, Instant::now());
-    if !are_missing || !obstacles::are_perhaps_refused(stands) {
+    if !are_missing || !failures::are_perhaps_refused(stands) {
         return;
     }
     let client = context.shared.client.clone();

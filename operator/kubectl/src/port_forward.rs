@@ -22,7 +22,7 @@ use serde::Serialize;
 
 /// Which cluster to look at, as `kubectl` takes it.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct Where {
+pub(crate) struct ClusterArgs {
     /// The context of the kubeconfig; by default the current one.
     #[arg(long, global = true, value_name = "NAME")]
     context: Option<String>,
@@ -32,7 +32,7 @@ pub(crate) struct Where {
     kubeconfig: Option<std::path::PathBuf>,
 }
 
-impl Where {
+impl ClusterArgs {
     /// Makes a client whose default namespace is that of the context.
     pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
         let options = KubeConfigOptions {

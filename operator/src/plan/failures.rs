@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::pace;
+use super::requeue;
 
 /// The class of a failed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) enum Failure {
 
 /// How to react when a group's Secret could not be read or created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Response {
+pub(crate) struct Reaction {
     /// The reason for the resource's conditions; `None` leaves its status as it is.
     pub reason: Option<&'static str>,
     /// The requeue delay; `None` uses the usual backoff for failed reconciles.
@@ -28,15 +28,15 @@ pub(crate) struct Response {
 /// Decides what a failure means. Without its secret nothing can be done for the group.
 ///
 /// A group that has a status is not reported as broken only because a request failed.
-pub(crate) const fn without_secret(failure: Failure, has_status: bool) -> Response {
+pub(crate) const fn without_secret(failure: Failure, has_status: bool) -> Reaction {
     let (reason, again_after) = match failure {
         Failure::Conflict => (None, None),
         Failure::ApiServer if has_status => (None, None),
         Failure::ApiServer => (Some("ReconcileFailed"), None),
-        Failure::NameTaken => (Some("NameTaken"), Some(pace::COMPLETE)),
-        Failure::Other => (Some("ReconcileFailed"), Some(pace::COMPLETE)),
+        Failure::NameTaken => (Some("NameTaken"), Some(requeue::COMPLETE)),
+        Failure::Other => (Some("ReconcileFailed"), Some(requeue::COMPLETE)),
     };
-    Response { reason, again_after }
+    Reaction { reason, again_after }
 }
 
 /// Whether pods have been missing long enough to suspect that the API server rejects them. A deleted pod is normally
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn failures_are_reported_when_a_person_can_help() {
-        let later = Some(pace::COMPLETE);
+        let later = Some(requeue::COMPLETE);
         for (failure, has_status, reason, again_after) in [
             (Failure::Conflict, false, None, None),
             (Failure::Conflict, true, None, None),
@@ -63,7 +63,7 @@ mod tests {
             (Failure::NameTaken, true, Some("NameTaken"), later),
             (Failure::Other, true, Some("ReconcileFailed"), later),
         ] {
-            let expected = Response { reason, again_after };
+            let expected = Reaction { reason, again_after };
             assert_eq!(
                 without_secret(failure, has_status),
                 expected,

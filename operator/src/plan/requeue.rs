@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Progress;
 
 /// The requeue delay for a group whose progress has been unchanged for `lasting`.
-pub(crate) fn next_round(progress: &Progress, lasting: Duration) -> Duration {
+pub(crate) fn delay(progress: &Progress, lasting: Duration) -> Duration {
     match progress {
         Progress::Complete => COMPLETE,
         _ if is_stalled(progress, lasting) => STALLED,
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_that_moves_is_looked_at_often() {
+    fn changing_group_is_requeued_often() {
         let moving = Progress::Moving("Waiting", String::new());
         let halted = Progress::Halted("MembershipStuck", String::new());
         for (progress, seconds, expected) in [
@@ -48,7 +48,7 @@ mod tests {
             (&halted, 0, MOVING),
             (&halted, 20, STALLED),
         ] {
-            let pause = next_round(progress, Duration::from_secs(seconds));
+            let pause = delay(progress, Duration::from_secs(seconds));
             assert_eq!(pause, expected, "{progress:?} for {seconds} s");
         }
     }
