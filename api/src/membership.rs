@@ -97,6 +97,26 @@ pub enum Step {
     Done,
 }
 
+impl Step {
+    /// Name of the member that this step sends a request to; `None` if the driver executes the step itself.
+    #[must_use]
+    pub fn recipient(&self) -> Option<&str> {
+        match self {
+            Self::Initialize { member } | Self::Join { member, .. } => Some(member),
+            Self::AddLearner { leader, .. }
+            | Self::Promote { leader, .. }
+            | Self::Remove { leader, .. }
+            | Self::Transfer { leader, .. } => Some(leader),
+            Self::Wait { .. }
+            | Self::Stuck { .. }
+            | Self::RecordInitialized { .. }
+            | Self::Reset { .. }
+            | Self::Retire { .. }
+            | Self::Done => None,
+        }
+    }
+}
+
 /// Decides the next step.
 #[must_use]
 pub fn plan(observed: &Observed, wanted: &[WantedMember]) -> Step {

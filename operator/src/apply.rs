@@ -25,7 +25,7 @@ use crate::build::{self, Child, LeaderEndpoint};
 use crate::certificates::token;
 use crate::ip_family::IpFamily;
 use crate::kinds::Group;
-use crate::members::{AskMember, Members};
+use crate::members::{Members, StepError};
 use crate::memory::{Applied, ResourceState, version};
 use crate::names::{DATA_CLAIM, INITIALIZATION_ANNOTATION, MANAGED_BY, MANAGER};
 use crate::observe::{self, GroupSecret, NotOurs, ReadSecret, is_owned};
@@ -53,7 +53,7 @@ pub(crate) enum Apply {
     Secret(#[from] ReadSecret),
     /// A membership request to a member failed.
     #[error("the group's members could not be changed")]
-    Member(#[from] AskMember),
+    Member(#[from] StepError),
     /// The storage class does not let volumes grow.
     #[error(
         "the volume claim {claim} cannot grow to {size}: {why}; its storage class must have `allowVolumeExpansion`, or set \
@@ -83,7 +83,7 @@ impl Apply {
                 source: kube::Error::Api(status),
                 ..
             } if status.code == 409 => Failure::Conflict,
-            Self::Member(AskMember::Busy { .. }) => Failure::Conflict,
+            Self::Member(StepError::Busy { .. }) => Failure::Conflict,
             Self::Api { .. } | Self::Secret(ReadSecret::Api { .. }) => Failure::ApiServer,
             Self::NotOurs(_) | Self::Secret(ReadSecret::NotOurs(_)) => Failure::NameTaken,
             _ => Failure::Other,
@@ -452,10 +452,10 @@ impl ActionExecutor<'_> {
             Initialization::Never => "",
             Initialization::Asked { group_id, .. } | Initialization::Done { group_id } => group_id,
         };
-        let places = observe::places(self.observed.pods.values());
+        let admin_endpoints = observe::admin_endpoints(self.observed.pods.values());
         let offer = self
             .members
-            .execute(step, &places, group_id, &self.secret.token)
+            .execute(step, &admin_endpoints, group_id, &self.secret.token)
             .await?;
         if offer.is_some() {
             memory.offer = offer;

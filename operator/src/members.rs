@@ -1,258 +1,152 @@
-//! The client of the members' admin ports: their status, and the requests of membership steps. Does I/O.
+//! Requests to the members' admin ports: statuses and membership steps. Does I/O.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use admin_client::{AdminClient, ClientError, Tcp, Timeouts, Transport, TransportError};
+use axum::http::StatusCode;
 use futures::StreamExt;
-use operator_api::admin::{AddLearner, Identity, Initialize, MemberRef, Problem};
+use operator_api::MemberStatus;
 use operator_api::membership::{Offer, Step};
-use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
-use reqwest::{Response, StatusCode};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
-/// HTTP client for the members of all groups.
-#[derive(Debug, Clone)]
+/// Sends requests to the members of all groups.
+#[derive(Clone)]
 pub(crate) struct Members {
-    http: reqwest::Client,
+    transport: Arc<dyn Transport>,
 }
 
-/// Where a member's admin port is now. The member's name alone does not say that.
+/// The current address of a member's admin port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct AdminEndpoint {
     /// The member's name, which is its pod's name.
     pub name: String,
-    /// `address:port` with the IP address of the pod: it takes seconds until a new name can be resolved.
-    /// It also works without DNS.
-    pub admin: String,
+    /// `ip:port` of the pod. The DNS name of a new pod takes seconds to resolve, and DNS may be down.
+    pub address: String,
 }
 
-/// Why a member did not do what it was asked.
+/// Why a membership step failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AskMember {
-    /// It could not be reached, or the connection broke: whether it acted is unknown.
-    #[error("no answer from {member}")]
+pub(crate) enum StepError {
+    /// The member was unreachable or the connection broke, so the outcome is unknown.
+    #[error("no response from {member}")]
     Unreachable {
         member: String,
         #[source]
-        source: reqwest::Error,
+        source: TransportError,
     },
-    /// It does not lead its group any more.
-    #[error("{member} does not lead its group")]
-    NotLeader {
-        /// Its name.
-        member: String,
-    },
-    /// It refused.
+    #[error("{member} is not the leader")]
+    NotLeader { member: String },
     #[error("{member} refused: {reason}")]
-    Refused {
-        member: String,
-        /// Its reason, in a sentence.
-        reason: String,
-    },
-    /// It is at it, and wants to be asked again.
-    #[error("{member} is not ready for it yet: {reason}")]
-    Busy {
-        member: String,
-        /// What it does, in a sentence.
-        reason: String,
-    },
-    /// The step speaks of a member that has no running pod.
+    Refused { member: String, reason: String },
+    /// The member is still working on the request, which should be retried.
+    #[error("{member} is busy: {reason}")]
+    Busy { member: String, reason: String },
     #[error("{member} has no running pod")]
-    Unknown {
-        /// Its name.
-        member: String,
-    },
+    NoPod { member: String },
+}
+
+impl StepError {
+    fn new(member: &str, error: ClientError) -> Self {
+        let member = member.to_owned();
+        match error {
+            ClientError::Unreachable { source, .. } => Self::Unreachable { member, source },
+            ClientError::NotLeader { .. } => Self::NotLeader { member },
+            ClientError::Refused {
+                status: StatusCode::SERVICE_UNAVAILABLE,
+                error: reason,
+            } => Self::Busy { member, reason },
+            ClientError::Refused { error: reason, .. } | ClientError::Invalid(reason) => {
+                Self::Refused { member, reason }
+            }
+        }
+    }
 }
 
 impl Members {
-    /// A client with short timeouts: members are near, and a round waits for them.
-    pub(crate) fn new() -> Result<Self, reqwest::Error> {
-        let http = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            // Kept connections would take most of the memory that a thousand groups need, for one question in ten seconds.
-            .pool_max_idle_per_host(0)
-            .redirect(reqwest::redirect::Policy::none())
-            .no_proxy()
-            .build()?;
-        Ok(Self { http })
+    pub(crate) fn new() -> Self {
+        // With a thousand groups, idle connections would dominate memory use, for one request in ten seconds each.
+        Self {
+            transport: Arc::new(Tcp::unpooled(CONNECT_TIMEOUT)),
+        }
     }
 
-    /// Asks every member at once how it is; `None` from those that do not answer by their own name. Nobody waits long for a
-    /// member of which the others say that it is silent.
-    pub(crate) async fn ask_all(&self, places: Vec<Place>) -> Vec<(String, Option<MemberStatus>)> {
-        let mut missing: BTreeSet<String> = places.iter().map(|place| place.name.clone()).collect();
-        let mut answers = futures::stream::iter(places)
-            .map(|place| async move {
-                let status = self.status(&place).await.ok();
-                (
-                    place.name.clone(),
-                    status.filter(|status| status.name == place.name),
-                )
+    /// Requests all statuses concurrently. A member maps to `None` if it is unreachable or responds under another name.
+    /// Members that the others report as unreachable get a much shorter timeout.
+    pub(crate) async fn statuses(
+        &self,
+        endpoints: Vec<AdminEndpoint>,
+    ) -> Vec<(String, Option<MemberStatus>)> {
+        let mut pending: BTreeSet<String> = endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
+        let mut responses = futures::stream::iter(endpoints)
+            .map(|endpoint| async move {
+                let status = self.client(&endpoint, None).status().await.ok();
+                let status = status.filter(|status| status.name == endpoint.name);
+                (endpoint.name, status)
             })
-            .buffer_unordered(ASKED_AT_ONCE_MAX);
-        let (mut all, mut silent) = (Vec::new(), BTreeSet::new());
-        let mut until = Instant::now() + STATUS_TIMEOUT * 2;
-        while let Ok(Some((name, status))) = timeout_at(until, answers.next()).await {
-            missing.remove(&name);
-            silent.extend(status.iter().flat_map(silent_to));
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        let (mut all, mut suspected) = (Vec::new(), BTreeSet::new());
+        let mut deadline = Instant::now() + TIMEOUTS.status * 2;
+        while let Ok(Some((name, status))) = timeout_at(deadline, responses.next()).await {
+            pending.remove(&name);
+            suspected.extend(status.iter().flat_map(suspected_by));
             all.push((name, status));
-            if missing.is_subset(&silent) {
-                until = until.min(Instant::now() + SILENT_TIMEOUT);
+            if pending.is_subset(&suspected) {
+                deadline = deadline.min(Instant::now() + SUSPECTED_TIMEOUT);
             }
         }
-        all.extend(missing.into_iter().map(|name| (name, None)));
+        all.extend(pending.into_iter().map(|name| (name, None)));
         all
     }
 
-    async fn status(&self, place: &Place) -> Result<MemberStatus, AskMember> {
-        let request = self
-            .http
-            .get(format!("http://{}/v1/status", place.admin))
-            .timeout(STATUS_TIMEOUT);
-        read(place, request.send().await).await
-    }
-
-    /// Sends the request of a membership step. Returns the identity that the leader made for a new member, if
-    /// it made one. `group_id` is used by [`Step::Initialize`] only. Steps that ask no member do nothing.
+    /// Sends the request of a membership step, if it has one; see [`AdminClient::execute`].
     pub(crate) async fn execute(
         &self,
         step: &Step,
-        places: &[Place],
+        endpoints: &[AdminEndpoint],
         group_id: &str,
         token: &str,
-    ) -> Result<Option<Offer>, AskMember> {
-        let asking = Asking {
-            http: &self.http,
-            places,
-            token,
+    ) -> Result<Option<Offer>, StepError> {
+        let Some(member) = step.recipient() else {
+            return Ok(None);
         };
-        match step {
-            Step::Initialize { member } => {
-                let body = Initialize {
-                    group_id: group_id.to_owned(),
-                };
-                asking
-                    .post::<serde_json::Value>(member, "initialize", &body)
-                    .await?;
-            }
-            Step::AddLearner { leader, member } => {
-                let body = AddLearner {
-                    name: member.name.clone(),
-                    peer_address: member.peer_address.clone(),
-                    admin_address: member.admin_address.clone(),
-                };
-                let identity: Identity = asking.post(leader, "add-learner", &body).await?;
-                return Ok(Some(Offer {
-                    member: member.name.clone(),
-                    identity,
-                }));
-            }
-            Step::Join { member, identity } => {
-                asking.post::<serde_json::Value>(member, "join", identity).await?;
-            }
-            Step::Promote { leader, node_id } => asking.member(leader, "promote", *node_id).await?,
-            Step::Remove { leader, node_id } => asking.member(leader, "remove", *node_id).await?,
-            Step::Transfer { leader, to } => asking.member(leader, "transfer", *to).await?,
-            Step::Wait { .. }
-            | Step::Stuck { .. }
-            | Step::RecordInitialized { .. }
-            | Step::Reset { .. }
-            | Step::Retire { .. }
-            | Step::Done => {}
-        }
-        Ok(None)
+        let endpoint = endpoints.iter().find(|endpoint| endpoint.name == member);
+        let endpoint = endpoint.ok_or_else(|| StepError::NoPod {
+            member: member.to_owned(),
+        })?;
+        let client = self.client(endpoint, Some(token.to_owned()));
+        let offer = client.execute(step, group_id).await;
+        offer.map_err(|error| StepError::new(member, error))
+    }
+
+    fn client(&self, endpoint: &AdminEndpoint, token: Option<String>) -> AdminClient {
+        AdminClient::with_transport(Arc::clone(&self.transport), TIMEOUTS, &endpoint.address, token)
     }
 }
 
-/// The names of those that this member calls silent.
-fn silent_to(status: &MemberStatus) -> impl Iterator<Item = String> {
+/// Names of the members that this member's failure detector considers unreachable.
+fn suspected_by(status: &MemberStatus) -> impl Iterator<Item = String> {
     let detail = status.detail.iter();
     let neighbours = detail.flat_map(|detail| &detail.neighbours);
-    let silent = neighbours.flat_map(|seen| seen.members.iter().filter(|member| member.is_silent()));
-    silent.map(|member| member.name.clone())
+    let suspected = neighbours.flat_map(|seen| seen.members.iter().filter(|member| member.is_silent()));
+    suspected.map(|member| member.name.clone())
 }
 
-/// The requests of one step.
-struct Asking<'a> {
-    http: &'a reqwest::Client,
-    places: &'a [Place],
-    token: &'a str,
-}
+/// Maximum concurrent status requests per group; more than a group has members.
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-impl Asking<'_> {
-    async fn member(&self, at: &str, step: &str, node_id: u64) -> Result<(), AskMember> {
-        let body = MemberRef {
-            node_id: Some(node_id),
-        };
-        self.post::<serde_json::Value>(at, step, &body).await.map(drop)
-    }
-
-    async fn post<T: DeserializeOwned>(
-        &self,
-        at: &str,
-        step: &str,
-        body: &impl Serialize,
-    ) -> Result<T, AskMember> {
-        let place = self
-            .places
-            .iter()
-            .find(|place| place.name == at)
-            .ok_or_else(|| AskMember::Unknown {
-                member: at.to_owned(),
-            })?;
-        let request = self
-            .http
-            .post(format!("http://{}/v1/membership/{step}", place.admin))
-            .header(
-                reqwest::header::AUTHORIZATION,
-                format!("{AUTHORIZATION_SCHEME} {}", self.token),
-            )
-            .timeout(STEP_TIMEOUT)
-            .json(body);
-        read(place, request.send().await).await
-    }
-}
-
-async fn read<T: DeserializeOwned>(
-    place: &Place,
-    answer: Result<Response, reqwest::Error>,
-) -> Result<T, AskMember> {
-    let unreachable = |source: reqwest::Error| AskMember::Unreachable {
-        member: place.name.clone(),
-        source: source.without_url(),
-    };
-    let response = answer.map_err(unreachable)?;
-    let status = response.status();
-    if status.is_success() {
-        return response.json().await.map_err(unreachable);
-    }
-    if status == StatusCode::MISDIRECTED_REQUEST {
-        return Err(AskMember::NotLeader {
-            member: place.name.clone(),
-        });
-    }
-    let problem = response.json::<Problem>().await.ok();
-    let member = place.name.clone();
-    let reason = problem.map_or_else(|| format!("status {status}"), |problem| problem.error);
-    Err(match status {
-        StatusCode::SERVICE_UNAVAILABLE => AskMember::Busy { member, reason },
-        _ => AskMember::Refused { member, reason },
-    })
-}
-
-/// Members that are asked at the same time: more than a group has.
-const ASKED_AT_ONCE_MAX: usize = 16;
-
-/// How long opening a connection may take. Members are on the same network.
+/// Members are on the same network as the operator.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A status is computed at once; a member that takes longer hangs, is paused or cut off.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Short timeouts, because the reconcile waits for these requests.
+const TIMEOUTS: Timeouts = Timeouts {
+    // A status is computed at once; a member that takes longer is stalled or partitioned.
+    status: Duration::from_secs(1),
+    // A promotion waits for the member to catch up. A step that times out is retried.
+    membership: Duration::from_secs(10),
+    idle: Duration::from_secs(10),
+};
 
-/// The same for a member of which others say that it is silent.
-const SILENT_TIMEOUT: Duration = Duration::from_millis(150);
-
-/// A promotion waits for the member to catch up; every step is repeated when its answer is late.
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to keep waiting for the status of members that the others consider unreachable.
+const SUSPECTED_TIMEOUT: Duration = Duration::from_millis(150);

@@ -16,7 +16,7 @@ use operator_api::resources::Quantity;
 
 use crate::build::LeaderEndpoint;
 use crate::ip_family::IpFamily;
-use crate::members::{Members, Place};
+use crate::members::{AdminEndpoint, Members};
 use crate::names::{
     ADMIN_PORT, CONFIG_ANNOTATION, GENERATION_ANNOTATION, INITIALIZATION_ANNOTATION, PEER_TLS_VOLUME,
     PODS_CERTIFICATES_ANNOTATION, TOKEN_KEY,
@@ -276,8 +276,8 @@ pub(crate) async fn observe(
         .map(|found| pod(&found, now))
         .map(|pod| (pod.name.clone(), pod))
         .collect();
-    let places = places(pods.values());
-    let mut answers: BTreeMap<_, _> = members.ask_all(places).await.into_iter().collect();
+    let admin_endpoints = admin_endpoints(pods.values());
+    let mut answers: BTreeMap<_, _> = members.statuses(admin_endpoints).await.into_iter().collect();
     for name in names.into_iter().take(group.replicas_usize()) {
         answers.entry(name).or_insert(None);
     }
@@ -295,12 +295,12 @@ pub(crate) async fn observe(
 }
 
 /// Addresses of the admin ports of all members whose pods have an IP address.
-pub(crate) fn places<'a>(pods: impl Iterator<Item = &'a Pod>) -> Vec<Place> {
+pub(crate) fn admin_endpoints<'a>(pods: impl Iterator<Item = &'a Pod>) -> Vec<AdminEndpoint> {
     pods.filter_map(|pod| {
         let address: std::net::IpAddr = pod.addresses.first()?.parse().ok()?;
-        Some(Place {
+        Some(AdminEndpoint {
             name: pod.name.clone(),
-            admin: std::net::SocketAddr::new(address, ADMIN_PORT).to_string(),
+            address: std::net::SocketAddr::new(address, ADMIN_PORT).to_string(),
         })
     })
     .collect()

@@ -207,7 +207,7 @@ async fn stand_by(args: &Args, metrics: Metrics) -> anyhow::Result<(Shared, Cand
         watching: connect_for_watches(&metrics, work).await?,
         recorders: Arc::new(Recorders::new(client.clone(), reporter)),
         backups: Backups::default(),
-        members: Members::new().context("preparing requests to members")?,
+        members: Members::new(),
         has_pod_monitors: has_pod_monitors(&client).await,
         settings: Settings {
             agent_image: args.agent_image.clone(),

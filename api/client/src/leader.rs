@@ -1,4 +1,4 @@
-//! Finds the leader of a group, and repeats a request while there is none.
+//! Finds the leader of a group, and retries requests across leader changes.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{AdminClient, ClientError};
 
-/// The leader of one group, whoever it is at the moment.
+/// A client of one group's current leader.
 #[derive(Debug, Clone)]
 pub struct Leader {
     client: AdminClient,
@@ -20,8 +20,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// A group whose members have these admin addresses; one that answers is enough. A request is repeated
-    /// for at most `wait` while no member leads.
+    /// A client of the group whose members have these admin addresses; one reachable member is enough. Requests are
+    /// retried for at most `wait` while there is no leader.
     pub fn new(members: Vec<String>, token: Option<String>, wait: Duration) -> anyhow::Result<Self> {
         let first = members.first().context("the group has no members")?.clone();
         Ok(Self {
@@ -31,7 +31,7 @@ impl Leader {
         })
     }
 
-    /// A client of each member whose address is known from the start.
+    /// A client for each address that was passed to [`Self::new`].
     pub fn clients(&self) -> Vec<AdminClient> {
         self.members
             .iter()
@@ -44,13 +44,13 @@ impl Leader {
         self.client.at(address)
     }
 
-    /// Sends a request to the leader. It is sent again when a member turns out not to lead, or stops
-    /// answering: it must be safe to repeat. `attempt` counts from 0.
+    /// Sends a request to the leader, and retries it if the member turns out not to be the leader or becomes
+    /// unreachable. The request must be idempotent. `request` gets the number of the attempt, from 0.
     pub async fn ask<T, F>(&self, mut request: impl FnMut(AdminClient, u32) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let give_up = Instant::now() + self.wait;
+        let deadline = Instant::now() + self.wait;
         let mut hint: Option<String> = None;
         let mut attempt = 0;
         loop {
@@ -60,7 +60,7 @@ impl Leader {
             };
             let error = match address {
                 Ok(address) => match request(self.client.at(&address), attempt).await {
-                    Ok(answer) => return Ok(answer),
+                    Ok(response) => return Ok(response),
                     Err(error) if !error.is_passing() => return Err(error.into()),
                     Err(error) => {
                         if let ClientError::NotLeader {
@@ -77,54 +77,54 @@ impl Leader {
                 Err(error) => error,
             };
             let now = Instant::now();
-            if now >= give_up {
+            if now >= deadline {
                 return Err(error.context(format!(
                     "no leader served the request within {} s; see `quorate-agent status`",
                     self.wait.as_secs()
                 )));
             }
-            tokio::time::sleep(RETRY_AFTER.min(give_up - now)).await;
+            tokio::time::sleep(RETRY_AFTER.min(deadline - now)).await;
         }
     }
 
-    /// Asks all members at once who leads.
+    /// Requests all members' statuses concurrently, and returns the leader's admin address.
     async fn find(&self) -> anyhow::Result<String> {
-        let answers = join_all(self.members.iter().map(|address| {
+        let responses = join_all(self.members.iter().map(|address| {
             let client = self.client.at(address);
             async move { client.status().await.map(|status| (address.as_str(), status)) }
         }))
         .await;
-        let (mut answered, mut silent) = (Vec::new(), None);
-        for answer in answers {
-            match answer {
-                Ok(answer) => answered.push(answer),
-                Err(error) => silent = Some(error),
+        let (mut responded, mut last_error) = (Vec::new(), None);
+        for response in responses {
+            match response {
+                Ok(response) => responded.push(response),
+                Err(error) => last_error = Some(error),
             }
         }
-        match (leader_address(&answered), silent) {
+        match (leader_address(&responded), last_error) {
             (Some(address), _) => Ok(address),
-            (None, Some(error)) if answered.is_empty() => Err(error.into()),
-            _ if answered.iter().all(|(_, status)| status.role == Role::Cache) => Err(anyhow::anyhow!(
-                "{} is a cache: ask a member of its group",
+            (None, Some(error)) if responded.is_empty() => Err(error.into()),
+            _ if responded.iter().all(|(_, status)| status.role == Role::Cache) => Err(anyhow::anyhow!(
+                "{} is an edge cache: send the request to a member of its group",
                 self.members.join(", ")
             )),
             _ => Err(anyhow::anyhow!(
-                "no member of {} knows a leader: `quorate-agent status` shows who runs and who hears whom",
+                "no member of {} knows a leader: `quorate-agent status` shows which members are up and can reach each other",
                 self.members.join(", ")
             )),
         }
     }
 }
 
-/// The admin address of the leader. If a member answers that it leads and is heard by a quorum, this is the
-/// address at which it answered, since others may reach it at another one. If none does, the member with the
-/// newest term is believed.
-fn leader_address(answers: &[(&str, MemberStatus)]) -> Option<String> {
-    let serving = answers.iter().filter(|(_, status)| status.leads());
+/// The leader's admin address. If a member reports that it is the leader and holds its lease, this is the address at
+/// which it responded, which may differ from the one that it advertises. Otherwise the member with the highest term is
+/// trusted to name the leader.
+fn leader_address(responses: &[(&str, MemberStatus)]) -> Option<String> {
+    let serving = responses.iter().filter(|(_, status)| status.leads());
     if let Some((address, _)) = serving.max_by_key(|(_, status)| status.term) {
         return Some((*address).to_owned());
     }
-    let mut by_term: Vec<&MemberStatus> = answers.iter().map(|(_, status)| status).collect();
+    let mut by_term: Vec<&MemberStatus> = responses.iter().map(|(_, status)| status).collect();
     by_term.sort_by_key(|status| std::cmp::Reverse(status.term));
     by_term.into_iter().find_map(|status| {
         let detail = status.detail.as_ref()?;
@@ -137,7 +137,7 @@ fn leader_address(answers: &[(&str, MemberStatus)]) -> Option<String> {
     })
 }
 
-/// Elections take a few hundred milliseconds: asking ten times a second neither delays nor disturbs.
+/// Delay between retries. An election takes a few hundred milliseconds, so this adds little latency and little load.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(
+    fn response(
         port: u16,
         term: u64,
         role: Role,
@@ -198,33 +198,33 @@ mod tests {
 
     #[test]
     fn serving_leader_is_chosen_over_a_deposed_one() {
-        let answers = [
-            answer(1, 3, Role::Leader, false, Some(1)),
-            answer(2, 4, Role::Leader, true, Some(2)),
-            answer(3, 4, Role::Follower, false, Some(2)),
+        let responses = [
+            response(1, 3, Role::Leader, false, Some(1)),
+            response(2, 4, Role::Leader, true, Some(2)),
+            response(3, 4, Role::Follower, false, Some(2)),
         ];
-        assert_eq!(leader_address(&answers).as_deref(), Some("asked:2"));
+        assert_eq!(leader_address(&responses).as_deref(), Some("asked:2"));
     }
 
     #[test]
     fn one_follower_is_enough_to_find_the_leader() {
-        let answers = [answer(3, 4, Role::Follower, false, Some(2))];
-        assert_eq!(leader_address(&answers).as_deref(), Some("127.0.0.1:2"));
+        let responses = [response(3, 4, Role::Follower, false, Some(2))];
+        assert_eq!(leader_address(&responses).as_deref(), Some("127.0.0.1:2"));
     }
 
     #[test]
     fn newest_term_names_the_leader() {
-        let answers = [
-            answer(1, 3, Role::Follower, false, Some(1)),
-            answer(3, 4, Role::Follower, false, Some(2)),
+        let responses = [
+            response(1, 3, Role::Follower, false, Some(1)),
+            response(3, 4, Role::Follower, false, Some(2)),
         ];
-        assert_eq!(leader_address(&answers).as_deref(), Some("127.0.0.1:2"));
+        assert_eq!(leader_address(&responses).as_deref(), Some("127.0.0.1:2"));
     }
 
     #[test]
     fn no_leader_is_none() {
         assert_eq!(
-            leader_address(&[answer(1, 3, Role::Candidate, false, None)]),
+            leader_address(&[response(1, 3, Role::Candidate, false, None)]),
             None
         );
         assert_eq!(leader_address(&[]), None);

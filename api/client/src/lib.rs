@@ -1,9 +1,15 @@
-//! The client of the admin API. `status`, `files`, `members`, `local` and others ask members through it.
+//! The client of the members' admin API, shared by the agent's commands, the operator and the kubectl plugin.
+//!
+//! Routes, encoding, error responses and size limits are defined here once. Callers differ only in their [`Transport`]
+//! and their [`Timeouts`]. [`leader::Leader`] adds leader discovery and retries.
 
-mod http;
+mod body;
 pub mod leader;
+mod membership;
+mod transport;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,45 +24,67 @@ use operator_api::admin::{
 use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use http::{Body, Http};
-pub use http::{Broken, Response};
+use body::Body;
+pub use body::Response;
+pub use transport::{RequestBody, Tcp, Transport, TransportError};
 
-/// One member's admin API. Cheap to clone; clones share their connections.
-#[derive(Debug, Clone)]
+/// A client of one member's admin API. Cheap to clone; clones share their transport.
+#[derive(Clone)]
 pub struct AdminClient {
-    http: Http,
+    transport: Arc<dyn Transport>,
+    timeouts: Timeouts,
     address: String,
     token: Option<String>,
 }
 
-/// Why a member did not do what it was asked.
+/// Omits the token.
+impl std::fmt::Debug for AdminClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AdminClient")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The timeouts of an [`AdminClient`].
+#[derive(Debug, Clone, Copy)]
+pub struct Timeouts {
+    /// Total time for a status request.
+    pub status: Duration,
+    /// Total time for a membership or recovery request.
+    pub membership: Duration,
+    /// Maximum time without progress, in any request or response.
+    pub idle: Duration,
+}
+
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// It could not be reached, or the connection broke: whether it acted is unknown.
-    #[error("no answer from the member at {address}")]
+    /// The member was unreachable or the connection broke, so the outcome is unknown.
+    #[error("no response from the member at {address}")]
     Unreachable {
         /// The member's admin address.
         address: String,
         /// The transport error.
         #[source]
-        source: Broken,
+        source: TransportError,
     },
-    /// It does not lead its group.
-    #[error("the member at {address} does not lead its group")]
+    /// The member is not the leader.
+    #[error("the member at {address} is not the leader")]
     NotLeader {
         /// The member's admin address.
         address: String,
         /// The admin address of the leader, if the member knows one.
         leader: Option<String>,
     },
-    /// The member refused.
+    /// The member responded with an error.
     #[error("{error}")]
     Refused {
-        /// The HTTP status of the answer.
+        /// The HTTP status of the response.
         status: StatusCode,
-        /// The member's reason, for people.
+        /// The member's error message.
         error: String,
     },
     /// The request cannot be built.
@@ -65,7 +93,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the same request may succeed a little later, perhaps at another member.
+    /// Whether the error is transient: a retry may succeed, perhaps at another member.
     pub fn is_passing(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::NotLeader { .. } => true,
@@ -79,7 +107,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the member answered that the named thing does not exist.
+    /// Whether the member responded with status 404.
     pub fn is_not_found(&self) -> bool {
         matches!(
             self,
@@ -92,10 +120,27 @@ impl ClientError {
 }
 
 impl AdminClient {
-    /// A client of the member whose admin port is at `address` (`host:port`).
+    /// A client of the admin port at `address` (`host:port`), over pooled TCP connections and with timeouts that suit
+    /// the command line.
     pub fn new(address: impl Into<String>, token: Option<String>) -> Self {
+        Self::with_transport(
+            Arc::new(Tcp::pooled(CONNECT_TIMEOUT)),
+            DEFAULT_TIMEOUTS,
+            address,
+            token,
+        )
+    }
+
+    /// A client of the member that `transport` reaches at `address`, which must be valid as the host of a URL.
+    pub fn with_transport(
+        transport: Arc<dyn Transport>,
+        timeouts: Timeouts,
+        address: impl Into<String>,
+        token: Option<String>,
+    ) -> Self {
         Self {
-            http: Http::new(),
+            transport,
+            timeouts,
             address: address.into(),
             token,
         }
@@ -117,67 +162,53 @@ impl AdminClient {
 
     /// `GET /v1/status`.
     pub async fn status(&self) -> Result<MemberStatus, ClientError> {
-        let request = self.request(Method::GET, &["v1", "status"])?;
-        let answer = async { self.json(self.send(request, Body::new("")).await?).await };
-        self.within(STATUS_TIMEOUT, answer).await
+        let response = self.get(&["v1", "status"], MESSAGE_BYTES_MAX);
+        self.within(self.timeouts.status, response).await
     }
 
     /// `POST /v1/membership/initialize`.
     pub async fn initialize(&self, body: &Initialize) -> Result<Identity, ClientError> {
-        self.json(self.membership("initialize", body).await?).await
+        self.membership("initialize", body).await
     }
 
     /// `POST /v1/membership/add-learner`, to the leader.
     pub async fn add_learner(&self, body: &AddLearner) -> Result<Identity, ClientError> {
-        self.json(self.membership("add-learner", body).await?).await
+        self.membership("add-learner", body).await
     }
 
     /// `POST /v1/membership/join`, to the new member.
     pub async fn join(&self, body: &Identity) -> Result<(), ClientError> {
-        self.membership("join", body).await.map(drop)
+        self.membership("join", body).await.map(|_: IgnoredAny| ())
     }
 
     /// `POST /v1/membership/promote`, to the leader.
     pub async fn promote(&self, node_id: u64) -> Result<(), ClientError> {
-        self.membership(
-            "promote",
-            &MemberRef {
-                node_id: Some(node_id),
-            },
-        )
-        .await
-        .map(drop)
+        self.change_member("promote", Some(node_id)).await
     }
 
     /// `POST /v1/membership/remove`, to the leader.
     pub async fn remove(&self, node_id: u64) -> Result<(), ClientError> {
-        self.membership(
-            "remove",
-            &MemberRef {
-                node_id: Some(node_id),
-            },
-        )
-        .await
-        .map(drop)
+        self.change_member("remove", Some(node_id)).await
     }
 
     /// `POST /v1/membership/transfer`, to the leader. Without a node id the leader chooses.
     pub async fn transfer(&self, node_id: Option<u64>) -> Result<(), ClientError> {
-        self.membership("transfer", &MemberRef { node_id })
-            .await
-            .map(drop)
+        self.change_member("transfer", node_id).await
     }
 
     /// `GET /v1/recovery`.
     pub async fn holdings(&self) -> Result<Holdings, ClientError> {
-        self.within(MEMBERSHIP_TIMEOUT, self.get(&["v1", "recovery"]))
-            .await
+        self.within(
+            self.timeouts.membership,
+            self.get(&["v1", "recovery"], MESSAGE_BYTES_MAX),
+        )
+        .await
     }
 
     /// `POST /v1/recovery`, to the survivor.
     pub async fn recover(&self, body: &Recover) -> Result<(), ClientError> {
-        let answer = self.post(&["v1", "recovery"], body);
-        self.within(MEMBERSHIP_TIMEOUT, answer).await.map(drop)
+        let response = self.post(&["v1", "recovery"], body);
+        self.within(self.timeouts.membership, response).await.map(drop)
     }
 
     /// `GET /v1/files`: the files, and whether some may be left out because the request had no valid token.
@@ -187,18 +218,19 @@ impl AdminClient {
         let is_filtered = response
             .headers()
             .contains_key(operator_api::admin::FILTERED_HEADER);
-        Ok((self.json(response).await?, is_filtered))
+        Ok((self.json(response, LIST_BYTES_MAX).await?, is_filtered))
     }
 
     /// `GET /v1/names`: which file `client` gets for a name.
     pub async fn explain(&self, name: &str, client: IpAddr) -> Result<NameExplained, ClientError> {
         let query = format!("?name={}&from={client}", encoded(name));
         let request = self.request_with(Method::GET, &["v1", "names"], &query)?;
-        self.json(self.send(request, Body::new("")).await?).await
+        self.json(self.send(request, Body::new("")).await?, MESSAGE_BYTES_MAX)
+            .await
     }
 
-    /// `PUT /v1/files/{name}` with a body of `length` bytes, by hand or for a source of files. Safe to
-    /// repeat: the last body wins.
+    /// `PUT /v1/files/{name}` with a body of `length` bytes, optionally on behalf of a file source. Safe to retry: the
+    /// last body wins.
     pub async fn put_file(
         &self,
         name: &str,
@@ -209,22 +241,24 @@ impl AdminClient {
         let request = self
             .file_request(Method::PUT, name, source)?
             .header(header::CONTENT_LENGTH, length);
-        self.json(self.send(request, Body::stream(body)).await?).await
+        self.json(self.send(request, Body::stream(body)).await?, MESSAGE_BYTES_MAX)
+            .await
     }
 
-    /// `GET /v1/files/{name}`: the answer's body is the file, its `ETag` the file's version.
+    /// `GET /v1/files/{name}`: the response body is the file, and its `ETag` is the file's version.
     pub async fn get_file(&self, name: &str) -> Result<Response, ClientError> {
         let request = self.request(Method::GET, &file_path(name)?)?;
         self.send(request, Body::new("")).await
     }
 
-    /// `DELETE /v1/files/{name}`, by hand or for a source of files.
+    /// `DELETE /v1/files/{name}`, optionally on behalf of a file source.
     pub async fn remove_file(&self, name: &str, source: Option<&str>) -> Result<(), ClientError> {
         let request = self.file_request(Method::DELETE, name, source)?;
         self.send(request, Body::new("")).await.map(drop)
     }
 
-    /// `GET /v1/backup`, to any member: the answer's body is the file.
+    /// `GET /v1/backup`, to any member: the response body is a backup that includes at least the log index `at_least`.
+    /// The content of TFTP files is not in it; see [`Self::content`].
     pub async fn backup(&self, at_least: u64) -> Result<Response, ClientError> {
         let request = self.request_with(
             Method::GET,
@@ -234,7 +268,15 @@ impl AdminClient {
         self.send(request, Body::new("")).await
     }
 
-    /// `GET /v1/content/{sha256}`, to any member: the answer's body is the content of a file.
+    /// `PUT /v1/backup`: uploads the backup that the member restores when it bootstraps its group.
+    pub async fn upload_backup(&self, backup: Bytes) -> Result<(), ClientError> {
+        let request = self
+            .request(Method::PUT, &["v1", "backup"])?
+            .header(header::CONTENT_TYPE, "application/octet-stream");
+        self.send(request, Body::new(backup)).await.map(drop)
+    }
+
+    /// `GET /v1/content/{sha256}`, to any member: the response body is the content of a file.
     pub async fn content(&self, sha256: &str) -> Result<Response, ClientError> {
         let request = self.request(Method::GET, &["v1", "content", sha256])?;
         self.send(request, Body::new("")).await
@@ -242,23 +284,40 @@ impl AdminClient {
 
     /// `GET /v1/adc/{what}`: users, bans, accounts or audit.
     pub async fn hub_list<T: DeserializeOwned>(&self, what: &str) -> Result<Vec<T>, ClientError> {
-        self.get(&["v1", "adc", what]).await
+        self.get(&["v1", "adc", what], LIST_BYTES_MAX).await
     }
 
-    /// `POST /v1/adc/orders`, to the leader. Safe to repeat: at worst an order finds its work done.
+    /// `POST /v1/adc/orders`, to the leader. Safe to retry: at worst the command has already taken effect.
     pub async fn hub_order(&self, order: &HubOrder) -> Result<HubDone, ClientError> {
-        self.json(self.post(&["v1", "adc", "orders"], order).await?).await
+        self.json(
+            self.post(&["v1", "adc", "orders"], order).await?,
+            MESSAGE_BYTES_MAX,
+        )
+        .await
     }
 
-    async fn membership(&self, step: &str, body: &impl Serialize) -> Result<Response, ClientError> {
-        let segments = ["v1", "membership", step];
-        let answer = self.post(&segments, body);
-        self.within(MEMBERSHIP_TIMEOUT, answer).await
+    async fn change_member(&self, step: &str, node_id: Option<u64>) -> Result<(), ClientError> {
+        self.membership(step, &MemberRef { node_id })
+            .await
+            .map(|_: IgnoredAny| ())
     }
 
-    async fn get<T: DeserializeOwned>(&self, segments: &[&str]) -> Result<T, ClientError> {
+    async fn membership<T: DeserializeOwned>(
+        &self,
+        step: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let exchange = async {
+            let response = self.post(&["v1", "membership", step], body).await?;
+            self.json(response, MESSAGE_BYTES_MAX).await
+        };
+        self.within(self.timeouts.membership, exchange).await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, segments: &[&str], bytes_max: usize) -> Result<T, ClientError> {
         let request = self.request(Method::GET, segments)?;
-        self.json(self.send(request, Body::new("")).await?).await
+        self.json(self.send(request, Body::new("")).await?, bytes_max)
+            .await
     }
 
     async fn post(&self, segments: &[&str], body: &impl Serialize) -> Result<Response, ClientError> {
@@ -278,7 +337,8 @@ impl AdminClient {
         self.request_with(method, &file_path(name)?, &query)
     }
 
-    /// A request for the path of these segments; the query is encoded already, with its question mark.
+    /// Builds a request for the path of these segments. `query` must already be encoded and start with `?`, or be
+    /// empty.
     fn request_with(&self, method: Method, segments: &[&str], query: &str) -> Result<Builder, ClientError> {
         let authority: Authority = self.address.parse().map_err(|_| {
             ClientError::Invalid(format!(
@@ -303,13 +363,13 @@ impl AdminClient {
         let request = request
             .body(body)
             .map_err(|error| ClientError::Invalid(format!("the request to {}: {error}", self.address)))?;
-        let response = self.http.send(request).await;
+        let response = body::send(&*self.transport, request, self.timeouts.idle).await;
         let response = response.map_err(|source| self.unreachable(source))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
-        let problem = response.json::<Problem>().await.ok();
+        let problem = response.json::<Problem>(MESSAGE_BYTES_MAX).await.ok();
         if status == StatusCode::MISDIRECTED_REQUEST {
             let leader = problem.and_then(|problem| problem.leader_admin_address);
             return Err(ClientError::NotLeader {
@@ -318,7 +378,7 @@ impl AdminClient {
             });
         }
         let error = problem.map_or_else(
-            || format!("the member at {} answered {status}", self.address),
+            || format!("the member at {} responded with {status}", self.address),
             |problem| problem.error,
         );
         Err(ClientError::Refused { status, error })
@@ -327,19 +387,24 @@ impl AdminClient {
     async fn within<T>(
         &self,
         limit: Duration,
-        answer: impl Future<Output = Result<T, ClientError>>,
+        response: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| {
-            let silence = format!("no answer within {} s", limit.as_secs());
-            Err(self.unreachable(silence.into()))
-        })
+        let result = tokio::time::timeout(limit, response).await;
+        result.unwrap_or_else(|_| Err(self.unreachable(body::timed_out(limit))))
     }
 
-    async fn json<T: DeserializeOwned>(&self, response: Response) -> Result<T, ClientError> {
-        response.json().await.map_err(|source| self.unreachable(source))
+    async fn json<T: DeserializeOwned>(
+        &self,
+        response: Response,
+        bytes_max: usize,
+    ) -> Result<T, ClientError> {
+        response
+            .json(bytes_max)
+            .await
+            .map_err(|source| self.unreachable(source))
     }
 
-    fn unreachable(&self, source: Broken) -> ClientError {
+    fn unreachable(&self, source: TransportError) -> ClientError {
         ClientError::Unreachable {
             address: self.address.clone(),
             source,
@@ -353,7 +418,7 @@ impl AdminClient {
 fn file_path(name: &str) -> Result<Vec<&str>, ClientError> {
     if let Some(control) = name.chars().find(|character| character.is_control()) {
         return Err(ClientError::Invalid(format!(
-            "`{}` cannot be the name of a file: it holds the control character U+{:04X}",
+            "`{}` cannot be the name of a file: it contains the control character U+{:04X}",
             name.escape_debug(),
             u32::from(control)
         )));
@@ -372,7 +437,7 @@ fn encoded(segment: &str) -> impl std::fmt::Display {
     utf8_percent_encode(segment, ENCODED)
 }
 
-/// What cannot stand in a segment of a path or a value of a query as it is (RFC 3986 §3.3, §3.4).
+/// Characters to percent-encode in a path segment or a query value (RFC 3986 §3.3, §3.4).
 const ENCODED: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -393,11 +458,23 @@ const ENCODED: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// A status is computed at once; a member that takes longer hangs or is paused.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that takes longer to accept a connection is down or partitioned.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longer than the server's own limit for a membership step, so that the server's error arrives.
-const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(70);
+const DEFAULT_TIMEOUTS: Timeouts = Timeouts {
+    // A status is computed at once; a member that takes longer is stalled.
+    status: Duration::from_secs(2),
+    // Longer than the server's own limit for a membership step, so that the server's error arrives.
+    membership: Duration::from_secs(70),
+    // A large file is replicated to a majority before the response starts.
+    idle: Duration::from_secs(120),
+};
+
+/// Size limit of a JSON response other than a list. A status has a few kilobytes.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// Size limit of a JSON list: more than a million files.
+const LIST_BYTES_MAX: usize = 512 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -434,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn only_passing_errors_are_repeated() {
+    fn only_transient_errors_are_retried() {
         let refused = |status| ClientError::Refused {
             status,
             error: String::new(),

@@ -95,10 +95,13 @@ const IN_MEMBERS: &[&str] = &[
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let services = ServiceKind::ALL.map(ServiceKind::name);
     let mut arrows = BTreeMap::from([
-        ("operator", BTreeSet::from(["operator-api"])),
+        ("operator", BTreeSet::from(["admin-client", "operator-api"])),
         ("base", BTreeSet::new()),
         ("operator-api", BTreeSet::new()),
-        ("quorate-kubectl", BTreeSet::from(["operator-api"])),
+        (
+            "quorate-kubectl",
+            BTreeSet::from(["admin-client", "operator-api"]),
+        ),
         ("admin-client", BTreeSet::from(["operator-api"])),
         ("outbound", BTreeSet::new()),
         ("wal", BTreeSet::new()),

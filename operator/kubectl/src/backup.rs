@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use admin_client::AdminClient;
+use anyhow::{Context, anyhow, bail, ensure};
 use base::atomic::{self, FileMode, Fsync};
 use bytes::Bytes;
 use kube::Client;
@@ -38,19 +39,15 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
         group.title()
     );
     let token = port_forward::token(client, &group.namespace, &group.name).await?;
-    let mut problem = anyhow::anyhow!("no member answers");
+    let mut problem = anyhow!("no member answers");
     for name in backup_sources {
         let member = Member {
             client,
             namespace: &group.namespace,
             name: &name,
         };
-        let path = format!("/v1/backup?atLeast={at_least}");
-        match member
-            .fetch(&path, &token)
-            .await
-            .and_then(|bytes| write(file, &bytes))
-        {
+        let backup = download(&member.admin_for_bulk(&token), at_least).await;
+        match backup.and_then(|bytes| write(file, &bytes)) {
             Ok(bytes) => {
                 return Ok(format!(
                     "{}, as {name} held it at log index {at_least} or later, is in {} ({bytes} bytes)\n{caveat}",
@@ -62,6 +59,11 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
         }
     }
     Err(problem)
+}
+
+async fn download(member: &AdminClient, at_least: u64) -> anyhow::Result<Bytes> {
+    let body = member.backup(at_least).await?.bytes(BACKUP_BYTES_MAX).await;
+    body.map_err(|error| anyhow!(error).context("reading the response"))
 }
 
 /// The members to request a backup from, in order. Followers come first, because serializing the state briefly stalls a
@@ -131,6 +133,9 @@ pub(crate) fn restorable_header(bytes: &[u8]) -> anyhow::Result<Header> {
         _ => check(bytes),
     }
 }
+
+/// Maximum size of a backup, which the plugin holds in memory.
+const BACKUP_BYTES_MAX: usize = 2 << 30;
 
 /// An etcd snapshot is a bbolt database, whose first page has this magic number after the page header
 /// (`bbolt/internal/common`).

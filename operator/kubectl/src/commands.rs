@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
-use operator_api::admin::MemberRef;
 use operator_api::membership::recovery::Quorum;
 
 use crate::gather::{self, FoundResource, Selection};
@@ -90,9 +89,7 @@ pub(crate) async fn transfer(
     let (kind, resource) = one_resource(client, selection).await?;
     let group = with_leader(client, kind, &resource).await?;
     let old = leader(&group)?;
-    let body = MemberRef {
-        node_id: to.map(|name| node_id(&group, old, name)).transpose()?,
-    };
+    let target = to.map(|name| node_id(&group, old, name)).transpose()?;
     let token = port_forward::token(client, &group.namespace, &group.name).await?;
     let member = Member {
         client,
@@ -100,7 +97,8 @@ pub(crate) async fn transfer(
         name: &old.status.name,
     };
     member
-        .post("/v1/membership/transfer", &token, &body)
+        .admin(&token)
+        .transfer(target)
         .await
         .with_context(|| format!("asking {} to hand leadership over", old.status.name))?;
     let mut last = "nobody serves yet".to_owned();

@@ -1,39 +1,38 @@
-//! The way to a member: through the API server into its pod, so that it works from wherever `kubectl` works.
-//! Does I/O.
+//! Reaches members through the API server, so that the plugin works wherever `kubectl` does. Does I/O.
 //!
-//! Each request forwards a port. The API server's pod proxy would need no WebSocket, but it keeps the
-//! `Authorization` header for itself, so members would refuse every request that changes something. For the
-//! NetworkPolicy it is foreign traffic, too, while a forwarded port begins inside the pod.
+//! Each request opens a port forward. The API server's pod proxy would need no WebSocket, but it strips the
+//! `Authorization` header, so members would refuse every mutating request. Proxied traffic is also subject to the
+//! NetworkPolicy, while a forwarded connection originates inside the pod.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::Request;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use admin_client::{AdminClient, ClientError, RequestBody, Timeouts, Transport, TransportError};
+use anyhow::{Context, anyhow, ensure};
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::header::HOST;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
-use operator_api::admin::Problem;
-use operator_api::{AUTHORIZATION_SCHEME, MemberStatus};
-use serde::Serialize;
+use operator_api::MemberStatus;
+use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Which cluster to look at, as `kubectl` takes it.
+/// Selects the cluster, with the same options as `kubectl`.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct ClusterArgs {
-    /// The context of the kubeconfig; by default the current one.
+    /// The kubeconfig context; by default the current one.
     #[arg(long, global = true, value_name = "NAME")]
     context: Option<String>,
-    /// The kubeconfig; by default that of $KUBECONFIG or of the home directory, and without any the pod's
-    /// service account.
+    /// The kubeconfig file; by default $KUBECONFIG, then ~/.kube/config, then the pod's service account.
     #[arg(long, global = true, value_name = "FILE")]
     kubeconfig: Option<std::path::PathBuf>,
 }
 
 impl ClusterArgs {
-    /// Makes a client whose default namespace is that of the context.
+    /// Creates a client whose default namespace is that of the context.
     pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
         let options = KubeConfigOptions {
             context: self.context.clone(),
@@ -48,7 +47,7 @@ impl ClusterArgs {
             (None, Some(_)) => Config::from_kubeconfig(&options).await,
             (None, None) => {
                 let config = Config::infer().await;
-                return client(config.context("reading the kubeconfig, or the pod's own rights")?);
+                return client(config.context("reading the kubeconfig, or the pod's service account")?);
             }
         };
         client(config.context("reading the kubeconfig")?)
@@ -60,130 +59,109 @@ fn client(mut config: Config) -> anyhow::Result<Client> {
     Client::try_from(config).context("preparing requests to the API server")
 }
 
-/// A member's admin port.
+/// A member's pod.
 #[derive(Clone, Copy)]
 pub(crate) struct Member<'a> {
     pub client: &'a Client,
     pub namespace: &'a str,
-    /// The pod has the same name.
+    /// Name of the member and of its pod.
     pub name: &'a str,
 }
 
 impl Member<'_> {
-    /// Asks the member for its status.
+    /// Requests the member's status. Errors do not repeat the member's name.
     pub(crate) async fn status(&self) -> anyhow::Result<MemberStatus> {
-        let answer = self.ask(Request::get("/v1/status"), Bytes::new(), STATUS).await?;
-        let status: MemberStatus = serde_json::from_slice(&answer).context("reading its status")?;
-        if status.name != self.name {
-            bail!("{} answered in its place", status.name);
-        }
+        let status = self.admin_client(None, REQUEST_TIMEOUT).status().await;
+        let status = status.map_err(|error| match error {
+            ClientError::Unreachable { source, .. } => anyhow!(source),
+            other => other.into(),
+        })?;
+        ensure!(
+            status.name == self.name,
+            "another member, {}, responded at its admin port",
+            status.name
+        );
         Ok(status)
     }
 
-    /// Sends a request that changes something.
-    pub(crate) async fn post(&self, path: &str, token: &str, body: &impl Serialize) -> anyhow::Result<()> {
-        let body = serde_json::to_vec(body).context("writing the request")?;
-        let request = Request::post(path)
-            .header(CONTENT_TYPE, "application/json")
-            .header(AUTHORIZATION, bearer(token));
-        self.ask(request, body.into(), STATUS).await.map(drop)
+    /// A client for short requests that need the group's token.
+    pub(crate) fn admin(&self, token: &str) -> AdminClient {
+        self.admin_client(Some(token), REQUEST_TIMEOUT)
     }
 
-    /// Fetches something large that needs the group's token.
-    pub(crate) async fn fetch(&self, path: &str, token: &str) -> anyhow::Result<Bytes> {
-        let request = Request::get(path).header(AUTHORIZATION, bearer(token));
-        self.ask(request, Bytes::new(), BACKUP).await
+    /// A client for requests whose duration grows with the group's data, such as backups.
+    pub(crate) fn admin_for_bulk(&self, token: &str) -> AdminClient {
+        self.admin_client(Some(token), BULK_TIMEOUT)
     }
 
-    /// Sends something large.
-    pub(crate) async fn put(&self, path: &str, token: &str, body: Bytes) -> anyhow::Result<()> {
-        let request = Request::put(path)
-            .header(CONTENT_TYPE, "application/octet-stream")
-            .header(AUTHORIZATION, bearer(token));
-        self.ask(request, body, BACKUP).await.map(drop)
-    }
-
-    async fn ask(
-        &self,
-        request: hyper::http::request::Builder,
-        body: Bytes,
-        bounds: Bounds,
-    ) -> anyhow::Result<Bytes> {
-        let request = request
-            .header(HOST, self.name)
-            .body(Full::new(body))
-            .context("writing the request")?;
-        tokio::time::timeout(bounds.time, self.exchange(request, bounds.bytes))
-            .await
-            .map_err(|_| anyhow!("no answer within {} s", bounds.time.as_secs()))?
-    }
-
-    async fn exchange(&self, request: Request<Full<Bytes>>, bytes_max: usize) -> anyhow::Result<Bytes> {
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
-        let mut ports = pods.portforward(self.name, &[ADMIN_PORT]).await.context(
-            "its pod cannot be reached through the API server (the right is `create` on `pods/portforward`)",
-        )?;
-        let stream = ports.take_stream(ADMIN_PORT).context("no stream to its port")?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .context("speaking to its admin port")?;
-        let answer = async {
-            let response = sender
-                .send_request(request)
-                .await
-                .context("its admin port does not answer")?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), bytes_max)
-                .collect()
-                .await
-                .map_err(|error| anyhow!("its answer broke off: {error}"))?
-                .to_bytes();
-            if status.is_success() {
-                return Ok(body);
-            }
-            let problem = serde_json::from_slice::<Problem>(&body).ok();
-            bail!(problem.map_or_else(
-                || format!("it refused with status {status}"),
-                |problem| problem.error
-            ));
+    fn admin_client(&self, token: Option<&str>, timeout: Duration) -> AdminClient {
+        let transport = PortForward(Api::namespaced(self.client.clone(), self.namespace));
+        let timeouts = Timeouts {
+            status: timeout,
+            membership: timeout,
+            idle: timeout,
         };
-        tokio::pin!(answer);
-        tokio::select! {
-            biased;
-            answer = &mut answer => answer,
-            ended = connection => {
-                ended.context("the connection to its admin port broke")?;
-                // The whole answer may have arrived before the connection was closed.
-                answer.await
-            }
-        }
+        AdminClient::with_transport(Arc::new(transport), timeouts, self.name, token.map(str::to_owned))
     }
 }
 
-fn bearer(token: &str) -> String {
-    format!("{AUTHORIZATION_SCHEME} {token}")
+/// Sends each request to the admin port of the pod that the request's host names.
+struct PortForward(Api<Pod>);
+
+impl Transport for PortForward {
+    fn send(
+        &self,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>> {
+        Box::pin(async move { Ok(self.forward(request).await?) })
+    }
 }
 
-/// How long an answer may take, and how long it may be.
-#[derive(Debug, Clone, Copy)]
-struct Bounds {
-    time: Duration,
-    bytes: usize,
+impl PortForward {
+    async fn forward(&self, request: Request<RequestBody>) -> anyhow::Result<Response<Incoming>> {
+        let pod = request.uri().host().context("the request names no pod")?;
+        let mut ports = self.0.portforward(pod, &[ADMIN_PORT]).await.context(
+            "port forwarding to the pod failed (it needs the permission `create` on `pods/portforward`)",
+        )?;
+        let stream = ports
+            .take_stream(ADMIN_PORT)
+            .context("the port forward has no stream")?;
+        send_over(stream, ports, request).await
+    }
 }
 
-/// Limits of short requests. A member waits 10 s at most for a step of its own. A status has a few kilobytes.
-const STATUS: Bounds = Bounds {
-    time: Duration::from_secs(15),
-    bytes: 4 << 20,
-};
+/// Sends one request over `stream`, and keeps `owner` alive until the connection ends.
+async fn send_over(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    owner: impl Send + 'static,
+    mut request: Request<RequestBody>,
+) -> anyhow::Result<Response<Incoming>> {
+    // A bare connection sends the URI as it is, but a server expects the origin form (RFC 9112 §3.2.1).
+    let uri = std::mem::take(request.uri_mut());
+    request
+        .headers_mut()
+        .insert(HOST, uri.host().unwrap_or_default().parse()?);
+    if let Some(path) = uri.path_and_query() {
+        *request.uri_mut() = path.clone().into();
+    }
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.context("connecting to the admin port")?;
+    // Errors of the connection also reach the response.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the task ends when the response has been read or dropped"
+    )]
+    tokio::spawn(async move {
+        connection.await.ok();
+        drop(owner);
+    });
+    sender
+        .send_request(request)
+        .await
+        .context("the admin port does not respond")
+}
 
-/// Limits of a backup: a whole state, even over a slow line.
-const BACKUP: Bounds = Bounds {
-    time: Duration::from_secs(1800),
-    bytes: 2 << 30,
-};
-
-/// Reads the token of a group. Members require it for requests that change something.
+/// Reads a group's admin token from its Secret.
 pub(crate) async fn token(client: &Client, namespace: &str, group: &str) -> anyhow::Result<String> {
     let name = format!("{group}-token");
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
@@ -193,11 +171,71 @@ pub(crate) async fn token(client: &Client, namespace: &str, group: &str) -> anyh
         .with_context(|| format!("reading the secret {name}, which has the group's token"))?;
     let token = secret.data.as_ref().and_then(|data| data.get("token"));
     let token = token.with_context(|| format!("the secret {name} has no key `token`"))?;
-    String::from_utf8(token.0.clone()).with_context(|| format!("the token in the secret {name} is no text"))
+    String::from_utf8(token.0.clone())
+        .with_context(|| format!("the token in the secret {name} is not valid UTF-8"))
 }
 
 /// Port of a member's admin API, the same in every pod.
 const ADMIN_PORT: u16 = 9400;
 
-/// A cluster that is far away still answers within this.
+/// Timeout for connecting to the API server; enough for a distant cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout of short requests. A member itself waits at most 10 s for a membership step.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Enough to transfer a group's whole state over a slow link.
+const BULK_TIMEOUT: Duration = Duration::from_secs(1800);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+    use super::*;
+
+    /// An in-memory pipe in place of a forwarded port.
+    struct Pipe(Mutex<Option<DuplexStream>>);
+
+    impl Transport for Pipe {
+        fn send(
+            &self,
+            request: Request<RequestBody>,
+        ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>> {
+            let stream = self.0.lock().unwrap().take().unwrap();
+            Box::pin(async move { Ok(send_over(stream, (), request).await?) })
+        }
+    }
+
+    #[tokio::test]
+    async fn forwarded_request_has_origin_form_and_its_response_outlives_the_sender() {
+        let (near, mut far) = tokio::io::duplex(4096);
+        let timeouts = Timeouts {
+            status: REQUEST_TIMEOUT,
+            membership: REQUEST_TIMEOUT,
+            idle: REQUEST_TIMEOUT,
+        };
+        let pipe = Arc::new(Pipe(Mutex::new(Some(near))));
+        let client = AdminClient::with_transport(pipe, timeouts, "boot-0", Some("secret".to_owned()));
+        let serve = async {
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(far.read_u8().await.unwrap());
+            }
+            far.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\n")
+                .await
+                .unwrap();
+            String::from_utf8(head).unwrap()
+        };
+        let (response, head) = tokio::join!(client.backup(7), serve);
+        assert!(head.starts_with("GET /v1/backup?atLeast=7"), "{head}");
+        assert!(
+            head.contains("host: boot-0\r\n") && head.contains("Bearer secret\r\n"),
+            "{head}"
+        );
+        far.write_all(b"state").await.unwrap();
+        assert_eq!(response.unwrap().bytes(5).await.unwrap(), "state");
+        assert_eq!(far.read(&mut [0]).await.unwrap(), 0, "the connection must close");
+    }
+}

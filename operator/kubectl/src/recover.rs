@@ -4,16 +4,15 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Api, Client, Resource};
 use operator_api::MemberStatus;
-use operator_api::admin::{Holdings, MemberRef, Recover};
+use operator_api::admin::{Holdings, Recover};
 use operator_api::membership::recovery;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep};
 
 use crate::commands;
 use crate::gather::Selection;
@@ -51,9 +50,12 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
     let request = Recover {
         group_id: outage.group_id.to_owned(),
     };
-    let asked = pod.post("/v1/recovery", &token, &request).await;
+    let asked = pod.admin(&token).recover(&request).await;
     asked.with_context(|| format!("asking {name} to recover"))?;
-    let new = recovered(pod, survivor).await?;
+    let new = pod
+        .admin(&token)
+        .wait_for_recovery(survivor, POLL_INTERVAL)
+        .await?;
     let mut output = format!(
         "{name} leads the new group {new}, with all that it held of the group {}.\n",
         outage.group_id
@@ -84,29 +86,8 @@ fn member<'a>(client: &'a Client, group: &'a Group, name: &'a str) -> Member<'a>
 }
 
 async fn holdings(member: Member<'_>, token: &str) -> anyhow::Result<Holdings> {
-    let asking = || format!("asking {} what it holds", member.name);
-    let response = member.fetch("/v1/recovery", token).await.with_context(asking)?;
-    serde_json::from_slice(&response).with_context(asking)
-}
-
-/// Waits until the survivor leads a new group, and returns that group's UUID.
-async fn recovered(pod: Member<'_>, survivor: &MemberStatus) -> anyhow::Result<String> {
-    let give_up = Instant::now() + RECOVERY_TIMEOUT;
-    while Instant::now() < give_up {
-        if let Ok(status) = pod.status().await {
-            match recovery::outcome(survivor, &status) {
-                Some(Ok(group)) => return Ok(group.to_owned()),
-                Some(Err(alarm)) => bail!("{}: {alarm}", survivor.name),
-                None => {}
-            }
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    bail!(
-        "{} does not lead a new group after {} s: see its log. A recovery that has begun continues at its next start",
-        survivor.name,
-        RECOVERY_TIMEOUT.as_secs()
-    )
+    let holdings = member.admin_for_bulk(token).holdings().await;
+    holdings.with_context(|| format!("requesting the recovery state of {}", member.name))
 }
 
 /// Removes a member from its group, then deletes its volume claim and its pod. The StatefulSet creates both again on a node
@@ -121,10 +102,11 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
     let claim = format!("data-{name}");
     let claim = claims.get_opt(&claim).await.context("reading its volume claim")?;
     let pod = pods.get_opt(name).await.context("reading its pod")?;
-    if node_id.is_some() {
+    if let Some(node_id) = node_id {
         let token = port_forward::token(client, &group.namespace, &group.name).await?;
         member(client, &group, &leader.name)
-            .post("/v1/membership/remove", &token, &MemberRef { node_id })
+            .admin(&token)
+            .remove(node_id)
             .await
             .with_context(|| format!("asking {} to remove {name}", leader.name))?;
     }
@@ -193,9 +175,6 @@ where
         deleted => deleted.map(drop),
     }
 }
-
-/// The survivor reads its state twice and writes it once: this is enough for the largest store on a slow disk.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 

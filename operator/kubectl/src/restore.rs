@@ -144,7 +144,8 @@ async fn send(client: &Client, (kind, resource): &FoundResource, bytes: &Bytes) 
             Ok(_) => {
                 let token = port_forward::token(client, &namespace, &name).await?;
                 member
-                    .put("/v1/backup", &token, bytes.clone())
+                    .admin_for_bulk(&token)
+                    .upload_backup(bytes.clone())
                     .await
                     .with_context(|| format!("sending the backup to {first_member}"))?;
                 return Ok(first_member);

@@ -1,0 +1,81 @@
+//! Membership operations that take more than one plain request: steps of the planner, and waiting for a recovery.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use operator_api::MemberStatus;
+use operator_api::admin::{AddLearner, Initialize};
+use operator_api::membership::{Offer, Step, recovery};
+use tokio::time::{Instant, sleep};
+
+use crate::{AdminClient, ClientError};
+
+impl AdminClient {
+    /// Sends the request of a membership step. This must be the client of [`Step::recipient`]; a step without a
+    /// recipient sends nothing. Only [`Step::Initialize`] uses `group_id`.
+    ///
+    /// After [`Step::AddLearner`], returns the identity that the leader allocated for the new member.
+    pub async fn execute(&self, step: &Step, group_id: &str) -> Result<Option<Offer>, ClientError> {
+        match step {
+            Step::Initialize { .. } => {
+                let group_id = group_id.to_owned();
+                self.initialize(&Initialize { group_id }).await?;
+            }
+            Step::AddLearner { member, .. } => {
+                let body = AddLearner {
+                    name: member.name.clone(),
+                    peer_address: member.peer_address.clone(),
+                    admin_address: member.admin_address.clone(),
+                };
+                let identity = self.add_learner(&body).await?;
+                return Ok(Some(Offer {
+                    member: body.name,
+                    identity,
+                }));
+            }
+            Step::Join { identity, .. } => self.join(identity).await?,
+            Step::Promote { node_id, .. } => self.promote(*node_id).await?,
+            Step::Remove { node_id, .. } => self.remove(*node_id).await?,
+            Step::Transfer { to, .. } => self.transfer(Some(*to)).await?,
+            Step::Wait { .. }
+            | Step::Stuck { .. }
+            | Step::RecordInitialized { .. }
+            | Step::Reset { .. }
+            | Step::Retire { .. }
+            | Step::Done => {}
+        }
+        Ok(None)
+    }
+
+    /// After [`Self::recover`], polls the member until it is the leader of a new group, and returns that group's UUID.
+    /// `survivor` is the member's status from before the recovery.
+    pub async fn wait_for_recovery(
+        &self,
+        survivor: &MemberStatus,
+        poll_interval: Duration,
+    ) -> anyhow::Result<String> {
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
+        while Instant::now() < deadline {
+            // The member restarts during the recovery, so errors are expected.
+            if let Ok(status) = self.status().await
+                && status.name == survivor.name
+            {
+                match recovery::outcome(survivor, &status) {
+                    Some(Ok(group)) => return Ok(group.to_owned()),
+                    Some(Err(alarm)) => bail!("{}: {alarm}", survivor.name),
+                    None => {}
+                }
+            }
+            sleep(poll_interval).await;
+        }
+        bail!(
+            "{} is not the leader of a new group after {} s: check its log. An interrupted recovery resumes when the \
+             member restarts",
+            survivor.name,
+            RECOVERY_TIMEOUT.as_secs()
+        )
+    }
+}
+
+/// The survivor reads its state twice and writes it once. This is enough for the largest store on a slow disk.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);

@@ -1,0 +1,71 @@
+//! How requests reach a member. The agent and the operator use [`Tcp`]; the kubectl plugin forwards a port.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+
+/// Why no response arrived, or none that can be decoded.
+pub type TransportError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The body of a request, as a [`Transport`] receives it.
+pub type RequestBody = UnsyncBoxBody<Bytes, TransportError>;
+
+/// Carries HTTP requests to members. It must not follow redirects, which would send the group's token elsewhere.
+pub trait Transport: Send + Sync {
+    /// Sends a request to the member that the host of its absolute URI names, and returns when the response headers
+    /// have arrived. The caller enforces timeouts by dropping the future.
+    fn send(
+        &self,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>>;
+}
+
+/// HTTP/1.1 over direct TCP connections. Proxy settings are ignored, because a proxy would see the group's token.
+#[derive(Debug)]
+pub struct Tcp(Client<HttpConnector, RequestBody>);
+
+impl Tcp {
+    /// A transport that keeps connections open between requests.
+    pub(crate) fn pooled(connect_timeout: Duration) -> Self {
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
+            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
+            .pool_timer(TokioTimer::new());
+        Self(builder.build(connector(connect_timeout)))
+    }
+
+    /// A transport that opens a new connection for each request.
+    #[must_use]
+    pub fn unpooled(connect_timeout: Duration) -> Self {
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_max_idle_per_host(0);
+        Self(builder.build(connector(connect_timeout)))
+    }
+}
+
+impl Transport for Tcp {
+    fn send(
+        &self,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'_, Result<Response<Incoming>, TransportError>> {
+        let response = self.0.request(request);
+        Box::pin(async move { Ok(response.await?) })
+    }
+}
+
+fn connector(connect_timeout: Duration) -> HttpConnector {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(connect_timeout));
+    connector
+}
+
+/// Shorter than the server's idle timeout, so that no request is sent on a connection that the server is closing.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
