@@ -103,7 +103,7 @@ impl Response {
     }
 
     /// Streams the body. The stream fails if no data arrives for [`Timeouts::idle`](crate::Timeouts::idle).
-    pub fn pieces(self) -> impl Stream<Item = Result<Bytes, TransportError>> + Send + Unpin {
+    pub fn chunks(self) -> impl Stream<Item = Result<Bytes, TransportError>> + Send + Unpin {
         let idle_timeout = self.idle_timeout;
         let chunks = stream::try_unfold(self.inner.into_body(), move |mut body| async move {
             loop {

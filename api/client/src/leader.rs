@@ -61,7 +61,7 @@ impl Leader {
             let error = match address {
                 Ok(address) => match request(self.client.at(&address), attempt).await {
                     Ok(response) => return Ok(response),
-                    Err(error) if !error.is_passing() => return Err(error.into()),
+                    Err(error) if !error.is_transient() => return Err(error.into()),
                     Err(error) => {
                         if let ClientError::NotLeader {
                             leader: Some(leader),

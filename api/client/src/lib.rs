@@ -94,7 +94,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Whether the error is transient: a retry may succeed, perhaps at another member.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::NotLeader { .. } => true,
             Self::Refused { status, .. } => {
@@ -516,14 +516,14 @@ mod tests {
             status,
             error: String::new(),
         };
-        assert!(refused(StatusCode::SERVICE_UNAVAILABLE).is_passing());
-        assert!(!refused(StatusCode::UNAUTHORIZED).is_passing());
+        assert!(refused(StatusCode::SERVICE_UNAVAILABLE).is_transient());
+        assert!(!refused(StatusCode::UNAUTHORIZED).is_transient());
         assert!(
             ClientError::NotLeader {
                 address: String::new(),
                 leader: None
             }
-            .is_passing()
+            .is_transient()
         );
         assert!(refused(StatusCode::NOT_FOUND).is_not_found());
     }

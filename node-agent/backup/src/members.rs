@@ -124,6 +124,6 @@ fn group_of(status: &MemberStatus) -> Option<Uuid> {
 }
 
 fn chunks(response: Response) -> ChunkStream {
-    let chunks = response.pieces();
+    let chunks = response.chunks();
     chunks.map(|chunk| chunk.map_err(std::io::Error::other)).boxed()
 }

@@ -258,7 +258,7 @@ async fn receive(
         .unwrap_or_else(PoisonError::into_inner)
         .resume(tag)?;
     let address = client.address();
-    let mut chunks = response.pieces();
+    let mut chunks = response.chunks();
     while let Some(chunk) = chunks.next().await {
         let mut chunk = chunk.map_err(|source| ClientError::Unreachable {
             address: address.to_owned(),

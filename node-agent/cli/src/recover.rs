@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use admin_client::leader::Leader;
 use admin_client::{AdminClient, ClientError};
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use futures::future::{join_all, try_join_all};
 use operator_api::admin::Recover;
 use operator_api::membership::recovery;
 use operator_api::{MemberStatus, ServiceKind};
-use tokio::time::{Instant, sleep};
 
 use crate::services;
 use crate::target::Target;
@@ -58,7 +57,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Ok(()) | Err(ClientError::Unreachable { .. }) => {}
         Err(error) => return Err(error).with_context(|| format!("asking {name} to recover")),
     }
-    let group = recovered(client, survivor).await?;
+    let group = client.wait_for_recovery(survivor, POLL_INTERVAL).await?;
     let missing = recovery::missing_files_advice(&client.holdings().await?);
     write!(
         std::io::stdout(),
@@ -94,29 +93,6 @@ async fn request_statuses(group: &Leader, service: ServiceKind) -> Vec<(AdminCli
     answers.extend(ask(further).await);
     answers
 }
-
-/// Waits until the survivor leads a new group, and returns that group's UUID.
-async fn recovered(client: &AdminClient, survivor: &MemberStatus) -> anyhow::Result<String> {
-    let give_up = Instant::now() + RECOVERY_TIMEOUT;
-    while Instant::now() < give_up {
-        if let Ok(status) = client.status().await {
-            match recovery::outcome(survivor, &status) {
-                Some(Ok(group)) => return Ok(group.to_owned()),
-                Some(Err(alarm)) => bail!("{}: {alarm}", survivor.name),
-                None => {}
-            }
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    bail!(
-        "{} does not lead a new group after {} s: see its log. A recovery that has begun continues at its next start",
-        survivor.name,
-        RECOVERY_TIMEOUT.as_secs()
-    )
-}
-
-/// The survivor reads its state twice and writes it once. This is enough for the largest store on a slow disk.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use admin_client::{AdminClient, ClientError};
 use futures::future::join_all;
-use operator_api::admin::{AddLearner, Initialize, MemberStatus};
+use operator_api::admin::MemberStatus;
 use operator_api::membership::{Offer, Step};
 
 use super::layout::MemberLayout;
@@ -49,38 +49,15 @@ pub(crate) async fn ask(
     group_id: String,
     step: Step,
 ) -> Result<Option<Offer>, ClientError> {
-    let at = |name: &str| match layouts.get(name) {
-        Some(slot) => Ok(client.at(&slot.admin.to_string())),
-        None => Err(ClientError::Invalid(format!("there is no member {name}"))),
+    let Some(name) = step.recipient() else {
+        return Ok(None);
     };
-    match step {
-        Step::Initialize { member } => {
-            at(&member)?.initialize(&Initialize { group_id }).await?;
-        }
-        Step::AddLearner { leader, member } => {
-            let body = AddLearner {
-                name: member.name.clone(),
-                peer_address: member.peer_address,
-                admin_address: member.admin_address,
-            };
-            let identity = at(&leader)?.add_learner(&body).await?;
-            return Ok(Some(Offer {
-                member: member.name,
-                identity,
-            }));
-        }
-        Step::Join { member, identity } => at(&member)?.join(&identity).await?,
-        Step::Promote { leader, node_id } => at(&leader)?.promote(node_id).await?,
-        Step::Remove { leader, node_id } => at(&leader)?.remove(node_id).await?,
-        Step::Transfer { leader, to } => at(&leader)?.transfer(Some(to)).await?,
-        Step::Wait { .. }
-        | Step::Stuck { .. }
-        | Step::RecordInitialized { .. }
-        | Step::Reset { .. }
-        | Step::Retire { .. }
-        | Step::Done => {}
-    }
-    Ok(None)
+    let layout = layouts.get(name);
+    let layout = layout.ok_or_else(|| ClientError::Invalid(format!("there is no member {name}")))?;
+    client
+        .at(&layout.admin.to_string())
+        .execute(&step, &group_id)
+        .await
 }
 
 /// A status request is cheap. A member that takes longer is paused or hung, and must not delay the others.

@@ -67,7 +67,7 @@ async fn serve(client: &AdminClient, member: &mut Child) -> anyhow::Result<()> {
             },
         };
         if let Err(error) = outcome
-            && !error.is_passing()
+            && !error.is_transient()
         {
             return Err(error.into());
         }
