@@ -116,7 +116,7 @@ fn check_size(written: &AtomicUsize) -> Result<(), Error> {
 fn explain(error: &Error) -> TemplateError {
     let line = match error.line() {
         None => String::new(),
-        // The engine counts lines in 16 bits.
+        // The engine stores line numbers in 16 bits, so later lines are all reported as this one.
         Some(line) if line == usize::from(u16::MAX) => format!("line {line} or later: "),
         Some(line) => format!("line {line}: "),
     };

@@ -56,8 +56,8 @@ impl Conditions {
         }
     }
 
-    /// Checks the conditions in the order of RFC 9110 §13.2.2. `tag` is the file's entity tag with its quotes, `modified`
-    /// is in seconds since the Unix epoch.
+    /// Evaluates the preconditions in the order of RFC 9110 §13.2.2. `tag` is the file's entity tag, including its
+    /// quotes, and `modified` is in seconds since the Unix epoch.
     pub(super) fn check(&self, tag: &str, modified: u64) -> Precondition {
         let is_wanted = match (&self.if_match, self.if_unmodified_since) {
             (Some(tags), _) => lists(tags, tag, false),

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 pub(super) struct RateLimiter {
     /// Bytes per second; `None` for no limit.
     rate_max: Option<u64>,
-    /// When the bytes received so far will have been paid for at the configured rate.
+    /// The earliest time at which more data may be read without exceeding the rate.
     free_at: Mutex<Instant>,
 }
 

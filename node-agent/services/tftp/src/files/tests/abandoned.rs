@@ -38,7 +38,7 @@ async fn put_that_is_given_up_at_any_moment_leaves_nothing() {
         let is_done = polled(put.as_mut(), times).await.is_some();
         drop(put);
         if is_done {
-            assert!(times > 5, "it was never given up on its way");
+            assert!(times > 5, "no put was cancelled midway");
             return;
         }
         for files in fixture.files.values() {
@@ -86,8 +86,8 @@ async fn stalled_senders_block_no_other_put() {
     });
     tokio::select! {
         biased;
-        _ = futures::future::join_all(silent) => panic!("nothing came, and was put"),
+        _ = futures::future::join_all(silent) => panic!("a put without data completed"),
         put = fixture.put("a", b"bytes") => drop(put.unwrap()),
-        () = tokio::time::sleep(Duration::from_secs(30)) => panic!("it found no place"),
+        () = tokio::time::sleep(Duration::from_secs(30)) => panic!("the put got no permit"),
     }
 }

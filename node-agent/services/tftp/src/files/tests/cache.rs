@@ -26,7 +26,7 @@ impl FileUpstream for TestLink {
         let seen = self.seen.clone();
         let mut is_down = seen.is_down.subscribe();
         if *is_down.borrow_and_update() {
-            return Err(AskError("the line is down".to_owned()));
+            return Err(AskError("the link is down".to_owned()));
         }
         let answerer = lock(&self.net.members[&1].answerer).clone().unwrap();
         let is_fetch = request[1] == 2;
