@@ -69,7 +69,7 @@ impl FromStr for Bytes {
     fn from_str(text: &str) -> Result<Self, String> {
         let bytes = parse(text).ok_or_else(|| {
             format!(
-                "`{}` is no amount of bytes such as 512 or 64Mi",
+                "`{}` is not a size in bytes, such as 512 or 64Mi",
                 text.escape_debug()
             )
         })?;
@@ -106,7 +106,7 @@ impl<'de> Deserialize<'de> for Bytes {
             fn visit_i64<E: Error>(self, number: i64) -> Result<Bytes, E> {
                 u64::try_from(number)
                     .map(Bytes)
-                    .map_err(|_| E::custom(format!("{number} is no amount of bytes")))
+                    .map_err(|_| E::custom(format!("{number} is not a size in bytes")))
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Bytes, E> {

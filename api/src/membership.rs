@@ -178,8 +178,8 @@ fn foreign_member(observed: &Observed) -> Option<Step> {
         if *ours.get_or_insert(theirs) != theirs {
             return Some(Step::Stuck {
                 why: format!(
-                    "{} belongs to the group {theirs}, not to {}: its data directory comes from elsewhere; \
-                     put it back where it belongs. It may be the last copy of that group: back it up before you reuse the disk",
+                    "{} belongs to the group {theirs}, not to {}: its data directory comes from another \
+                     deployment; move it back. It may be the last copy of that group: back it up before you reuse the disk",
                     status.name,
                     ours.unwrap_or_default()
                 ),
@@ -265,7 +265,7 @@ fn leaderless(observed: &Observed, wanted: &[WantedMember]) -> Step {
         why: if silent.is_empty() {
             "no leader is elected yet".to_owned()
         } else {
-            format!("no leader is elected yet, and no answer comes from {silent}")
+            format!("no leader is elected yet; unreachable: {silent}")
         },
     }
 }
@@ -440,7 +440,7 @@ impl<'a> Group<'a> {
         if member.voter && !is_quorum(live, stay().count()) {
             return Step::Wait {
                 why: format!(
-                    "{} (node id {}) has to go, but without it only {live} of {} voters would answer",
+                    "{} (node id {}) must be removed, but without it only {live} of {} voters would be reachable",
                     member.name,
                     member.node_id,
                     stay().count()

@@ -1,10 +1,10 @@
 apiVersion: v2
 name: quorate
-description: Replicated TFTP servers, key-value stores and chat hubs on Kubernetes, whose address follows their leader
+description: Operator for highly available TFTP servers, key-value stores and chat hubs, with Raft replication and fast failover
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Older servers lack what the definitions and the policy are written with.
+# The CRDs and the admission policy use features that older API servers lack.
 kubeVersion: ">=1.33.0-0"
 keywords: [tftp, pxe, raft, operator]
 annotations:
@@ -17,17 +17,17 @@ annotations:
       version: v1alpha1
       name: tftpclusters.quorate.dev
       displayName: TFTP server
-      description: A TFTP server that survives its machines
+      description: A highly available TFTP server
     - kind: KvCluster
       version: v1alpha1
       name: kvclusters.quorate.dev
       displayName: Key-value store
-      description: A key-value store over HTTP that survives its machines
+      description: A highly available, linearizable key-value store with HTTP, gRPC and etcd APIs
     - kind: AdcHub
       version: v1alpha1
       name: adchubs.quorate.dev
       displayName: ADC hub
-      description: A hub for clients of the ADC protocol that survives its machines
+      description: A highly available ADC chat hub
     - kind: QuorateBackup
       version: v1alpha1
       name: quoratebackups.quorate.dev

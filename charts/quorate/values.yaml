@@ -1,23 +1,23 @@
-# Where images come from. Each image is <registry>/<repository>:<tag>, or @<digest>. A tag of digits alone needs quotes,
-# and `--set-string` on the command line: Helm makes a number of it otherwise.
+# Each image is <registry>/<repository>:<tag>, or @<digest>. Quote a numeric tag, and pass it with `--set-string` on
+# the command line; otherwise Helm converts it to a number.
 image:
   registry: docker.io
-  # Pull secrets of the operator's namespace. A resource has its own, `spec.imagePullSecrets`.
+  # Pull secrets for the operator's image. Members use their resource's `spec.imagePullSecrets`.
   pullSecrets: []
 
 operator:
   image:
     repository: quorate/operator
-    # The chart's appVersion without it.
+    # Default: the chart's appVersion.
     tag: ""
-    # sha256:...; wins over the tag.
+    # sha256:...; overrides the tag.
     digest: ""
     pullPolicy: IfNotPresent
-  # One works, the others stand by: a Lease decides.
+  # One replica is active and the others stand by (leader election with a Lease).
   replicas: 2
-  # Where metrics and probes are served, in both IP families.
+  # Listen address for metrics and probes. `[::]` covers both IP families.
   listen: "[::]:8080"
-  # Which log lines are written (`info`, `info,kube=debug`), and how they look: json or text.
+  # Log filter (`info`, `info,kube=debug`) and log format (json or text).
   logLevel: info
   logFormat: json
   resources:
@@ -33,15 +33,15 @@ operator:
   tolerations: []
   affinity: {}
   priorityClassName: ""
-  # Keeps one operator during the drain of nodes.
+  # Keeps one replica running while nodes are drained.
   podDisruptionBudget:
     enabled: true
-  # Who may reach the operator: its metrics and probes, nothing else.
+  # Restricts ingress to the operator's port for metrics and probes.
   networkPolicy:
     enabled: true
 
 agent:
-  # The image of members whose resource names none.
+  # The default image for members, used by resources that set no `image`.
   image:
     repository: quorate/agent
     tag: ""
@@ -49,50 +49,50 @@ agent:
 
 serviceAccount:
   create: true
-  # Without it, the release's name.
+  # Default: the release's name.
   name: ""
   annotations: {}
 
-# The namespaces whose resources are looked after; all without any. Named ones need no cluster-wide right: see also
-# `crds.enabled` and `admissionPolicy.enabled`, whose objects belong to the whole cluster.
+# Namespaces to watch; empty for all. With a list, the operator needs no cluster-wide permissions. See also
+# `crds.enabled` and `admissionPolicy.enabled`, whose objects are cluster-scoped.
 watchNamespaces: []
 
-# The domain of the cluster's names.
+# The cluster's DNS domain.
 clusterDomain: cluster.local
 
 rbac:
   create: true
-  # Lets the cluster's own roles `view` and `edit` see and change the resources.
+  # Adds the custom resources to the built-in ClusterRoles `view` and `edit`.
   aggregate: true
 
 crds:
-  # The definitions of the resources, which belong to the whole cluster: one release installs them. They stay when it
-  # goes, and the resources with them; `kubectl delete -f crds/` removes both.
+  # Install the CRDs. They are cluster-scoped, so enable this in one release only. Uninstalling keeps the CRDs and the
+  # custom resources; `kubectl delete -f crds/` removes both.
   enabled: true
 
-# Fences the leader's address: the API server refuses a late write of an old leader, and a member that publishes
-# anything but itself. Belongs to the whole cluster.
+# Fences the leader's EndpointSlice: the API server rejects a late write from a deposed leader, and a member that
+# publishes any address but its own. Cluster-scoped.
 admissionPolicy:
   enabled: true
 
-# For Prometheus, where its operator is installed. Many a Prometheus takes only objects with a certain label: that of
-# kube-prometheus-stack wants `release: NAME`, the name of its own release.
+# Requires the Prometheus operator. Prometheus often selects objects by label: kube-prometheus-stack needs
+# `release: NAME`, with the name of its own release.
 podMonitor:
-  # Of the operator itself. Each group has one of its own in any case, made by the operator with these labels; a resource adds
-  # others (`spec.podMonitor`).
+  # Create a PodMonitor for the operator. Groups always get their own, with these labels plus those in their
+  # `spec.podMonitor`.
   enabled: false
   labels: {}
   interval: 30s
-  # Seconds between two looks at a member; as Prometheus is set up without it.
+  # Scrape interval for members, in seconds. Default: that of Prometheus.
   memberIntervalSeconds: null
 prometheusRule:
   enabled: false
   labels: {}
-  # How often the rules are looked at (30s); as Prometheus is set up without it. More than 30s makes alerts late.
+  # Evaluation interval, such as 30s. Default: that of Prometheus. More than 30s delays alerts.
   interval: ""
-  # Names of alerts to leave out, for example [QuorateMixedVersions].
+  # Names of alerts to disable, for example [QuorateMixedVersions].
   disabled: []
-  # Where your people read docs/runbooks.md: each alert gets the address of its section as `runbook_url`.
+  # URL at which you publish docs/runbooks.md. Each alert links to its section in `runbook_url`.
   runbookUrl: ""
 # Dashboards in a ConfigMap that Grafana's sidecar picks up: all groups, members, each service, and the operator.
 dashboards:
@@ -100,13 +100,13 @@ dashboards:
   labels:
     grafana_dashboard: "1"
 
-# `helm test`: makes a TFTP server, a key-value store and a chat hub in the release's namespace (or the first of
+# `helm test`: creates a TFTP server, a key-value store and a chat hub in the release's namespace (or the first of
 # `watchNamespaces`), uses each through its Service, and removes all three.
 tests:
-  # `helm install` and `helm upgrade` always bring these along; `helm template`, whose output is applied as it is, only with this.
+  # `helm install` and `helm upgrade` always include the tests. This also includes them in `helm template`.
   enabled: false
   image:
-    # Anything with `sh` and busybox (`tftp`, `nc`, `wget`); from `image.registry` without a registry of its own.
+    # Any image with `sh` and busybox (`tftp`, `nc`, `wget`). The registry defaults to `image.registry`.
     registry: ""
     repository: busybox
     tag: "1.36"

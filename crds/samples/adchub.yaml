@@ -1,5 +1,5 @@
-# A chat hub of three members. Clients connect to any of them at `adc://lounge:1511`; a leader that dies disconnects nobody but
-# its own users, who find their places again.
+# A chat hub of three members. Clients connect to any of them at `adc://lounge:1511`. When a member fails, only its
+# own users are disconnected, and they get their nicks back when they reconnect.
 apiVersion: quorate.dev/v1alpha1
 kind: AdcHub
 metadata:

@@ -1,4 +1,4 @@
-# A key-value store in which the API servers of another Kubernetes keep their objects, in place of an etcd. They are started with
+# A key-value store that replaces etcd for the API servers of another Kubernetes cluster. Start them with
 #
 #   --etcd-servers=https://apiserver-store.NAMESPACE.svc:2390
 #   --etcd-cafile=... --etcd-certfile=... --etcd-keyfile=...
@@ -11,17 +11,17 @@ metadata:
 spec:
   replicas: 3
   clientTls:
-    # `tls.crt` and `tls.key`: what members show. The certificate has the name after `--etcd-servers`.
+    # `tls.crt` and `tls.key`: the members' server certificate. It must have the host name of `--etcd-servers`.
     secretRef:
       name: apiserver-store-server
-    # `ca.crt`: the authority of the API servers' certificates. Whoever has one of these may read and change everything.
+    # `ca.crt`: the CA of the API servers' client certificates. Any client with such a certificate has full access.
     clientCaSecretRef:
       name: apiserver-store-clients
   # Certificates between members, which the operator issues.
   tls:
     mode: SelfIssued
   limits:
-    # As etcd's own quota; up to 8Gi. The sizes below grow with it.
+    # Equivalent to etcd's quota; up to 8Gi. The sizes below grow with it.
     storageBytesMax: 2Gi
   resources:
     requests:

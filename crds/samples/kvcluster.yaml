@@ -1,4 +1,4 @@
-# A key-value store of three members; `curl http://settings:2390/v1/kv/colour` asks whoever leads.
+# A key-value store of three members; `curl http://settings:2390/v1/kv/colour` reads from the leader.
 apiVersion: quorate.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,6 +1,6 @@
-# A TFTP server that machines outside the cluster boot from: DHCP names 192.0.2.10, an address in the nodes' network that
-# nobody else has. It follows the leader, so that clients that never repeat themselves go on, too. The namespace must admit
-# pods in their nodes' networks: the label `pod-security.kubernetes.io/enforce: privileged`.
+# A TFTP server that machines outside the cluster boot from: DHCP points them to 192.0.2.10, an unused address in
+# the nodes' network. It is a virtual IP on the leader's node, so even clients that never retransmit survive a failover.
+# The namespace must admit host-network pods: the label `pod-security.kubernetes.io/enforce: privileged`.
 apiVersion: quorate.dev/v1alpha1
 kind: TftpCluster
 metadata:

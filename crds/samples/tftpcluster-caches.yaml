@@ -1,5 +1,5 @@
-# A TFTP server with a cache at a branch office. Its members run on nodes with the label `site: main`, the cache on one with
-# `site: harbour`. Clients there fetch files from the Service `offices-cache-harbour`, also while the line is down.
+# A TFTP server with an edge cache at a branch office. Its members run on nodes with the label `site: main`, the cache
+# on one with `site: harbour`. Clients there use the Service `offices-cache-harbour`, even while the WAN link is down.
 apiVersion: quorate.dev/v1alpha1
 kind: TftpCluster
 metadata:

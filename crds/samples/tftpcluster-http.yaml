@@ -1,5 +1,5 @@
 # A TFTP server that serves its files over HTTP, too. Each phone gets a configuration of its own from one template and one
-# table, and names of a former tftpd-hpa are found by its map file. `curl http://phones/0004f2aabbcc.cfg` in any pod of the
+# table, and a tftpd-hpa map file keeps old file names working. `curl http://phones/0004f2aabbcc.cfg` in any pod of the
 # namespace.
 apiVersion: v1
 kind: ConfigMap

@@ -1,5 +1,5 @@
-# A TFTP server for network boot: an address of its own outside the cluster, and clients seen by their own addresses,
-# so that downloads survive the loss of the leader from there too.
+# A TFTP server for network boot: a load balancer address outside the cluster that preserves the clients' source
+# addresses, so that their downloads survive a failover.
 apiVersion: quorate.dev/v1alpha1
 kind: TftpCluster
 metadata:

@@ -388,7 +388,7 @@ mod tests {
         assert!(parse(cache("").as_bytes(), |_| None).unwrap().cache.is_some());
         check(
             &cache(r#","rate":0"#),
-            expect!["field cache.rate is 0: nothing would be held"],
+            expect!["field cache.rate is 0: nothing would be cached"],
         );
         check(
             &cache("").replace("tftp-1.example:1", "127.0.0.1:1"),

@@ -66,7 +66,7 @@ pub(crate) enum Apply {
         why: String,
     },
     /// Generating a certificate failed.
-    #[error("making certificates failed")]
+    #[error("generating certificates failed")]
     Certificates(#[source] rcgen::Error),
 }
 
@@ -168,7 +168,7 @@ pub(crate) async fn secret(
     if reported != Initialization::Never {
         secret.metadata.annotations = Some(BTreeMap::from([mark(&reported)]));
     }
-    let made = create(client, group, &secret, "making the secret").await?;
+    let made = create(client, group, &secret, "creating the secret").await?;
     Ok(GroupSecret {
         token: token_text,
         initialization: reported,
@@ -210,7 +210,7 @@ pub(crate) async fn record(
 fn mark(initialization: &Initialization) -> (String, String) {
     (
         INITIALIZATION_ANNOTATION.to_owned(),
-        serde_json::to_string(initialization).expect("a mark is JSON"),
+        serde_json::to_string(initialization).expect("the bootstrap marker serializes to JSON"),
     )
 }
 
@@ -218,7 +218,7 @@ fn mark(initialization: &Initialization) -> (String, String) {
 pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> Result<(), Apply> {
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &group.names.namespace);
     let failed = |source| Apply::Api {
-        what: "deleting former configurations".to_owned(),
+        what: "deleting old ConfigMaps".to_owned(),
         source,
     };
     let ours = ListParams::default().labels(&format!("{MANAGED_BY},{}", group.names.selector_text()));
@@ -227,7 +227,7 @@ pub(crate) async fn prune_configurations(client: &Client, group: &Validated) -> 
         let name = found.name_any();
         if !current.contains(&name) && is_owned(&found, &group.owner.uid) {
             let deleted = api.delete(&name, &DeleteParams::default()).await;
-            is_gone(deleted, || format!("deleting the former configuration {name}"))?;
+            is_gone(deleted, || format!("deleting the old ConfigMap {name}"))?;
         }
     }
     Ok(())
@@ -301,7 +301,7 @@ pub(crate) async fn create_slice(
     leader: Option<&LeaderEndpoint>,
 ) -> Result<(), Apply> {
     let wanted = build::leader_slice(group, family, leader);
-    match create(client, group, &wanted, "making the leader's endpoint slice").await {
+    match create(client, group, &wanted, "creating the leader's endpoint slice").await {
         // The slice exists but is not in the watch cache: its labels were removed, or it was created a moment ago.
         Err(error) if error.is_conflict() => {}
         outcome => return outcome.map(drop),

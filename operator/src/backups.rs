@@ -95,7 +95,7 @@ async fn order(client: &Client, group: &Validated, backup: &QuorateBackup) -> Re
         // A backup for this minute already exists.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         outcome => outcome.map(drop).map_err(|source| Apply::Api {
-            what: "asking for a backup".to_owned(),
+            what: "creating a scheduled backup".to_owned(),
             source,
         }),
     }
@@ -175,7 +175,7 @@ async fn wait_for_crd(api: &Api<QuorateBackup>) {
         if !said {
             tracing::warn!(
                 error = error_chain(&error),
-                "there are no backups: install the custom resource definition quoratebackups.quorate.dev"
+                "backups are disabled: install the CRD quoratebackups.quorate.dev"
             );
             said = true;
         }
@@ -194,7 +194,7 @@ async fn reconcile(backup: Arc<QuorateBackup>, context: Arc<Context>) -> kube::R
         tracing::warn!(
             name,
             error = error_chain(error),
-            "looking after a backup failed; it is tried again"
+            "reconciling a backup failed; retrying"
         );
     }
     outcome

@@ -94,7 +94,7 @@ pub(crate) async fn run<K: Group>(shared: Shared, namespace: Option<String>) {
         .for_each(|ended| {
             // `reconcile` logs its own errors. Only errors of the queue are logged here.
             if let Err(error @ kube::runtime::controller::Error::QueueError(_)) = &ended {
-                tracing::warn!(kind = %K::kind(&()), error = error_chain(error), "a watch broke, and is taken up again");
+                tracing::warn!(kind = %K::kind(&()), error = error_chain(error), "a watch failed; restarting it");
             }
             std::future::ready(())
         });
@@ -175,7 +175,7 @@ async fn complain<K: Group>(
                 namespace = resource.namespace(),
                 name = resource.name_any(),
                 error = last_error,
-                "the resource could not be made as it is to be; it is tried again"
+                "reconcile failed; retrying"
             );
             let event = events::warning("ReconcileFailed", &last_error);
             reconciler::publish(context, resource, &event).await;

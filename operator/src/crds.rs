@@ -35,9 +35,9 @@ fn files() -> anyhow::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for crd in crds() {
         let plural = crd.spec.names.plural.clone();
-        let mut value = serde_json::to_value(crd).context("writing a definition as JSON")?;
+        let mut value = serde_json::to_value(crd).context("writing a CRD as JSON")?;
         convention::apply(&mut value);
-        let yaml = serde_yaml::to_string(&value).context("writing a definition as YAML")?;
+        let yaml = serde_yaml::to_string(&value).context("writing a CRD as YAML")?;
         files.insert(format!("{plural}.yaml"), format!("{HEADER}{yaml}"));
     }
     Ok(files)

@@ -39,7 +39,11 @@ impl Candidate {
         loop {
             match self.try_acquire_or_renew().await {
                 Ok(true) => {
-                    tracing::info!(lease = self.name, identity = self.identity, "this operator works");
+                    tracing::info!(
+                        lease = self.name,
+                        identity = self.identity,
+                        "acquired the lease; this operator is active"
+                    );
                     return;
                 }
                 Ok(false) if !said => {
@@ -51,14 +55,14 @@ impl Candidate {
                     tracing::info!(
                         lease = self.name,
                         holder,
-                        "another operator works; this one stands by"
+                        "another operator holds the lease; standing by"
                     );
                 }
                 Ok(false) => {}
                 Err(error) => tracing::warn!(
                     lease = self.name,
                     error = error_chain(&error),
-                    "the lease cannot be taken yet"
+                    "cannot acquire the lease yet"
                 ),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -116,7 +120,7 @@ impl Candidate {
             tracing::warn!(
                 lease = self.name,
                 error = error_chain(&error),
-                "the lease was not given back"
+                "the lease was not released"
             );
         }
     }

@@ -207,8 +207,8 @@ fn check_port(
         return Ok(());
     }
     Err(Invalid::Service(format!(
-        "`{field}` is {service_port}: choose another one, since members need this port themselves, and clients of \
-         `service.addresses` ask there"
+        "`{field}` is {service_port}: choose another one, since members need this port themselves, and with \
+         `service.addresses` pods listen on it directly"
     )))
 }
 

@@ -42,14 +42,14 @@ impl Metrics {
         let reconciles = IntCounterVec::new(
             Opts::new(
                 "quorate_operator_reconciles_total",
-                "Rounds through a custom resource, by kind and by how they ended (ok, error).",
+                "Reconciles of custom resources, by kind and result (ok, error).",
             ),
             &["kind", "result"],
         )?;
         let durations = HistogramVec::new(
             HistogramOpts::new(
                 "quorate_operator_reconcile_seconds",
-                "How long a round through a custom resource took.",
+                "Duration of a reconcile of a custom resource, in seconds.",
             )
             .buckets(vec![
                 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
@@ -59,7 +59,7 @@ impl Metrics {
         let requests = IntCounterVec::new(
             Opts::new(
                 "quorate_operator_api_requests_total",
-                "Requests to the API server, by purpose (work, lease) and method. Everything but GET writes.",
+                "Requests to the API server, by purpose (work, lease) and method. Every method but GET is a write.",
             ),
             &["purpose", "method"],
         )?;
@@ -71,7 +71,7 @@ impl Metrics {
         }
         let leader = IntGauge::new(
             "quorate_operator_leader",
-            "Whether this operator works (1) or stands by (0).",
+            "Whether this operator holds the leader election lease (1) or stands by (0).",
         )?;
         let resources = IntGaugeVec::new(
             Opts::new(

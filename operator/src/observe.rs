@@ -103,7 +103,7 @@ pub(crate) async fn group_secret(
         .as_ref()
         .and_then(|data| data.get(TOKEN_KEY))
         .and_then(|token| String::from_utf8(token.0.clone()).ok())
-        .ok_or_else(|| unusable("has no key `token`: delete it, and it is made anew"))?;
+        .ok_or_else(|| unusable("has no key `token`: delete it, and the operator recreates it"))?;
     let mark = secret
         .metadata
         .annotations
@@ -112,7 +112,7 @@ pub(crate) async fn group_secret(
     let initialization = match mark {
         None => Initialization::Never,
         Some(mark) => serde_json::from_str(mark).map_err(|_| {
-            unusable("has an unreadable annotation quorate.dev/initialization: delete the annotation, and it is made anew")
+            unusable("has an unreadable annotation quorate.dev/initialization: delete the annotation, and the operator restores it")
         })?,
     };
     Ok(Some(GroupSecret {
@@ -222,7 +222,7 @@ impl NotOurs {
         let ours = &group.owner;
         let whose = match owners.into_iter().find(|owner| owner.controller == Some(true)) {
             Some(owner) if (&owner.kind, &owner.name) == (&ours.kind, &ours.name) => format!(
-                "belongs to a former {} {}, which is being deleted: it is waited for",
+                "belongs to a former {} {}, which is being deleted: waiting for that",
                 owner.kind, owner.name
             ),
             Some(owner) => format!(
@@ -446,7 +446,7 @@ fn pod(found: &core::Pod, now: Timestamp) -> Pod {
             condition("PodScheduled")
                 .filter(|scheduled| scheduled.status == "False")
                 .map(|scheduled| {
-                    let why = scheduled.message.as_deref().unwrap_or("no node takes it");
+                    let why = scheduled.message.as_deref().unwrap_or("no node fits");
                     format!("it is not scheduled: {}", shortened(why))
                 })
         }),

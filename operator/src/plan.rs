@@ -244,10 +244,9 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
     let progress = match progress {
         // Which pods are outdated is known only when their template is the newest, and the StatefulSet controller has
         // seen it.
-        Progress::Complete if !is_current => Progress::Moving(
-            "Upgrading",
-            "what the pods are made of is brought up to date".to_owned(),
-        ),
+        Progress::Complete if !is_current => {
+            Progress::Moving("Upgrading", "the pod template is being updated".to_owned())
+        }
         progress => progress,
     };
     Plan {
@@ -335,7 +334,9 @@ fn membership_progress(group: &Validated, observed: &Observed, step: &Step) -> P
             Progress::Moving("Starting", why.clone())
         }
         Step::Wait { why } => Progress::Moving("Waiting", why.clone()),
-        Step::Initialize { member } => Progress::Moving("Initializing", format!("{member} founds the group")),
+        Step::Initialize { member } => {
+            Progress::Moving("Initializing", format!("{member} bootstraps the group"))
+        }
         Step::RecordInitialized { .. } => Progress::Moving("Initializing", "the group exists".to_owned()),
         Step::AddLearner { member, .. } => {
             Progress::Moving("AddingMember", format!("{} joins the group", member.name))
@@ -343,7 +344,7 @@ fn membership_progress(group: &Validated, observed: &Observed, step: &Step) -> P
         Step::Join { member, .. } => Progress::Moving("AddingMember", format!("{member} joins the group")),
         Step::Promote { node_id, .. } => Progress::Moving(
             "AddingMember",
-            format!("the member with the node id {node_id} gets its vote"),
+            format!("the member with the node id {node_id} is promoted to a voter"),
         ),
         Step::Remove { node_id, .. } => Progress::Moving(
             "RemovingMember",
@@ -351,15 +352,16 @@ fn membership_progress(group: &Validated, observed: &Observed, step: &Step) -> P
         ),
         Step::Transfer { leader, .. } => Progress::Moving(
             "RemovingMember",
-            format!("{leader} hands leadership over, to leave the group"),
+            format!("{leader} transfers leadership before it leaves the group"),
         ),
         Step::Reset { member } => Progress::Moving(
             "ResettingMember",
-            format!("{member} was removed from the group, and starts anew with an empty disk"),
+            format!("{member} was removed from the group, and restarts with an empty disk"),
         ),
-        Step::Retire { member } => {
-            Progress::Moving("RemovingMember", format!("{member} has left the group, and ends"))
-        }
+        Step::Retire { member } => Progress::Moving(
+            "RemovingMember",
+            format!("{member} has left the group and is being stopped"),
+        ),
     }
 }
 
@@ -376,9 +378,10 @@ fn scaled_progress(group: &Validated, observed: &Observed) -> Progress {
                 None => Progress::Moving("Waiting", format!("waiting for {name} to be ready")),
             }
         }
-        None if observed.pods.len() > group.replicas_usize() => {
-            Progress::Moving("RemovingMember", "members that left the group end".to_owned())
-        }
+        None if observed.pods.len() > group.replicas_usize() => Progress::Moving(
+            "RemovingMember",
+            "the pods of removed members are terminating".to_owned(),
+        ),
         None => Progress::Complete,
     }
 }

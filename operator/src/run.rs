@@ -122,7 +122,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     port.spawn(metrics::serve(args.listen, metrics.clone()));
     let (shared, mut candidate) = tokio::select! {
         reason = &mut asked => {
-            tracing::info!(reason, "asked to stop while another operator works, or none can");
+            tracing::info!(reason, "shutting down without having acquired the lease");
             return Ok(ExitCode::SUCCESS);
         }
         ended = port.join_next() => return Err(port_ended(ended)),
@@ -144,13 +144,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     tokio::select! {
         reason = &mut asked => {
-            tracing::info!(reason, "asked to stop");
+            tracing::info!(reason, "shutting down");
             Ok(end(controllers, candidate).await)
         }
         // The Lease is lost and another replica may be active, so this one must stop at once.
         () = candidate.keep() => Ok(ExitCode::FAILURE),
         ended = port.join_next() => Err(port_ended(ended)),
-        _ = controllers.join_next() => bail!("a controller ended"),
+        _ = controllers.join_next() => bail!("a controller exited unexpectedly"),
     }
 }
 
@@ -174,7 +174,7 @@ impl kinds::Visitor for Controllers {
 fn port_ended(ended: Option<Result<anyhow::Result<()>, JoinError>>) -> anyhow::Error {
     match ended {
         Some(Ok(Err(error))) => error,
-        _ => anyhow!("the port for metrics and probes ended"),
+        _ => anyhow!("the server for metrics and probes exited"),
     }
 }
 
@@ -232,7 +232,7 @@ async fn end(mut controllers: JoinSet<()>, mut candidate: Candidate) -> ExitCode
         .await
         .is_err()
     {
-        tracing::warn!("the lease was not given back in time");
+        tracing::warn!("the lease was not released in time");
     }
     ExitCode::SUCCESS
 }
@@ -273,7 +273,7 @@ async fn reach(client: &Client, namespaces: &[String], kind: &Kind) {
             tracing::warn!(
                 kind = kind.kind,
                 error,
-                "the resources cannot be listed yet: are the custom resource definitions installed, and may this \
+                "the resources cannot be listed yet: are the CRDs installed, and may this \
                  operator read them?"
             );
             said = error;
@@ -296,10 +296,12 @@ async fn has_pod_monitors(client: &Client) -> bool {
 }
 
 fn start_logging(args: &Args) -> anyhow::Result<()> {
-    let filter: Targets = args
-        .log_level
-        .parse()
-        .with_context(|| format!("--log-level `{}` is no filter such as `info`", args.log_level))?;
+    let filter: Targets = args.log_level.parse().with_context(|| {
+        format!(
+            "--log-level `{}` is not a log filter such as `info`",
+            args.log_level
+        )
+    })?;
     let lines = fmt::layer().with_writer(std::io::stderr);
     match args.log_format {
         LogFormat::Json => registry()

@@ -195,11 +195,11 @@ fn ready_verdict(report: &Report<'_>, ready: usize) -> ConditionValue {
         return verdict(false, "NoLeader", no_leader(report));
     };
     if report.route.as_deref() != Some(leader.name.as_str()) {
-        let at = report.route.as_deref().unwrap_or("nobody");
+        let at = report.route.as_deref().unwrap_or("no pod");
         return verdict(
             false,
             "RouteStale",
-            format!("the Service leads to {at}, and {} leads", leader.name),
+            format!("the Service routes to {at}, and {} leads", leader.name),
         );
     }
     if ready < wanted {
@@ -232,7 +232,7 @@ fn available(report: &Report<'_>) -> ConditionValue {
         // For example, the leader cannot open its client port.
         Some(leader) if !detail(leader).is_some_and(|detail| detail.serving) => {
             let why = detail(leader).and_then(|detail| detail.alarm);
-            let why = why.unwrap_or_else(|| "it does not say why".to_owned());
+            let why = why.unwrap_or_else(|| "it reports no cause".to_owned());
             let message = format!("{} leads and cannot serve: {why}", leader.name);
             ConditionValue::new("Available", false, "NotServing", message)
         }
@@ -240,7 +240,7 @@ fn available(report: &Report<'_>) -> ConditionValue {
             "Available",
             true,
             "Serving",
-            format!("{} serves clients, and a quorum hears it", leader.name),
+            format!("{} serves clients and has a quorum", leader.name),
         ),
         None if report.plan.is_hibernation() => {
             ConditionValue::new("Available", false, "Hibernated", hibernates(report))
@@ -280,9 +280,9 @@ fn takeover_note(succession: &Succession) -> Option<String> {
     let former = succession.former.as_ref()?;
     let seconds = Duration::from_millis(succession.pause_ms).as_secs_f64();
     Some(if succession.handed_over {
-        format!(": {former} handed leadership over")
+        format!(": {former} transferred leadership")
     } else {
-        format!(": {former} had fallen silent, and clients waited {seconds:.2} s")
+        format!(": {former} became unreachable, and the failover took {seconds:.2} s")
     })
 }
 
@@ -295,14 +295,14 @@ fn no_leader(report: &Report<'_>) -> String {
         .map(|(name, _)| name.as_str())
         .collect();
     if *report.initialization == Initialization::Never {
-        format!("the group was not founded yet: {}", standing(report))
+        format!("the group is not bootstrapped yet: {}", standing(report))
     } else if let Some(advice) = recovery::lost_quorum(report.group, report.observed) {
         advice
     } else if silent.is_empty() {
-        "no member leads and is heard by a quorum".to_owned()
+        "there is no leader with a quorum".to_owned()
     } else {
         format!(
-            "no member leads and is heard by a quorum; no answer comes from {}",
+            "there is no leader with a quorum; unreachable: {}",
             silent.join(", ")
         )
     }
@@ -321,7 +321,7 @@ fn progressing(report: &Report<'_>) -> ConditionValue {
             "Progressing",
             false,
             events::COMPLETE,
-            "the group is as the resource asks".to_owned(),
+            "the group matches its spec".to_owned(),
         ),
         Progress::Moving(reason, why) => ConditionValue::new("Progressing", true, reason, why.clone()),
         Progress::Halted(reason, why) => ConditionValue::new("Progressing", false, reason, why.clone()),
@@ -335,7 +335,7 @@ fn degraded(report: &Report<'_>) -> ConditionValue {
         return verdict(reason, why.clone());
     }
     if let Some(problem) = report.problem {
-        return verdict("ReconcileFailed", format!("{problem}; it is tried again"));
+        return verdict("ReconcileFailed", format!("{problem}; retrying"));
     }
     let alarm = report.observed.answers.values().flatten().find_map(|status| {
         let alarm = status.detail.as_ref()?.alarm.as_ref()?;
@@ -381,12 +381,7 @@ fn degraded(report: &Report<'_>) -> ConditionValue {
             ),
         );
     }
-    ConditionValue::new(
-        "Degraded",
-        false,
-        "AsWanted",
-        "nothing is known to be wrong".to_owned(),
-    )
+    ConditionValue::new("Degraded", false, "AsWanted", "no known problems".to_owned())
 }
 
 /// Reason and message for `Degraded` if the leader cannot reach some members, or members cannot reach each other.
@@ -402,7 +397,7 @@ fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, Stri
         .collect();
     if let Some(first) = silent.first() {
         let message = format!(
-            "the leader {} hears nothing of {}{}",
+            "the leader {} gets no heartbeats from {}{}",
             leader.name,
             silent.join(", "),
             recovery::lost_node(group, observed, first)
@@ -418,15 +413,15 @@ fn unheard(group: &Validated, observed: &Observed) -> Option<(&'static str, Stri
 fn clients_must_repeat(report: &Report<'_>) -> Option<ConditionValue> {
     (report.group.names.kind == ServiceKind::Tftp).then(|| {
         if let Some(address) = report.group.agent.leader_addresses().next() {
-            let message = format!("GRUB may download from {address}: a new leader has that address, and goes on");
+            let message = format!("GRUB may download from {address}: this virtual IP moves to a new leader, which resumes the download");
             return ConditionValue::new("ClientsMustRepeat", false, "AddressFollowsLeader", message);
         }
         ConditionValue::new(
             "ClientsMustRepeat",
             true,
             "AddressTranslation",
-            "do not let GRUB download through the Service: when a leader is lost, a download goes on once its client \
-             repeats a packet, and GRUB never does"
+            "do not let GRUB download through the Service: after a failover, a download resumes only when its \
+             client retransmits, and GRUB never does"
                 .to_owned(),
         )
     })
@@ -475,7 +470,12 @@ fn paused(report: &Report<'_>) -> ConditionValue {
             format!("the operator changes nothing while quorate.dev/pause is \"true\"; {pending}"),
         );
     }
-    ConditionValue::new("Paused", false, "NotPaused", "the operator works".to_owned())
+    ConditionValue::new(
+        "Paused",
+        false,
+        "NotPaused",
+        "the operator reconciles this resource".to_owned(),
+    )
 }
 
 fn leader(observed: &Observed) -> Option<LeaderRef> {

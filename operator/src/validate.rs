@@ -331,7 +331,7 @@ fn check_addresses(agent: &AgentConfig) -> Result<(), Invalid> {
     let mut seen = BTreeSet::new();
     match agent.leader_addresses().find(|address| !seen.insert(*address)) {
         Some(twice) => Err(Invalid::Service(format!(
-            "`service.addresses` names {twice} twice: leave one out"
+            "`service.addresses` names {twice} twice: remove one"
         ))),
         None => Ok(()),
     }

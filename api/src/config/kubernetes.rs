@@ -55,7 +55,7 @@ impl KubernetesConfig {
             address
                 .trim()
                 .parse()
-                .map_err(|_| format!("podIps is `{}`: `{address}` is no IP address", self.pod_ips))
+                .map_err(|_| format!("podIps is `{}`: `{address}` is not an IP address", self.pod_ips))
         });
         parsed.collect()
     }
@@ -147,7 +147,7 @@ mod tests {
             ),
             (|config| config.node_name = "a/b".to_owned(), "nodeName is `a/b`"),
             (|config| config.pod_ips.clear(), "podIps is ``"),
-            (|config| config.pod_ips.push_str(",x"), "`x` is no IP address"),
+            (|config| config.pod_ips.push_str(",x"), "`x` is not an IP address"),
             (|config| config.leader_slices.clear(), "leaderSlices has 0 names"),
             (
                 |config| config.leader_slices.push("-a".to_owned()),

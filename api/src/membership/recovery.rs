@@ -92,7 +92,7 @@ impl<'a> Quorum<'a> {
         match self {
             Self::Held => Err("the group has a leader and a quorum: it needs no recovery".to_owned()),
             Self::NoData => Err(
-                "no member that answers holds data: start a member that still has its disk, or restore a backup"
+                "no reachable member holds data: start a member that still has its disk, or restore a backup"
                     .to_owned(),
             ),
             Self::Mixed(groups) => Err(format!(
@@ -133,7 +133,7 @@ impl<'a> Outage<'a> {
         if self.is_permanent() {
             format!(
                 "the quorum is lost: the data of {} is gone. The last copy is on {survivors}: keep it, and run \
-                 `{recover}` to make a new group from it",
+                 `{recover}` to create a new group from it",
                 self.emptied.join(", ")
             )
         } else if self.has_majority() {
@@ -159,18 +159,18 @@ impl<'a> Outage<'a> {
     pub fn choose(&self, holdings: &[Holdings], wanted: Option<&str>) -> Result<&'a MemberStatus, String> {
         let all = || self.survivors.iter().copied().zip(holdings);
         let best = all().max_by_key(|(_, held)| (held.log_end, std::cmp::Reverse(held.missing_files_count)));
-        let (best, most) = best.ok_or("no member that answers holds data")?;
+        let (best, most) = best.ok_or("no reachable member holds data")?;
         let Some(wanted) = wanted else {
             return Ok(best);
         };
         let end = |end: LogEnd| format!("entry {} of term {}", end.index, end.term);
         match all().find(|(status, _)| status.name == wanted) {
             None => Err(format!(
-                "{wanted} does not answer, or holds no data: recover from {}",
+                "{wanted} is unreachable or holds no data: recover from {}",
                 best.name
             )),
             Some((_, held)) if held.log_end < most.log_end => Err(format!(
-                "{} has more than {wanted} (its log ends with {}, not with {}): recover from {0}",
+                "{} has a newer log than {wanted} (its log ends with {}, not with {}): recover from {0}",
                 best.name,
                 end(most.log_end),
                 end(held.log_end)
@@ -185,7 +185,7 @@ impl<'a> Outage<'a> {
 
     fn count(&self) -> String {
         format!(
-            "{} of {} voters answer with their data",
+            "{} of {} voters are reachable and have their data",
             self.intact(),
             self.voters
         )
@@ -236,13 +236,13 @@ pub fn check_removal(leader: &MemberStatus, member: &GroupMember) -> Result<(), 
         ));
     }
     if leader.node_id == Some(member.node_id) {
-        return Err(format!("{name} leads: transfer leadership first"));
+        return Err(format!("{name} is the leader: transfer leadership first"));
     }
     let live = stay().filter(|other| other.away.is_none()).count();
     if member.voter && !is_quorum(live, stay().count()) {
         let away = stay().filter(|other| other.away.is_some());
         return Err(format!(
-            "without {name} only {live} of {} voters would answer, which is no quorum: first bring back or replace {}",
+            "without {name} only {live} of {} voters would be reachable, which is not a quorum: first bring back or replace {}",
             stay().count(),
             names(away.map(|other| other.name.as_str()))
         ));

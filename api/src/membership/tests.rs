@@ -128,8 +128,8 @@ fn restored_group_is_recorded_with_the_lineage_of_its_backup() {
             group_id: "a-b-c-d-random".to_owned(),
             member: name(0),
         };
-        let founder = observed.answers.values_mut().flatten().next().unwrap();
-        founder.detail.as_mut().unwrap().group_id = Some(group_id.to_owned());
+        let first_member = observed.answers.values_mut().flatten().next().unwrap();
+        first_member.detail.as_mut().unwrap().group_id = Some(group_id.to_owned());
         plan(&observed, &wanted(3))
     };
     let group_id = "a-b-c-d-lineage".to_owned();
@@ -210,7 +210,7 @@ fn group_without_a_leader_waits_unless_its_disks_are_lost() {
             "1 down down",
             "0=1 1=4 2=8",
             3,
-            "wait: no leader is elected yet, and no answer comes from tftp-1, tftp-2",
+            "wait: no leader is elected yet; unreachable: tftp-1, tftp-2",
         ),
         (
             "done",
@@ -297,7 +297,7 @@ fn surplus_members_go_the_leader_last_while_a_quorum_answers() {
             "1* down down 11 15",
             "0=1 1=4 2=8 3=11 4=15",
             3,
-            "wait: tftp-3 (node id 11) has to go, but without it only 2 of 4 voters would answer",
+            "wait: tftp-3 (node id 11) must be removed, but without it only 2 of 4 voters would be reachable",
         ),
     ]);
 }
@@ -516,12 +516,12 @@ impl World {
     fn bootstrap(&mut self, member: &str, arrives: bool) {
         let is_done = self.mark.as_ref().is_some_and(|(done, _)| *done);
         assert!(!is_done, "initialised again");
-        let founder = self
+        let first_member = self
             .mark
             .get_or_insert_with(|| (false, member.to_owned()))
             .1
             .clone();
-        assert_eq!(founder, member, "two founders");
+        assert_eq!(first_member, member, "two members bootstrap");
         if arrives {
             self.bootstrapped += 1;
             self.index += 1;

@@ -152,7 +152,7 @@ pub struct VolumeArchive {
     printcolumn = r#"{"name":"Message","type":"string","jsonPath":".status.message","priority":1}"#,
     printcolumn = r#"{"name":"Age","type":"date","jsonPath":".metadata.creationTimestamp"}"#
 )]
-#[x_kube(validation = Rule::new("self == oldSelf").message("a QuorateBackup cannot be changed: make another one"))]
+#[x_kube(validation = Rule::new("self == oldSelf").message("a QuorateBackup is immutable: create a new one"))]
 pub struct QuorateBackupSpec {
     /// The group to back up.
     pub of: BackupOf,

@@ -13,15 +13,15 @@ pub(crate) fn cache_names() -> Rule {
         "!has(self.spec.caches) || self.spec.caches.all(cache, self.metadata.name.size() + cache.name.size() <= 45)",
     )
     .message(
-        "the name of an entry of `caches` and that of the resource may have at most 45 characters together: names of \
-         pods begin with both",
+        "the name of an entry of `caches` and that of the resource may have at most 45 characters together: both \
+         are part of pod names",
     )
 }
 
 /// Rule on the spec: edge caches require mTLS.
 pub(crate) fn caches_have_certificates() -> Rule {
     Rule::new("!has(self.caches) || self.caches.size() == 0 || self.tls.mode != 'Disabled'").message(
-        "`caches` need certificates, by which members know them: `tls.mode` must be 'SelfIssued' or 'Secret'",
+        "`caches` require mTLS to authenticate to the members: `tls.mode` must be 'SelfIssued' or 'Secret'",
     )
 }
 

@@ -85,25 +85,25 @@ macro_rules! resource {
             printcolumn(name = "Address", type_ = "string", json_path = ".status.addresses[0]", priority = 1),
             printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
             validation = Rule::new("self.metadata.name.size() <= 40")
-                .message("the name may have at most 40 characters: names of pods and Services begin with it"),
+                .message("the name may have at most 40 characters: it is the prefix of pod and Service names"),
             validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message(
                 "the name must begin with a letter and have only lowercase letters, digits and '-': it names Services"
             )
         )]
         #[x_kube(validation = Rule::new("!self.service.hostNetwork || self.scheduling.spread == 'Required'").message(
-            "`scheduling.spread` must be 'Required' with `service.hostNetwork`: members on one node would want the same ports"
+            "`scheduling.spread` must be 'Required' with `service.hostNetwork`: members on one node would conflict over ports"
         ))]
         #[x_kube(validation = Rule::new(
             "!has(self.service.addresses) || !has(self.pod.securityContext) || !has(self.pod.securityContext.runAsUser)"
         ).message(
-            "`pod.securityContext.runAsUser` may not be set with `service.addresses`: such pods begin as root and go on as 65532"
+            "`pod.securityContext.runAsUser` may not be set with `service.addresses`: such pods start as root and switch to UID 65532"
         ))]
         #[x_kube(validation = Rule::new("!self.hibernate || self.storage.type == 'PersistentVolume'").message(
             "`storage.type` must be 'PersistentVolume' with `hibernate`: other disks are lost with their pods"
         ))]
         // Hibernating members cannot leave the group, and the remaining ones may have no majority without their votes.
         #[x_kube(validation = Rule::new("!oldSelf.hibernate || self.replicas >= oldSelf.replicas").message(
-            "`replicas` may not fall while the group hibernates: members have to be awake to leave it"
+            "`replicas` may not be lowered while the group hibernates: members must be running to leave it"
         ))]
         $(#[$attribute])*
         pub struct $spec {

@@ -21,14 +21,14 @@ pub struct PodSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
-        .message("keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters"))]
+        .message("keys of `pod.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters"))]
     pub labels: BTreeMap<String, String>,
     /// Annotations of the pods, at most 64, for service meshes, log collectors and the like. The prefix `quorate.dev/`
     /// is reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
-        .message("keys of `pod.annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters"))]
+        .message("keys of `pod.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters"))]
     pub annotations: BTreeMap<String, String>,
     /// The user and the groups that pods run as, and their seccomp profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,7 +91,7 @@ impl JsonSchema for Volume {
             "x-kubernetes-preserve-unknown-fields": true,
             "required": ["name"],
             "properties": {"name": {
-                "description": "Name of the volume, unique in the pod. What it holds stands beside it, such as `configMap`.",
+                "description": "Name of the volume, unique in the pod. The volume source, such as `configMap`, is a sibling field.",
                 "type": "string",
                 "maxLength": 59,
                 "pattern": "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$",
@@ -191,13 +191,13 @@ pub struct InheritedMetadata {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
-        .message("keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters"))]
+        .message("keys of `inheritedMetadata.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters"))]
     pub labels: BTreeMap<String, String>,
     /// Annotations, at most 64. The prefix `quorate.dev/` is reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
-        .message("keys of `inheritedMetadata.annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters"))]
+        .message("keys of `inheritedMetadata.annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters"))]
     pub annotations: BTreeMap<String, String>,
 }
 

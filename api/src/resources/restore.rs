@@ -73,7 +73,7 @@ pub(crate) fn restore_from_stays() -> Rule {
         "!has(self.restoreFrom) || (has(self.restoreFrom.optional) && self.restoreFrom.optional) || \
          (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)",
     )
-    .message("`restoreFrom` may be taken out, but not be added or changed unless it is `optional`: it is for a new group")
+    .message("`restoreFrom` may be removed, but not added or changed unless it is `optional`: it applies only at bootstrap")
 }
 
 /// Where a backup is.

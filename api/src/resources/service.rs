@@ -23,11 +23,11 @@ use serde::{Deserialize, Serialize};
             (!has(self.loadBalancerClass) || self.loadBalancerClass == oldSelf.loadBalancerClass))")
         .message("`loadBalancerClass` may not be changed while the type is 'LoadBalancer'"),
     validation = Rule::new("!has(self.addresses) || self.hostNetwork")
-        .message("`service.addresses` may only be set with `service.hostNetwork`: a pod's own network does not have them"),
+        .message("`service.addresses` may only be set with `service.hostNetwork`: virtual IPs are assigned to the node, not to the pod network"),
     // The nodes would apply NAT to external clients of such a Service, and a new leader could not resume their
     // transfers.
     validation = Rule::new("!has(self.addresses) || self.type == 'ClusterIP'")
-        .message("`service.addresses` may only be set with type 'ClusterIP': clients outside the cluster use the addresses"),
+        .message("`service.addresses` may only be set with type 'ClusterIP': clients outside the cluster use the virtual IPs"),
     validation = Rule::new("!has(self.interface) || has(self.addresses)")
         .message("`service.interface` may only be set with `service.addresses`"),
     validation = Rule::new("!has(self.virtualMac) || !self.virtualMac || has(self.addresses)")
@@ -49,13 +49,13 @@ pub struct ServiceSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 64, "additionalProperties" = {"type": "string", "maxLength": 4096}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('quorate.dev/'))")
-        .message("keys of `annotations` may not begin with 'quorate.dev/', which is the operator's, and may have at most 317 characters"))]
+        .message("keys of `annotations` may not begin with 'quorate.dev/', which is reserved, and may have at most 317 characters"))]
     pub annotations: BTreeMap<String, String>,
     /// Labels of the Service, at most 32. The prefixes `app.kubernetes.io/` and `quorate.dev/` are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "maxLength": 63}))]
     #[x_kube(validation = Rule::new("self.all(key, key.size() <= 317 && !key.startsWith('app.kubernetes.io/') && !key.startsWith('quorate.dev/'))")
-        .message("keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are the operator's, and may have at most 317 characters"))]
+        .message("keys of `service.labels` may not begin with 'app.kubernetes.io/' or 'quorate.dev/', which are reserved, and may have at most 317 characters"))]
     pub labels: BTreeMap<String, String>,
     /// How nodes route external traffic, with type `NodePort` or `LoadBalancer`. `Cluster`: every node forwards it, and
     /// members see a node's address. `Local`: only the node of a serving member accepts it; members see the client's
@@ -101,7 +101,7 @@ pub struct ServiceSpec {
             .message("each of `service.addresses` must be an address with its prefix, such as '10.0.0.100/24'"),
         validation = Rule::new("self.all(address, !isCIDR(address) || \
                 cidr(address).ip().isGlobalUnicast() || cidr(address).ip().isLinkLocalUnicast())")
-            .message("each of `service.addresses` must be one that a single node can have")
+            .message("each of `service.addresses` must be a unicast address")
     )]
     pub addresses: Vec<String>,
     /// The nodes' network interface for the virtual IPs. Default: the interface that already has an address in their

@@ -385,7 +385,7 @@ impl AdcConfig {
             return Err("adc option name must have 1 to 64 bytes".to_owned());
         }
         if self.frontends == AdcFrontends::Leader && self.member_listen.is_some() {
-            return Err("adc option memberListen makes no sense with frontends Leader".to_owned());
+            return Err("adc option memberListen cannot be used with frontends Leader".to_owned());
         }
         if let Some(hybrid) = &self.hub.hybrid {
             hybrid.unknown.refuse("adc option hybrid")?;

@@ -139,8 +139,7 @@ impl KvConfig {
     pub fn validate(&self) -> Result<(), String> {
         if self.client_ca_file.is_some() && self.tls.is_none() {
             return Err(
-                "kv option clientCaFile: clients can show certificates only over TLS, so set `tls`, too"
-                    .to_owned(),
+                "kv option clientCaFile: client certificates require TLS, so set `tls`, too".to_owned(),
             );
         }
         self.limits.validate(DESCRIPTION.name)

@@ -1,5 +1,5 @@
-# Alerts over the metrics of members and operators. A group is told by the names of its members: boot-0 is of boot.
-# The condition Hibernated exists, true or not yet, only while a group is to have no members: then nobody misses them.
+# Alerts on the metrics of members and operators. The group is derived from the member's name: boot-0 belongs to boot.
+# The condition Hibernated is present, true or not yet, only while a group should have no pods. It silences alerts.
 groups:
   - name: quorate-groups
     rules:
@@ -10,15 +10,15 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.group }} has no leader: clients get no answer"
-          description: No member leads and is heard by a majority. Look which members are ready and reach each other.
+          summary: "{{ $labels.namespace }}/{{ $labels.group }} has no leader: client requests fail"
+          description: No member is a leader with a quorum. Check which members are ready and can reach each other.
       - alert: QuorateTwoLeaders
         expr: sum by (namespace, group) (label_replace(quorate_serving, "group", "$1", "member", "(.+)-[0-9]+")) > 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "two members of {{ $labels.namespace }}/{{ $labels.group }} say that they serve"
-          description: Leases exclude this for longer than one scrape. Check the machines' clocks for stalls, and report it.
+          summary: "two members of {{ $labels.namespace }}/{{ $labels.group }} claim to be the serving leader"
+          description: Leader leases should rule this out for longer than one scrape. Check the machines' clocks for stalls, and report a bug.
       - alert: QuorateLeaderFlapping
         expr: >-
           max by (namespace, group) (label_replace(max_over_time(quorate_term[15m]) - min_over_time(quorate_term[15m]),
@@ -26,7 +26,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.group }} had {{ $value }} elections in 15 minutes"
-          description: Members lose sight of each other. Look for throttled CPUs, slow disks and lossy links; `timing` Edge bears more.
+          description: Members miss heartbeats. Look for throttled CPUs, slow disks and lossy links. Setting `timing` to Edge tolerates more delay.
       - alert: QuorateQuorumAtRisk
         expr: >-
           sum by (namespace, group) (label_replace(quorate_ready, "group", "$1", "member", "(.+)-[0-9]+"))
@@ -36,8 +36,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.group }} stops when it loses one more member"
-          description: Only {{ $value }} members are ready. Bring the others back before anything else is done to this group.
+          summary: "{{ $labels.namespace }}/{{ $labels.group }} loses its quorum if one more member fails"
+          description: Only {{ $value }} members are ready. Bring the others back before any other change to this group.
       - alert: QuorateMemberMissing
         expr: >-
           count by (namespace, group) (label_replace(quorate_ready, "group", "$1", "member", "(.+)-[0-9]+"))
@@ -46,7 +46,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "only {{ $value }} members of {{ $labels.namespace }}/{{ $labels.group }} answer"
+          summary: "only {{ $value }} members of {{ $labels.namespace }}/{{ $labels.group }} report metrics"
           description: A pod is gone or cannot be scraped.
       - alert: QuorateMemberNotReady
         expr: quorate_ready == 0
@@ -54,28 +54,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.member }} has not caught up for 10 minutes"
-          description: Its /v1/status and its log say what it waits for.
+          description: Check the member's /v1/status and its log for what it is waiting for.
       - alert: QuorateMemberLagging
         expr: quorate_member_lag_entries > 10000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.peer }} lacks {{ $value }} log entries"
-          description: Its disk or its link is slower than the group's writes.
+          summary: "{{ $labels.namespace }}/{{ $labels.peer }} is {{ $value }} log entries behind the leader"
+          description: The member's disk or network link cannot keep up with the group's write rate.
       - alert: QuorateAlarm
         expr: quorate_alarm == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.member }} needs help"
-          description: Its disk is full or its log is damaged. `kubectl describe` of its resource and the field `alarm` say which.
+          summary: "{{ $labels.namespace }}/{{ $labels.member }} has raised an alarm"
+          description: The member's disk is full or its log is damaged. The field `alarm` in `kubectl describe` of its resource says which.
       - alert: QuorateDiskFillsUp
         expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.namespace }}/{{ $labels.member }} has only {{ $value | humanizePercentage }} left"
-          description: A member with a full disk stores nothing more. Raise `storage.size`, or delete files and keys.
+          description: A member with a full disk cannot accept writes. Raise `storage.size`, or delete files and keys.
       - alert: QuorateCertificateEnds
         expr: >-
           (quorate_certificate_not_after_timestamp_seconds - time())
@@ -84,21 +84,21 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a certificate of {{ $labels.namespace }}/{{ $labels.member }} ends soon, and nobody has renewed it"
-          description: "It is shown to {{ $labels.shown_to }}, who refuse it afterwards. {{ $value | humanizePercentage }} of its life is left."
+          summary: "a certificate of {{ $labels.namespace }}/{{ $labels.member }} expires soon and has not been renewed"
+          description: "It is presented to {{ $labels.shown_to }}, which reject it once it expires. {{ $value | humanizePercentage }} of its validity period is left."
       - alert: QuorateMemberRestarting
         expr: changes(process_start_time_seconds{member!=""}[30m]) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.member }} restarted {{ $value }} times in 30 minutes"
-          description: The log of the container before says why (`kubectl logs --previous`).
+          description: The previous container's log shows the cause (`kubectl logs --previous`).
       - alert: QuorateDescriptorsRunOut
         expr: process_open_fds{member!=""} / process_max_fds > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.member }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          description: Without descriptors it accepts no connection. Raise the limit, or find who opens so many.
+          description: Without free descriptors the member accepts no connections. Raise the limit, or find the clients that open so many.
       - alert: QuorateMixedVersions
         expr: >-
           count by (namespace, group) (count by (namespace, group, version)
@@ -107,7 +107,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "members of {{ $labels.namespace }}/{{ $labels.group }} run {{ $value }} versions"
-          description: An upgrade is stuck, or waits for someone (`upgrade.type` OnDelete, a pause). See the resource's conditions.
+          description: An upgrade is stuck, or is waiting for an administrator (`upgrade.type` OnDelete, or a pause). See the resource's conditions.
   - name: quorate-tftp
     rules:
       - alert: QuorateTransfersFail
@@ -117,8 +117,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the transfers of {{ $labels.namespace }}/{{ $labels.group }} fall silent"
-          description: Clients stop answering in the middle. Look for loss on their network, and for firewalls that forget UDP flows.
+          summary: "{{ $value | humanizePercentage }} of the transfers of {{ $labels.namespace }}/{{ $labels.group }} time out"
+          description: Clients stop responding during a transfer. Look for packet loss on their network, and for firewalls that expire UDP flows.
       - alert: QuorateTransfersOpenSlowly
         expr: >-
           histogram_quantile(0.99, sum by (namespace, group, le)
@@ -126,8 +126,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "one in a hundred transfers of {{ $labels.namespace }}/{{ $labels.group }} waits {{ $value | humanizeDuration }} for its first packet"
-          description: A session is on a majority's disks first. Look at the members' disks and at the links between them.
+          summary: "the p99 time to the first packet of {{ $labels.namespace }}/{{ $labels.group }} is {{ $value | humanizeDuration }}"
+          description: Each transfer is committed to a quorum before its first packet. Check the members' disks and the links between them.
   - name: quorate-kv
     rules:
       - alert: QuorateKvStorageFillsUp
@@ -136,22 +136,22 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.group }} holds {{ $value | humanizePercentage }} of what it may"
-          description: Writes are refused (507) when it is full. Delete keys, or raise `storageBytesMax`.
+          summary: "{{ $labels.namespace }}/{{ $labels.group }} uses {{ $value | humanizePercentage }} of its storage quota"
+          description: Writes are refused (507) when the quota is reached. Delete keys, or raise `storageBytesMax`.
       - alert: QuorateKvWritesWait
         expr: min_over_time(quorate_kv_outbox_pending[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.member }} remembers {{ $value }} writes that no quorum has stored"
-          description: It reaches no majority, or its group has none. Until then they are on this member's disk alone.
+          summary: "{{ $labels.namespace }}/{{ $labels.member }} has {{ $value }} queued offline writes that are not replicated"
+          description: The member cannot reach a quorum. Until it does, these writes exist only on its own disk.
       - alert: QuorateKvAccessAlarm
         expr: quorate_kv_access_alarm == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.member }} cannot use its new tokens or certificate"
-          description: It goes on with the old ones. Its log names the file and what is wrong with it.
+          description: The member keeps using the old ones. Its log names the file and what is wrong with it.
       - alert: QuorateKvRequestsTimeOut
         expr: >-
           sum by (namespace, group) (label_replace(rate(quorate_kv_requests_total{outcome=~"timeout|unknown"}[10m]), "group", "$1", "member", "(.+)-[0-9]+"))
@@ -160,7 +160,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.namespace }}/{{ $labels.group }} time out"
-          description: No quorum answered in the time that clients gave. Look for elections, slow disks and slow links.
+          description: No quorum responded within the clients' timeouts. Look for elections, slow disks and slow links.
   - name: quorate-adc
     rules:
       - alert: QuorateAdcHubFull
@@ -170,15 +170,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the hub {{ $labels.namespace }}/{{ $labels.group }} is full and refuses users"
-          description: It holds as many users as it may. Raise the limit of users in its resource.
+          description: The hub has reached its user limit. Raise `admission.usersMax` in its resource.
       - alert: QuorateAdcClientsTurnedAway
         expr: >-
           sum by (namespace, group) (label_replace(increase(quorate_adc_turned_away_connections_total[10m]), "group", "$1", "member", "(.+)-[0-9]+")) > 50
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.group }} turned {{ $value | humanize }} connections away in 10 minutes"
-          description: Connections of one address or of all reach a limit. Behind one NAT raise it; otherwise somebody probes the hub.
+          summary: "{{ $labels.namespace }}/{{ $labels.group }} rejected {{ $value | humanize }} connections in 10 minutes"
+          description: The per-address or the total connection limit is reached. Raise it if users share a NAT; otherwise a client may be probing the hub.
       - alert: QuorateAdcUsersTooSlow
         expr: >-
           sum by (namespace, group) (label_replace(increase(quorate_adc_slow_readers_total[10m]), "group", "$1", "member", "(.+)-[0-9]+"))
@@ -187,8 +187,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.group }} drops users that read too slowly: {{ $value | humanize }} in 10 minutes"
-          description: More is said than their links carry. Look at the members' network, and for a user that floods the chat.
-  # What the operator says of each resource: a group whose members are all gone exports nothing itself.
+          description: The hub sends more than their links can carry. Check the members' network, and look for a user who floods the chat.
+  # Based on the operator's metrics, because a group whose members are all down exports none itself.
   - name: quorate-resources
     rules:
       - alert: QuorateUnavailable
@@ -198,8 +198,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} serves nobody"
-          description: No member leads, or there is none. `kubectl describe` of the resource and `kubectl quorate doctor` say why.
+          summary: "{{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} is unavailable"
+          description: The group has no serving leader, or no members. `kubectl describe` of the resource and `kubectl quorate doctor` say why.
       - alert: QuorateNotReady
         expr: >-
           max by (namespace, kind, name) (quorate_resource_condition{condition="Ready"}) == 0
@@ -215,12 +215,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the new version of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} does not start"
-          description: One pod has it, the others keep the former version and serve. The condition Degraded says why it does not start.
+          description: One pod has the new version; the others keep serving with the old one. The condition Degraded says why it does not start.
       - alert: QuorateBackupMissed
         expr: max by (namespace, kind, name) (quorate_resource_condition{condition="BackedUp"}) == 0
         labels: {severity: warning}
         annotations:
-          summary: "a backup of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} did not happen"
+          summary: "a backup of {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} was missed"
           description: The condition BackedUp of the resource says why, and `kubectl get quoratebackups` lists all of them.
   - name: quorate-operator
     rules:
@@ -229,8 +229,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: no operator works
-          description: Services go on and follow their leaders; changes of resources and lost members wait.
+          summary: no Quorate operator is active
+          description: Groups keep serving and still fail over, but spec changes are not applied and lost members are not replaced.
       - alert: QuorateReconcilesFail
         expr: >-
           sum by (namespace, kind) (rate(quorate_operator_reconciles_total{result="error"}[10m]))
@@ -238,5 +238,5 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the rounds through resources of kind {{ $labels.kind }} fail"
+          summary: "{{ $value | humanizePercentage }} of the reconciles of kind {{ $labels.kind }} fail"
           description: The operator's log and the resources' events say why.

@@ -1,8 +1,8 @@
-# What may be written into the EndpointSlices that name leaders, whoever asks the API server. A deposed leader's late write
-# and a pod that names another pod are refused even when every other check has failed.
+# Restricts writes to the leaders' EndpointSlices. It rejects a late write from a deposed leader, and a pod that
+# publishes another pod, even if every other check has failed.
 #
-# The operator and administrators (whoever may patch the status of TftpClusters) may name any pod, since they repair. The
-# epoch "<term>.<node id>" may fall for nobody; to start over, delete the slice.
+# The operator and administrators (any user who may patch the status of TftpClusters) may publish any pod, for repairs.
+# No user may lower the epoch "<term>.<node id>"; to start over, delete the slice.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -25,7 +25,7 @@ spec:
     expression: oldObject.metadata.?annotations['quorate.dev/leader-epoch'].orValue('')
   - name: newText
     expression: object.metadata.?annotations['quorate.dev/leader-epoch'].orValue('')
-  # A slice without an epoch, or with one that nobody can read, has not been published yet.
+  # A slice without an epoch, or with a malformed one, has not been published yet.
   - name: old
     expression: "variables.oldText.matches(variables.form) ? variables.oldText.split('.').map(part, int(part)) : [0, 0]"
   - name: new
@@ -39,7 +39,7 @@ spec:
   validations:
   - expression: variables.newText.matches(variables.form) || variables.newText == '' && variables.oldText == ''
     message: the annotation quorate.dev/leader-epoch must be '<term>.<node id>'
-  # As numbers: as text, 9 is after 10.
+  # Compare as numbers, because as strings 9 sorts after 10.
   - expression: variables.new[0] > variables.old[0] || variables.new[0] == variables.old[0] && variables.new[1] >= variables.old[1]
     messageExpression: "'the leader epoch may not fall, from ' + variables.oldText + ' to ' + variables.newText"
     message: the leader epoch may not fall

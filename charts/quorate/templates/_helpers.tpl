@@ -1,4 +1,4 @@
-{{/* The name that objects begin with. */}}
+{{/* The prefix of object names. */}}
 {{- define "quorate.fullname" -}}
 {{- if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
@@ -7,7 +7,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The name of what belongs to the whole cluster: releases of one name in two namespaces do not meet. */}}
+{{/* The name of cluster-scoped objects. It includes the namespace, so that releases of one name do not collide. */}}
 {{- define "quorate.clusterName" -}}
 {{- if eq .Release.Namespace (include "quorate.fullname" .) -}}
 {{- include "quorate.fullname" . -}}
@@ -49,7 +49,7 @@ default
 {{- end -}}
 {{- end -}}
 
-{{/* What the `restricted` pod security standard asks of a container, and a root that cannot be written. */}}
+{{/* Container settings for the `restricted` pod security standard, plus a read-only root file system. */}}
 {{- define "quorate.containerSecurity" -}}
 allowPrivilegeEscalation: false
 capabilities:
@@ -65,8 +65,8 @@ seccompProfile:
   type: RuntimeDefault
 {{- end -}}
 
-{{/* Whether the groups of `helm test` come along: where a cluster is asked, which alone names its resources one by one, or where
-they are wanted. */}}
+{{/* Whether to include the groups of `helm test`: when rendering against a real cluster (only then do the capabilities
+list individual kinds), or when `tests.enabled` is set. */}}
 {{- define "quorate.withTests" -}}
 {{- if or .Values.tests.enabled (.Capabilities.APIVersions.Has "v1/Pod") -}}
 yes
@@ -82,7 +82,7 @@ yes
 {{- join ", " $names -}}
 {{- end -}}
 
-{{/* What the operator may do where resources are. */}}
+{{/* The operator's permissions in the watched namespaces. */}}
 {{- define "quorate.operatorRules" -}}
 - apiGroups: [quorate.dev]
   resources: [{{ include "quorate.resources" (dict "root" . "of" "") }}]
@@ -90,7 +90,7 @@ yes
 - apiGroups: [quorate.dev]
   resources: [{{ include "quorate.resources" (dict "root" . "of" "/status") }}]
   verbs: [get, patch, update]
-# Backups that a schedule asks for, and the pods that take them.
+# Scheduled backups and their Jobs.
 - apiGroups: [quorate.dev]
   resources: [quoratebackups]
   verbs: [create, delete]
@@ -107,7 +107,7 @@ yes
 - apiGroups: [""]
   resources: [serviceaccounts]
   verbs: [get, list, watch, create, patch]
-# What caches had is deleted when they are taken out of a resource.
+# Objects of edge caches are deleted when the caches are removed from a resource.
 - apiGroups: [""]
   resources: [services]
   verbs: [get, list, watch, create, patch, delete]
@@ -127,7 +127,7 @@ yes
 - apiGroups: [monitoring.coreos.com]
   resources: [podmonitors]
   verbs: [get, list, watch, create, patch]
-# Members may change their group's slice; nobody can give a right that he does not have. A forged epoch can only be deleted.
+# Members update their group's slice, and RBAC lets the operator grant only rights that it has. A bogus epoch needs `delete`.
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch, create, update, patch, delete]
@@ -137,7 +137,7 @@ yes
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, patch, delete]
-# Tokens and certificates of groups. Not `list`: other secrets are found by nobody who does not know their names.
+# Tokens and certificates of groups. No `list`, so that the operator cannot discover other Secrets.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create, patch]

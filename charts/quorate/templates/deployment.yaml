@@ -39,7 +39,7 @@ spec:
           imagePullPolicy: {{ .Values.operator.image.pullPolicy }}
           args: [run]
           env:
-            # Heaps of the allocator: more only keep memory that is free.
+            # Limits the allocator's arenas; more of them only retain free memory.
             - name: MALLOC_ARENA_MAX
               value: "2"
             - name: POD_NAME

@@ -1,5 +1,5 @@
 {{- if .Values.podMonitor.enabled }}
-# The operator's metrics. Each group has a PodMonitor of its own, which the operator makes.
+# The operator's metrics. Each group has a PodMonitor of its own, which the operator creates.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

@@ -56,7 +56,7 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- end }}
 ---
-# The lease that says which operator works. A name cannot restrict `create`.
+# The Lease for leader election. `create` cannot be restricted by name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

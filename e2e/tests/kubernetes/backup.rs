@@ -83,7 +83,10 @@ fn backup_taken_under_load_is_restored_into_new_resources() {
     let load = settings.load().unwrap();
     await_answers(&load.load, SOME).unwrap();
     let words = said(&quorate(&space, &["backup", "settings", file]));
-    assert!(words.contains("KvCluster/settings, as settings-"), "{words}");
+    assert!(
+        words.contains("backed up KvCluster/settings from settings-"),
+        "{words}"
+    );
     await_answers(&load.load, SOME).unwrap();
     println!("{:?}", end_and_check(load).unwrap());
     set(&client, "settings", "after");
@@ -95,7 +98,7 @@ fn backup_taken_under_load_is_restored_into_new_resources() {
 
     // One command restores the backup into a new resource like the old one.
     let words = said(&quorate(&space, &["restore", "copy", file, "--like", "settings"]));
-    assert!(words.contains("copy-0 founded it"), "{words}");
+    assert!(words.contains("copy-0 bootstrapped it"), "{words}");
     let copy = KvCluster::apply(&space, "copy", &manifest("KvCluster", "copy", &json!({}))).unwrap();
     copy.await_settled().unwrap();
     assert_eq!(get(&client, "copy"), "before");
@@ -105,9 +108,9 @@ fn backup_taken_under_load_is_restored_into_new_resources() {
 
     // An existing resource is not overwritten.
     let words = refused(&quorate(&space, &["restore", "settings", file]));
-    assert!(words.contains("waits for no backup"), "{words}");
+    assert!(words.contains("is not waiting for a backup"), "{words}");
     let words = refused(&quorate(&space, &["restore", "copy", file]));
-    assert!(words.contains("exists already"), "{words}");
+    assert!(words.contains("is already bootstrapped"), "{words}");
     assert_eq!(get(&client, "copy"), "its own");
 
     // Restore from a Secret, as a declarative setup would. The Secret is not needed afterwards.
@@ -195,7 +198,7 @@ fn restored_hub_has_its_users_bans_and_chat_history() {
     let file = place.path().join("hub.backup");
     let file = file.to_str().unwrap();
     let words = said(&quorate(&space, &["backup", "old", file]));
-    assert!(words.contains("AdcHub/old, as old-0"), "{words}");
+    assert!(words.contains("backed up AdcHub/old from old-0"), "{words}");
     // A key-value store refuses the backup of a hub.
     let spec = json!({"replicas": 1, "restoreFrom": {"type": "Upload"}});
     space.apply(&manifest("KvCluster", "store", &spec)).unwrap();
@@ -207,7 +210,7 @@ fn restored_hub_has_its_users_bans_and_chat_history() {
     let spec = json!({"replicas": 3, "restoreFrom": {"type": "Upload"}});
     space.apply(&manifest("AdcHub", "new", &spec)).unwrap();
     let words = said(&quorate(&space, &["restore", "new", file]));
-    assert!(words.contains("new-0 founded it"), "{words}");
+    assert!(words.contains("new-0 bootstrapped it"), "{words}");
     let new = AdcHub::apply(&space, "new", &manifest("AdcHub", "new", &spec)).unwrap();
     new.await_settled().unwrap();
     refused_with(&new, &AdcIdentity::new("op").with_password("guess"), "ISTA 223");

@@ -151,7 +151,10 @@ fn operator_recreates_its_deleted_certificates_under_a_running_group() {
     let waiting = boot
         .await_reason("Progressing", "RenewingCertificates", DEADLINE)
         .unwrap();
-    assert!(waiting.contains("to read the newest certificates"), "{waiting}");
+    assert!(
+        waiting.contains("to load the newest peer certificates"),
+        "{waiting}"
+    );
     eventually("the former CA is no longer trusted", DEADLINE * 5, || {
         let trusted = secret_file(&space, "boot-peer-tls", "ca.crt").context("no Secret")?;
         let count = trusted.matches("BEGIN CERTIFICATE").count();
@@ -172,8 +175,8 @@ fn operator_recreates_its_deleted_certificates_under_a_running_group() {
     })
     .unwrap();
     assert_eq!(standing(&boot).unwrap(), before);
-    assert!(events(&space, "CertificatesRepaired").contains("was gone, and is made anew"));
-    assert!(events(&space, "AuthorityReplaced").contains("is trusted no more"));
+    assert!(events(&space, "CertificatesRepaired").contains("was missing and is regenerated"));
+    assert!(events(&space, "AuthorityReplaced").contains("is no longer trusted"));
 
     // A new pod opens its connections under the new CA.
     space

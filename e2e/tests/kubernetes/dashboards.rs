@@ -20,7 +20,7 @@ use e2e::{AdcUser, eventually};
 use serde_json::{Value, json};
 
 /// Panels that have data only during failures, or for features that this test does not use.
-const MAY_BE_EMPTY: [&str; 2] = ["Backups", "Transfers that went on at another leader"];
+const MAY_BE_EMPTY: [&str; 2] = ["Backups", "Transfers resumed after a failover"];
 
 /// The dashboards by their names, as the chart installs them.
 fn dashboards() -> BTreeMap<String, Value> {

@@ -67,7 +67,7 @@ fn store_survives_two_lost_volumes_and_then_a_lost_node() {
     let place = tempfile::tempdir().unwrap();
     let file = place.path().join("s.backup");
     let (is_done, said) = quorate(&space, &["backup", "s", file.to_str().unwrap()]);
-    assert!(is_done && said.contains("as s-0 held it"), "{said}");
+    assert!(is_done && said.contains("from s-0, at log index"), "{said}");
     let backup = std::fs::read(file).unwrap();
     assert!(backup.windows(6).any(|bytes| bytes == b"colour"));
     let (is_done, said) = quorate(&space, &["recover", "s"]);

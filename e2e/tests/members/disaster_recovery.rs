@@ -325,7 +325,7 @@ fn machine_that_is_gone_is_replaced_and_the_quorum_is_kept() {
             }
         })?;
         let id = follower.node_id.context("no node id")?.to_string();
-        site.refuses(1, &["members", "remove", &id], "which is no quorum")?;
+        site.refuses(1, &["members", "remove", &id], "which is not a quorum")?;
         site.start(&[4])?;
         site.group(&[1, 2, 4], 4)?;
         eventually("the replacement", DEADLINE, || {

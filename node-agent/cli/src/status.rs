@@ -452,7 +452,7 @@ mod tests {
         members[0].detail.as_mut().unwrap().serving = false;
         assert!(advice::lacks_quorum(&members));
         expect![[r#"
-            tftp: there is no quorum: 1 of 3 voters answer with their data. Bring back tftp-1, tftp-2. If that is impossible, keep the data of tftp-0 and run `quorate-agent recover tftp --force`
+            tftp: there is no quorum: 1 of 3 voters are reachable and have their data. Bring back tftp-1, tftp-2. If that is impossible, keep the data of tftp-0 and run `quorate-agent recover tftp --force`
         "#]].assert_eq(&advice::advice(&members));
     }
 

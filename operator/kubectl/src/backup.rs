@@ -34,12 +34,12 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
     };
     ensure!(
         kind.service.state_is_everything(),
-        "{} has files besides its state, which one backup file does not hold: let the operator take its backups (`backup` in \
-         its specification, or a QuorateBackup)",
+        "{} has files besides its state, which one backup file does not hold: let the operator take its backups (`backup` \
+         in its spec, or a QuorateBackup)",
         group.title()
     );
     let token = port_forward::token(client, &group.namespace, &group.name).await?;
-    let mut problem = anyhow!("no member answers");
+    let mut problem = anyhow!("no member is reachable");
     for name in backup_sources {
         let member = Member {
             client,
@@ -50,12 +50,12 @@ pub(crate) async fn backup(client: &Client, selection: &Selection, file: &Path) 
         match backup.and_then(|bytes| write(file, &bytes)) {
             Ok(bytes) => {
                 return Ok(format!(
-                    "{}, as {name} held it at log index {at_least} or later, is in {} ({bytes} bytes)\n{caveat}",
+                    "backed up {} from {name}, at log index {at_least} or later, to {} ({bytes} bytes)\n{caveat}",
                     group.title(),
                     file.display()
                 ));
             }
-            Err(error) => problem = error.context(format!("asking {name} for a backup")),
+            Err(error) => problem = error.context(format!("requesting a backup from {name}")),
         }
     }
     Err(problem)
@@ -101,23 +101,23 @@ pub(crate) struct Header {
 /// everything after it, the header's length, and the JSON header. Members validate the rest.
 pub(crate) fn check(bytes: &[u8]) -> anyhow::Result<Header> {
     let Some((mark, rest)) = bytes.split_first_chunk::<8>() else {
-        bail!("it is too short for a backup");
+        bail!("the file is too short to be a backup");
     };
-    ensure!(mark == b"QRBACK01", "it is no backup that this program knows");
+    ensure!(mark == b"QRBACK01", "the file is not a backup in a known format");
     let Some((crc, covered)) = rest.split_first_chunk::<4>() else {
-        bail!("it is too short for a backup");
+        bail!("the file is too short to be a backup");
     };
     ensure!(
         u32::from_le_bytes(*crc) == crc32c::crc32c(covered),
-        "it was damaged, on its way or since: take it again"
+        "the backup is damaged (checksum mismatch): take a new one"
     );
     let (length, rest) = covered
         .split_first_chunk::<4>()
-        .context("it is too short for a backup")?;
+        .context("the file is too short to be a backup")?;
     let header = usize::try_from(u32::from_le_bytes(*length))
         .ok()
         .and_then(|length| rest.get(..length))
-        .context("its header has no sensible length")?;
+        .context("the backup's header has an invalid length")?;
     serde_json::from_slice(header).context("reading its header")
 }
 
@@ -165,7 +165,7 @@ mod tests {
             assert!(error.contains(why), "{cut}: {error}");
         }
         bytes[0] = b'q';
-        assert!(check(&bytes).unwrap_err().to_string().contains("no backup"));
+        assert!(check(&bytes).unwrap_err().to_string().contains("not a backup"));
         assert!(restorable_header(&bytes).is_err());
         bytes[16..20].copy_from_slice(b"\xed\xda\x0c\xed");
         assert_eq!(restorable_header(&bytes).unwrap().service, "kv");

@@ -23,7 +23,7 @@ pub(crate) async fn one_resource(client: &Client, selection: &Selection) -> anyh
             })
             .collect();
         bail!(
-            "several resources have that name: say which ({})",
+            "several resources have that name: select one by kind or namespace ({})",
             names.join("; ")
         );
     }
@@ -73,9 +73,11 @@ pub(crate) fn leader(group: &Group) -> anyhow::Result<Leader<'_>> {
     group.leader().ok_or_else(|| {
         let advice = group.lost_quorum();
         anyhow!(
-            "no member of {} leads with a quorum that hears it: {}",
+            "{} has no leader with a quorum: {}",
             group.title(),
-            advice.as_deref().unwrap_or("`kubectl quorate doctor` says more")
+            advice
+                .as_deref()
+                .unwrap_or("run `kubectl quorate doctor` for details")
         )
     })
 }
@@ -100,8 +102,8 @@ pub(crate) async fn transfer(
         .admin(&token)
         .transfer(target)
         .await
-        .with_context(|| format!("asking {} to hand leadership over", old.status.name))?;
-    let mut last = "nobody serves yet".to_owned();
+        .with_context(|| format!("requesting a leadership transfer from {}", old.status.name))?;
+    let mut last = "no new leader serves yet".to_owned();
     for _ in 0..POLLS_MAX {
         let now = gather::group(client, kind, resource.clone()).await;
         if let Some(new) = now.leader().filter(|new| new.epoch > old.epoch) {
@@ -109,15 +111,15 @@ pub(crate) async fn transfer(
             let is_routed = now.routes.values().all(|route| route.pod.as_ref() == Some(&name));
             if is_routed && !now.routes.is_empty() {
                 return Ok(format!(
-                    "{name} leads, epoch {}, and the Service leads to it; it was {}",
+                    "{name} leads, epoch {}, and the Service routes to it; the previous leader was {}",
                     new.epoch, old.status.name
                 ));
             }
-            last = format!("{name} leads, and the Service does not lead to it yet");
+            last = format!("the Service does not route to the new leader {name} yet");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    bail!("leadership was handed over, but {last}: `kubectl quorate doctor` says more")
+    bail!("leadership was transferred, but {last}: run `kubectl quorate doctor` for details")
 }
 
 /// The node id of the target of a leadership transfer. Fails if that member is already the leader, or is not a voter.
@@ -129,12 +131,12 @@ fn node_id(group: &Group, leader: Leader<'_>, name: &str) -> anyhow::Result<u64>
         .status
         .detail
         .as_ref()
-        .context("the leader does not tell its members")?;
+        .context("the leader's status lists no members")?;
     let member = detail
         .members
         .iter()
         .find(|member| member.name == name)
-        .with_context(|| format!("{name} is no member of {}", group.title()))?;
+        .with_context(|| format!("{name} is not a member of {}", group.title()))?;
     if !member.voter {
         bail!("{name} does not vote yet: it has to catch up first");
     }
@@ -156,9 +158,9 @@ pub(crate) async fn pause(client: &Client, selection: &Selection, is_paused: boo
     .await
     .with_context(|| format!("changing {}/{}", kind.kind, resource.name_any()))?;
     let what = if is_paused {
-        "is paused: the operator changes nothing; leadership still moves by itself"
+        "is paused: the operator changes nothing; failover still works"
     } else {
-        "is looked after again"
+        "is resumed: the operator reconciles it again"
     };
     Ok(format!("{}/{} {what}\n", kind.kind, resource.name_any()))
 }

@@ -195,7 +195,7 @@ impl Findings {
     }
 
     fn unknown(&mut self, check: &'static str, why: &str) {
-        let says = format!("it could not be looked at: {why}");
+        let says = format!("could not be checked: {why}");
         self.add(Verdict::Unknown, check, says, None);
     }
 
@@ -226,7 +226,7 @@ fn cluster_findings(cluster: &Cluster) -> Vec<Finding> {
         Ok((major, minor)) if (*major, *minor) < OLDEST => notes.problem(
             "version",
             format!("the API server is {major}.{minor}"),
-            "use Kubernetes 1.33 or newer: rules of the resources and the admission policy need it",
+            "use Kubernetes 1.33 or newer: the CRDs' validation rules and the admission policy need it",
         ),
         Ok((major, minor)) => notes.good("version", format!("the API server is {major}.{minor}")),
     }
@@ -239,7 +239,7 @@ fn cluster_findings(cluster: &Cluster) -> Vec<Finding> {
                 .map(|kind| kind.kind)
                 .collect();
             if missing.is_empty() {
-                notes.good("crds", "the definitions of all resources are installed");
+                notes.good("crds", "all CRDs are installed");
             } else {
                 notes.warning(
                     "crds",
@@ -268,7 +268,7 @@ fn cluster_findings(cluster: &Cluster) -> Vec<Finding> {
         Ok(operators) if operators.is_empty() => notes.problem(
             "operator",
             "no operator is installed",
-            "install charts/quorate: running groups go on and move by themselves, but nothing repairs or upgrades them",
+            "install charts/quorate: running groups keep serving and fail over, but nothing repairs or upgrades them",
         ),
         Ok(operators) => {
             for operator in operators {
@@ -288,12 +288,12 @@ fn operator_findings(notes: &mut Findings, operator: &Operator) {
         (0, wanted) => notes.problem(
             "operator",
             format!("none of {wanted} pods of {name} is ready"),
-            "see `kubectl describe` and the logs of its pods: running groups go on, but nothing repairs or upgrades them",
+            "see `kubectl describe` and the logs of its pods: running groups keep serving, but nothing repairs or upgrades them",
         ),
         (ready, wanted) if ready < wanted => notes.warning(
             "operator",
             format!("{ready} of {wanted} pods of {name} are ready"),
-            "see `kubectl describe` of the one that is not",
+            "run `kubectl describe` on the pod that is not ready",
         ),
         (ready, wanted) => notes.good("operator", format!("{ready} of {wanted} pods of {name} are ready")),
     }
@@ -306,14 +306,14 @@ fn operator_findings(notes: &mut Findings, operator: &Operator) {
         ),
         Ok(Some(Lease { holder: None, .. })) => notes.problem(
             "lease",
-            format!("nobody holds the Lease of {name}"),
-            "wait a few seconds; if it stays so, see the operator's logs",
+            format!("no operator holds the Lease of {name}"),
+            "wait a few seconds; if this persists, see the operator's logs",
         ),
         Ok(Some(Lease {
             holder: Some(holder),
             is_renewed: true,
         })) => {
-            notes.good("lease", format!("{holder} works, and renews its Lease"));
+            notes.good("lease", format!("{holder} is active and renews its Lease"));
         }
         Ok(Some(Lease {
             holder: Some(holder),
@@ -336,12 +336,12 @@ fn outside_findings(notes: &mut Findings, operator: &Operator) {
             is_renewed: true,
         })) => notes.good(
             "operator",
-            format!("{holder} works, outside of any Deployment, and renews the Lease {name}"),
+            format!("{holder} is active outside any Deployment, and renews the Lease {name}"),
         ),
         Ok(_) => notes.problem(
             "operator",
-            format!("no operator is installed, and whoever held the Lease {name} does not renew it"),
-            "install charts/quorate, or start the operator again: running groups go on and move by themselves, but nothing \
+            format!("no operator is installed, and the last holder of the Lease {name} does not renew it"),
+            "install charts/quorate, or start the operator again: running groups keep serving and fail over, but nothing \
              repairs or upgrades them",
         ),
     }

@@ -76,7 +76,7 @@ pub(crate) fn group() -> Group {
     }
 }
 
-/// `boot` without pods, as it is to be.
+/// `boot` while it hibernates.
 pub(crate) fn hibernating() -> Group {
     let sleeps = "the group has no pods and keeps every volume";
     let conditions = [

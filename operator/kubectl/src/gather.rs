@@ -203,7 +203,7 @@ fn pod(found: &core::Pod) -> Pod {
     let unscheduled = condition("PodScheduled")
         .filter(|scheduled| scheduled.status == "False")
         .and_then(|scheduled| scheduled.message)
-        .map(|why| format!("no node takes it: {why}"));
+        .map(|why| format!("the pod is unschedulable: {why}"));
     Pod {
         node: found.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         is_ready: condition("Ready").is_some_and(|ready| ready.status == "True"),

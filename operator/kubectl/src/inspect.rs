@@ -34,7 +34,7 @@ async fn version(client: &Client) -> Result<(u32, u32), String> {
     let number = |text: &str| {
         text.trim_end_matches('+')
             .parse()
-            .map_err(|_| format!("`{text}` is no version"))
+            .map_err(|_| format!("`{text}` is not a version"))
     };
     Ok((number(&version.major)?, number(&version.minor)?))
 }

@@ -77,7 +77,7 @@ pub(crate) async fn logs(
     }
     let mut lines = stream::select_all(streams);
     while let Some(line) = lines.next().await {
-        print(&line.context("a log broke off")?);
+        print(&line.context("a log stream was interrupted")?);
     }
     Ok(())
 }

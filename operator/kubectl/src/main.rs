@@ -198,7 +198,9 @@ async fn status(client: &Client, selection: &Selection, output: Output) -> anyho
     }
     if groups.is_empty() {
         let scope = selection.namespace.as_deref().unwrap_or("any namespace");
-        print(&format!("there are no groups in {scope}; -A looks everywhere\n"));
+        print(&format!(
+            "there are no groups in {scope}; use -A for all namespaces\n"
+        ));
     }
     for (index, group) in groups.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n" };

@@ -51,7 +51,7 @@ pub(crate) async fn recover(client: &Client, selection: &Selection, args: &Args)
         group_id: outage.group_id.to_owned(),
     };
     let asked = pod.admin(&token).recover(&request).await;
-    asked.with_context(|| format!("asking {name} to recover"))?;
+    asked.with_context(|| format!("sending the recovery request to {name}"))?;
     let new = pod
         .admin(&token)
         .wait_for_recovery(survivor, POLL_INTERVAL)
@@ -108,7 +108,7 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
             .admin(&token)
             .remove(node_id)
             .await
-            .with_context(|| format!("asking {} to remove {name}", leader.name))?;
+            .with_context(|| format!("requesting that {} remove {name}", leader.name))?;
     }
     let deleted = delete(&claims, claim, DeleteParams::default()).await;
     deleted.with_context(|| format!("{name} has left the group; deleting its volume claim"))?;
@@ -131,7 +131,7 @@ pub(crate) async fn replace(client: &Client, selection: &Selection, name: &str) 
 fn check_replacement(group: &Group, leader: &MemberStatus, name: &str) -> anyhow::Result<Option<u64>> {
     ensure!(
         group.names().iter().any(|known| known == name),
-        "{name} is no member of {}",
+        "{name} is not a member of {}",
         group.title()
     );
     let detail = leader.detail.as_ref().context("the leader lists no members")?;
@@ -191,8 +191,8 @@ mod tests {
         };
         let mut group = group();
         assert_eq!(checked(&group, "boot-2"), Ok(Some(5)));
-        assert!(checked(&group, "boot-1").unwrap_err().contains("leads"));
-        assert!(checked(&group, "other-0").unwrap_err().contains("no member"));
+        assert!(checked(&group, "boot-1").unwrap_err().contains("is the leader"));
+        assert!(checked(&group, "other-0").unwrap_err().contains("not a member"));
         edit_status(&mut group, "boot-0", |status| {
             status.detail.as_mut().unwrap().group_id = Some("other".to_owned());
         });

@@ -38,8 +38,8 @@ pub(crate) async fn restore(
     let bytes: Bytes = std::fs::read(&args.file)
         .with_context(|| format!("reading {}", args.file.display()))?
         .into();
-    let header =
-        backup::restorable_header(&bytes).with_context(|| format!("{} is not used", args.file.display()))?;
+    let header = backup::restorable_header(&bytes)
+        .with_context(|| format!("cannot restore from {}", args.file.display()))?;
     let select = |name: &str| Selection {
         namespace: namespace.clone(),
         names: vec![name.to_owned()],
@@ -59,7 +59,7 @@ pub(crate) async fn restore(
         index => format!(" at log index {index}"),
     };
     Ok(format!(
-        "{}/{} begins with {}, what {} held{when}; {first_member} founded it\n",
+        "{}/{} was restored from {}, a backup of {}{when}; {first_member} bootstrapped it\n",
         kind.kind,
         resource.name_any(),
         shown(&args.file),
@@ -76,17 +76,17 @@ fn accepts((kind, resource): &FoundResource, header: &Header) -> anyhow::Result<
     let title = format!("{}/{}", kind.kind, resource.name_any());
     ensure!(
         kind.service.state_is_everything(),
-        "{title} cannot begin with a backup: only {} can",
+        "{title} cannot be restored from a file: only {} can",
         restorable()
     );
     ensure!(
         header.service == kind.service.name(),
-        "the file is a backup of a {} group: {title} cannot begin with it",
+        "the file is a backup of a {} group: {title} cannot be restored from it",
         header.service
     );
     ensure!(
         resource.data["spec"]["restoreFrom"]["type"] == "Upload",
-        "{title} waits for no backup: a new resource with `restoreFrom: {{type: Upload}}` does, and --like makes one"
+        "{title} is not waiting for a backup: create a new resource with `restoreFrom: {{type: Upload}}`, or use --like"
     );
     Ok(())
 }
@@ -137,7 +137,7 @@ async fn send(client: &Client, (kind, resource): &FoundResource, bytes: &Bytes) 
         match member.status().await {
             Ok(status) if status.node_id.is_some() => {
                 bail!(
-                    "{}/{name} exists already, and holds something: restore into a new resource",
+                    "{}/{name} is already bootstrapped: restore into a new resource",
                     kind.kind
                 );
             }
@@ -154,7 +154,7 @@ async fn send(client: &Client, (kind, resource): &FoundResource, bytes: &Bytes) 
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let error = last.context("no look was taken")?;
+    let error = last.context("the member was never polled")?;
     Err(error.context(format!(
         "{first_member} does not run: `kubectl quorate doctor {name}` may say why"
     )))
@@ -179,7 +179,7 @@ async fn wake_operator(
     .await
     .with_context(|| {
         format!(
-            "telling {}/{} that its backup is there",
+            "annotating {}/{} to trigger a reconcile",
             kind.kind,
             resource.name_any()
         )
@@ -207,7 +207,7 @@ async fn await_bootstrap(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     bail!(
-        "the backup was sent to {first_member}, and the group is not founded yet: `kubectl quorate doctor {}` may say why",
+        "the backup was sent to {first_member}, but the group is not bootstrapped yet: `kubectl quorate doctor {}` may say why",
         resource.name_any()
     )
 }
@@ -240,12 +240,12 @@ mod tests {
         accepts(&found("KvCluster", waiting()), &header("kv")).unwrap();
         accepts(&found("AdcHub", waiting()), &header("adc")).unwrap();
         for (kind, spec, service, why) in [
-            ("KvCluster", json!({}), "kv", "waits for no backup"),
+            ("KvCluster", json!({}), "kv", "is not waiting for a backup"),
             (
                 "KvCluster",
                 json!({"restoreFrom": {"type": "Secret"}}),
                 "kv",
-                "waits for no backup",
+                "is not waiting for a backup",
             ),
             ("KvCluster", waiting(), "adc", "a backup of a adc group"),
             ("AdcHub", waiting(), "kv", "a backup of a kv group"),

@@ -26,12 +26,9 @@ pub(crate) fn tree(group: &Group) -> String {
         upgrade(group).map(|line| ("upgrade", line)),
         backups(group).map(|line| ("backups", line)),
         trial(group).map(|line| ("trial", line)),
-        group.is_paused.then(|| {
-            (
-                "paused",
-                "the operator changes nothing: `resume` ends that".to_owned(),
-            )
-        }),
+        group
+            .is_paused
+            .then(|| ("paused", "the operator changes nothing until `resume`".to_owned())),
     ]
     .into_iter()
     .flatten()
@@ -61,7 +58,7 @@ fn standing(group: &Group) -> String {
     match group.condition("Ready") {
         Some(ready) if ready.status == "True" => "Ready".to_owned(),
         Some(ready) => format!("not Ready ({}): {}", ready.reason, ready.message),
-        None => "the operator has not looked at it yet".to_owned(),
+        None => "not reconciled yet".to_owned(),
     }
 }
 
@@ -84,13 +81,13 @@ fn route(group: &Group) -> Option<String> {
         return None;
     }
     if group.routes.is_empty() {
-        return Some("no slice: clients reach nobody".to_owned());
+        return Some("no EndpointSlice: clients cannot connect".to_owned());
     }
     let lines: Vec<_> = group
         .routes
         .values()
         .map(|route| {
-            let pod = route.pod.as_deref().unwrap_or("nobody yet");
+            let pod = route.pod.as_deref().unwrap_or("no pod yet");
             let epoch = route.epoch.as_deref().unwrap_or("none");
             let addresses = route.addresses.join(", ");
             format!("{pod} {addresses} epoch {epoch}")
@@ -102,7 +99,7 @@ fn route(group: &Group) -> Option<String> {
 fn leader(group: &Group) -> String {
     match group.leader() {
         Some(leader) => format!("{} epoch {}", leader.status.name, leader.epoch),
-        None => "none that a quorum hears".to_owned(),
+        None => "none with a quorum".to_owned(),
     }
 }
 
@@ -174,7 +171,7 @@ fn member(group: &Group, name: &str) -> [String; COLUMNS] {
     let answer = match group.answers.get(name) {
         Some(Ok(status)) => status,
         Some(Err(why)) => {
-            return row([name, "silent", "", &node, "", &trouble(pod, why)]);
+            return row([name, "unreachable", "", &node, "", &trouble(pod, why)]);
         }
         None => return row([name, "no pod", "", &node, "", ""]),
     };

@@ -24,7 +24,7 @@ pub(super) async fn take(client: &Client, group: &Validated) -> Result<String, A
     let key = token();
     if group.storage.is_kept() {
         let secret = build::password_key_secret(group, &key);
-        create(client, group, &secret, "keeping the key for passwords").await?;
+        create(client, group, &secret, "storing the copy of the password key").await?;
     }
     Ok(key)
 }
@@ -40,7 +40,7 @@ pub(super) async fn keep(client: &Client, group: &Validated) {
             namespace = group.names.namespace,
             name = group.names.resource,
             error = error_chain(&error),
-            "the copy of the key for the hub's passwords, which outlives the resource, could not be made or checked"
+            "cannot create or verify the Secret with the copy of the hub's password key"
         );
     }
 }
@@ -51,7 +51,7 @@ async fn copy(client: &Client, group: &Validated) -> Result<(), Apply> {
         return Ok(());
     };
     let secret = build::password_key_secret(group, &used);
-    let what = "keeping the key for passwords";
+    let what = "storing the copy of the password key";
     match kept(client, group).await? {
         None => create(client, group, &secret, what).await.map(drop),
         Some((_, key)) if key == used => Ok(()),

@@ -37,7 +37,7 @@ pub(super) async fn grow(
     };
     let name = group.names.stateful_set();
     is_gone(api.delete(&name, &params).await, || {
-        format!("making way for a StatefulSet {name} with larger volumes")
+        format!("deleting the StatefulSet {name} to recreate it with larger volumes")
     })
 }
 

@@ -621,7 +621,7 @@ fn store_mounts_its_tokens_and_certificate() {
         "metadata": {"name": "settings", "namespace": "racks", "uid": "3"},
         "spec": {
             "tokens": {"secretRef": {"name": "access"}},
-            "clientTls": {"secretRef": {"name": "front"}, "clientCaSecretRef": {"name": "authority"}},
+            "clientTls": {"secretRef": {"name": "front"}, "clientCaSecretRef": {"name": "client-cas"}},
         },
     }))
     .unwrap();
@@ -632,7 +632,7 @@ fn store_mounts_its_tokens_and_certificate() {
     for (volume, secret) in [
         ("tokens", "access"),
         ("client-tls", "front"),
-        ("client-ca", "authority"),
+        ("client-ca", "client-cas"),
     ] {
         let found = volumes.iter().find(|found| found["name"] == volume).unwrap();
         assert_eq!(found["secret"]["secretName"], secret);

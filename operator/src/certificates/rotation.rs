@@ -93,9 +93,9 @@ impl StaleMembers {
     fn waiting(&self) -> RotationStep {
         let names = self.behind.iter().chain(&self.silent).cloned();
         let names = names.collect::<Vec<_>>().join(", ");
-        let mut what = format!("waiting for {names} to read the newest certificates between members");
+        let mut what = format!("waiting for {names} to load the newest peer certificates");
         if !self.silent.is_empty() {
-            what.push_str("; nothing is heard of ");
+            what.push_str("; no report from ");
             what.push_str(&self.silent.join(", "));
         }
         RotationStep::Wait(what)
@@ -209,8 +209,8 @@ pub(crate) fn digest(ca_bundle: &str, chain: &str) -> String {
 
 fn parse(pem: &str) -> Result<(CertificateDer<'static>, Life), String> {
     let der =
-        CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| "is no certificate in PEM".to_owned())?;
-    let validity = Life::of(&der).ok_or("is no X.509 certificate")?;
+        CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| "is not a PEM certificate".to_owned())?;
+    let validity = Life::of(&der).ok_or("is not an X.509 certificate")?;
     Ok((der, validity))
 }
 
@@ -222,7 +222,7 @@ fn ca_validity(ca: &Ca, group: &str, now: i64) -> Result<Life, String> {
     }
     let has = |part: &[u8]| der.windows(part.len()).any(|bytes| bytes == part);
     if !has(CA_EXTENSION) || !has(ca_name(group).as_bytes()) {
-        return Err("is not that of this group's authority".to_owned());
+        return Err("does not belong to this group's CA".to_owned());
     }
     has_key(der, &ca.key)?;
     Ok(validity)
@@ -242,9 +242,7 @@ fn members_validity(
     let mut roots = RootCertStore::empty();
     for ca in blocks(trusted) {
         let (ca, _) = parse(&ca)?;
-        roots
-            .add(ca)
-            .map_err(|_| "has an authority that cannot be used".to_owned())?;
+        roots.add(ca).map_err(|_| "has an unusable CA".to_owned())?;
     }
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
         .build()
@@ -259,9 +257,9 @@ fn members_validity(
 }
 
 fn has_key(certificate: CertificateDer<'static>, key: &str) -> Result<(), String> {
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "has no key in PEM".to_owned())?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "has no PEM key".to_owned())?;
     CertifiedKey::from_der(vec![certificate], key, &provider())
-        .map_err(|_| "has a key that is another one's".to_owned())?;
+        .map_err(|_| "has a key that does not match".to_owned())?;
     Ok(())
 }
 

@@ -178,7 +178,7 @@ impl<K: Group> GroupReconciler<'_, K> {
             apply::caches::remove(client, self.group, &left).await?;
             memory.claims.remove(&left.names.stateful_set());
             let note = format!(
-                "the caches {} were taken out of the resource, and end",
+                "the caches {} were removed from the resource and are being deleted",
                 left.names.stateful_set()
             );
             self.publish(&events::normal("RemovingCaches", &note)).await;
@@ -228,12 +228,12 @@ impl<K: Group> GroupReconciler<'_, K> {
                 }
                 Repair::Write => {
                     apply::repair_slice(client, self.group, &found, family, leader).await?;
-                    format!("{name} led to another place than to {pod}, and {pod} did not correct it")
+                    format!("{name} did not route to the leader {pod}, and {pod} did not correct it")
                 }
                 Repair::Recreate => {
                     apply::delete_slice(client, self.group, &found).await?;
                     again = again.min(requeue::MOVING);
-                    format!("{name} claimed a later leader than {pod}, which leads; it is made anew")
+                    format!("{name} had a later epoch than the leader {pod} and is recreated")
                 }
             };
             memory.slices.remove(&family);

@@ -178,7 +178,7 @@ fn whole(object: &mut Map<String, Value>, bound: &str) {
 /// `metav1.Condition` with the bounds that Kubernetes gives its own.
 fn condition() -> Value {
     json!({
-        "description": "What is true of the resource, as of an observed generation.",
+        "description": "One aspect of the resource's state, as of an observed generation.",
         "type": "object",
         "required": ["lastTransitionTime", "message", "reason", "status", "type"],
         "properties": {
@@ -188,18 +188,18 @@ fn condition() -> Value {
                 "format": "date-time",
             },
             "message": {
-                "description": "What is the matter and what to do about it, in sentences.",
+                "description": "Human-readable details, and what to do.",
                 "type": "string",
                 "maxLength": 32768,
             },
             "observedGeneration": {
-                "description": "The generation of the specification that the condition speaks about.",
+                "description": "The generation of the spec that the condition refers to.",
                 "type": "integer",
                 "format": "int64",
                 "minimum": 0,
             },
             "reason": {
-                "description": "The cause of the last change, one word for programs.",
+                "description": "Machine-readable cause of the last transition.",
                 "type": "string",
                 "minLength": 1,
                 "maxLength": 1024,

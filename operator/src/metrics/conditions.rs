@@ -37,7 +37,7 @@ impl Gauges {
             ),
             degraded: gauges(
                 "quorate_resource_degraded",
-                "1 for the reason for which a custom resource is degraded. Other resources do not have it.",
+                "1 for each degraded custom resource, labelled with the reason. Absent for other resources.",
                 "reason",
             ),
         }

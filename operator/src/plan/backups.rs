@@ -177,10 +177,7 @@ fn late(
     (now.saturating_sub(due) > LATE_AFTER).then(|| {
         let why = first(taken).and_then(message);
         let why = why.unwrap_or("it takes longer than expected");
-        BackupHealth::Missed(
-            "BackupLate",
-            format!("the backup that was due is not there: {why}"),
-        )
+        BackupHealth::Missed("BackupLate", format!("the scheduled backup is missing: {why}"))
     })
 }
 

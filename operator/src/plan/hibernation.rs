@@ -33,11 +33,11 @@ fn progress(observed: &Observed) -> Progress {
     let pods: Vec<_> = observed.pods.keys().map(String::as_str).collect();
     let mut caches = observed.caches.values();
     let why = if !pods.is_empty() {
-        format!("{} end, and their volumes stay", pods.join(", "))
+        format!("stopping {}; their volumes are kept", pods.join(", "))
     } else if caches.any(|caches| caches.pods > 0 || caches.stateful_set.replicas > 0) {
-        "the caches end, and their volumes stay".to_owned()
+        "the edge caches are stopping; their volumes are kept".to_owned()
     } else if observed.stateful_set.as_ref().is_none_or(|set| set.replicas > 0) {
-        "no more pods are made".to_owned()
+        "the StatefulSet is being scaled to zero".to_owned()
     } else {
         return Progress::Complete;
     };

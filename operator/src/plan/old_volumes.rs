@@ -44,7 +44,7 @@ pub(crate) fn refusal(group: &Validated, old: &[OldVolume]) -> Option<String> {
     (group.agent.restore_from.is_some() && !is_optional && !all.is_empty()).then(|| {
         format!(
             "a deleted {} {} left its volumes ({}), which may hold the last copy of data that is newer than the backup. \
-             To continue with them, take `restoreFrom` out, and run `kubectl quorate recover` if they are no quorum; to \
+             To continue with them, remove `restoreFrom`, and run `kubectl quorate recover` if they are not a quorum; to \
              restore the backup, give this resource another name",
             group.owner.kind,
             group.names.resource,

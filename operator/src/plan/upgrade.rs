@@ -78,7 +78,10 @@ impl<'a> Rollout<'a> {
         if self.observed.pods.len() < self.group.replicas_usize() {
             return Upgrade {
                 action: Action::Nothing,
-                progress: Progress::Moving("Upgrading", "waiting for a replaced pod to be made".to_owned()),
+                progress: Progress::Moving(
+                    "Upgrading",
+                    "waiting for a replaced pod to be created".to_owned(),
+                ),
                 pod: None,
             };
         }
@@ -89,14 +92,14 @@ impl<'a> Rollout<'a> {
             .outdated()
             .find(|pod| is_sound && self.is_broken(pod) && self.is_safe(pod));
         if let Some(broken) = broken {
-            return self.replace(broken, "it does not run, and another version is wanted");
+            return self.replace(broken, "it is outdated and not running");
         }
         if let Some(held_up) = self.updated().find_map(|pod| self.held_up_by(pod)) {
             return held_up;
         }
         if let Some(behind) = self.outdated().find(|pod| !self.is_ready(pod)) {
             return if self.is_membership_right && self.is_safe(behind) {
-                self.replace(behind, "it is not ready, and another version is wanted")
+                self.replace(behind, "it is outdated and not ready")
             } else {
                 wait(
                     &behind.name,
@@ -137,7 +140,7 @@ impl<'a> Rollout<'a> {
             } else {
                 wait(
                     &follower.name,
-                    format!("waiting for a quorum that can do without {}", follower.name),
+                    format!("waiting until the group has a quorum without {}", follower.name),
                 )
             };
         }
@@ -153,12 +156,12 @@ impl<'a> Rollout<'a> {
                 }),
                 progress: Progress::Moving(
                     "Upgrading",
-                    format!("{} hands leadership over, to be replaced", leader.name),
+                    format!("{} transfers leadership before it is replaced", leader.name),
                 ),
-                pod: Some((last.name.clone(), "it led until now".to_owned())),
+                pod: Some((last.name.clone(), "it is the former leader".to_owned())),
             },
             // A group of one has no other member to transfer leadership to.
-            None => self.replace(last, "another version is wanted, and it is the only member"),
+            None => self.replace(last, "it is outdated, and it is the only member"),
         }
     }
 
@@ -183,7 +186,7 @@ impl<'a> Rollout<'a> {
                 "UpgradeFailed",
                 format!(
                     "the new version does not run on {}: {why}. The other pods keep the former version; \
-                     correct the resource, or take the change back",
+                     correct the resource, or roll the change back",
                     pod.name
                 ),
             ),
@@ -194,7 +197,7 @@ impl<'a> Rollout<'a> {
     /// The message for replacing a healthy pod, with the progress of the update.
     fn wanted(&self) -> String {
         format!(
-            "another version is wanted, which {} of {} pods have",
+            "it is outdated; {} of {} pods have the new version",
             self.updated().count(),
             self.group.replicas
         )

@@ -14,7 +14,7 @@ pub(super) fn next(group: &Validated, found: Option<&StatefulSet>) -> Option<(Ac
     };
     let found = found?;
     if found.is_terminating {
-        let why = "the StatefulSet is made anew around its running pods, with larger volumes";
+        let why = "the StatefulSet is being recreated with larger volumes; its pods keep running";
         return Some((
             Action::Nothing,
             Progress::Moving("GrowingVolumes", why.to_owned()),

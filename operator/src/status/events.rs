@@ -42,19 +42,19 @@ pub(crate) fn of_action(action: &Action, observed: &Observed) -> Option<Event> {
         Action::Replace { pod, why, .. } => ("ReplacingPod", format!("{pod} is replaced: {why}")),
         Action::Reset { pod, .. } => (
             "ResettingMember",
-            format!("{pod} starts anew with an empty disk: its node id was removed from the group"),
+            format!("{pod} restarts with an empty disk: its node id was removed from the group"),
         ),
         Action::Membership(step) => match step {
-            Step::Initialize { member } => ("FoundingGroup", format!("{member} founds the group")),
+            Step::Initialize { member } => ("FoundingGroup", format!("{member} bootstraps the group")),
             Step::AddLearner { member, .. } => ("AddingMember", format!("{} is admitted", member.name)),
             Step::Promote { node_id, .. } => (
                 "PromotingMember",
-                format!("{} has caught up, and votes", name(node_id)),
+                format!("{} has caught up and is now a voter", name(node_id)),
             ),
             Step::Remove { node_id, .. } => ("RemovingMember", format!("{} left the group", name(node_id))),
             Step::Transfer { leader, to } => (
                 "TransferringLeadership",
-                format!("{leader} was asked to hand leadership over to {}", name(to)),
+                format!("{leader} was asked to transfer leadership to {}", name(to)),
             ),
             _ => return None,
         },
@@ -92,7 +92,7 @@ pub(crate) fn of_status(former: Option<&GroupStatus>, status: &GroupStatus) -> V
     if let Some(was) = former.and_then(|former| is(former, "Degraded"))
         && is(status, "Degraded").is_none()
     {
-        events.push(normal("Recovered", &format!("this is over: {}", was.message)));
+        events.push(normal("Recovered", &format!("resolved: {}", was.message)));
     }
     if let Some(former) = former
         && is(former, "Progressing").is_some()
@@ -134,7 +134,7 @@ fn is(status: &GroupStatus, type_: &str) -> Option<Condition> {
 /// Reason of `LeaderElected` once the leader serves clients.
 pub(super) const SERVES: &str = "Elected";
 
-/// Reason of `Progressing` when the group is as the resource asks.
+/// Reason of `Progressing` when the group matches its spec.
 pub(super) const COMPLETE: &str = "Complete";
 
 /// Longest note of an event, in characters. The API server accepts a kilobyte.
@@ -189,10 +189,7 @@ mod tests {
             (
                 Some(&broken),
                 &first,
-                vec![
-                    "Recovered: this is over: a pod does not run",
-                    "Complete: as asked",
-                ],
+                vec!["Recovered: resolved: a pod does not run", "Complete: as asked"],
             ),
         ] {
             let told: Vec<_> = of_status(former, now)

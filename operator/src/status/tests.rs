@@ -103,12 +103,12 @@ fn group_that_is_well_is_ready() {
     );
     expect![[r#"
         Ready True Ready: boot-0 leads, and 1 of 1 members are ready
-        Available True Serving: boot-0 serves clients, and a quorum hears it
+        Available True Serving: boot-0 serves clients and has a quorum
         LeaderElected True Elected: boot-0 leads, epoch 2.1
-        Progressing False Complete: the group is as the resource asks
-        Degraded False AsWanted: nothing is known to be wrong
-        ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: when a leader is lost, a download goes on once its client repeats a packet, and GRUB never does
-        Paused False NotPaused: the operator works
+        Progressing False Complete: the group matches its spec
+        Degraded False AsWanted: no known problems
+        ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
+        Paused False NotPaused: the operator reconciles this resource
     "#]]
     .assert_eq(&lines(&status));
     assert_eq!(status.members_ready.as_deref(), Some("1/1"));
@@ -135,9 +135,9 @@ fn leader_is_told_with_what_happened_before() {
         .assert_eq(&elected(false, serde_json::Value::Null));
     expect!["LeaderElected True Elected: boot-0 leads, epoch 2.1"]
         .assert_eq(&elected(true, succession(None, false)));
-    expect!["LeaderElected True Elected: boot-0 leads, epoch 2.1: boot-2 had fallen silent, and clients waited 0.42 s"]
+    expect!["LeaderElected True Elected: boot-0 leads, epoch 2.1: boot-2 became unreachable, and the failover took 0.42 s"]
         .assert_eq(&elected(true, succession(Some("boot-2"), false)));
-    expect!["LeaderElected True Elected: boot-0 leads, epoch 2.1: boot-2 handed leadership over"]
+    expect!["LeaderElected True Elected: boot-0 leads, epoch 2.1: boot-2 transferred leadership"]
         .assert_eq(&elected(true, succession(Some("boot-2"), true)));
 }
 
@@ -174,7 +174,7 @@ fn group_whose_members_do_not_hear_each_other_is_degraded() {
     );
     assert_eq!(
         found,
-        "Degraded True MemberSilent: the leader boot-0 hears nothing of boot-2; if the node of boot-2 is gone for good, run \
+        "Degraded True MemberSilent: the leader boot-0 gets no heartbeats from boot-2; if the node of boot-2 is gone for good, run \
          `kubectl quorate -n racks replace boot boot-2`"
     );
     assert_eq!(members.last().unwrap().state.as_deref(), Some("suspected"));
@@ -257,7 +257,8 @@ fn leader_that_the_service_does_not_lead_to_is_not_ready() {
         None,
     );
     assert!(
-        lines(&status).starts_with("Ready False RouteStale: the Service leads to nobody, and boot-0 leads\n"),
+        lines(&status)
+            .starts_with("Ready False RouteStale: the Service routes to no pod, and boot-0 leads\n"),
         "{}",
         lines(&status)
     );
@@ -278,13 +279,13 @@ fn unreachable_group_names_its_unreachable_members() {
         Some("boot-0"),
     );
     expect![[r#"
-        Ready False NoLeader: no member leads and is heard by a quorum; no answer comes from boot-0
-        Available False NotServing: no member leads and is heard by a quorum; no answer comes from boot-0
-        LeaderElected False NoLeader: no member leads and is heard by a quorum; no answer comes from boot-0
+        Ready False NoLeader: there is no leader with a quorum; unreachable: boot-0
+        Available False NotServing: there is no leader with a quorum; unreachable: boot-0
+        LeaderElected False NoLeader: there is no leader with a quorum; unreachable: boot-0
         Progressing True Waiting: waiting for boot-0 to start
-        Degraded False AsWanted: nothing is known to be wrong
-        ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: when a leader is lost, a download goes on once its client repeats a packet, and GRUB never does
-        Paused False NotPaused: the operator works
+        Degraded False AsWanted: no known problems
+        ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
+        Paused False NotPaused: the operator reconciles this resource
     "#]]
     .assert_eq(&lines(&status));
 }
@@ -304,7 +305,10 @@ fn hibernating_group_reports_no_missing_members() {
             None,
         )
     };
-    let ends = Progress::Moving("Hibernating", "boot-0 end, and their volumes stay".to_owned());
+    let ends = Progress::Moving(
+        "Hibernating",
+        "stopping boot-0; their volumes are kept".to_owned(),
+    );
     let stopping = lines(&of(&observed, ends));
     assert!(stopping.contains("Hibernated False PodsEnd"), "{stopping}");
     observed.pods.clear();
@@ -314,11 +318,11 @@ fn hibernating_group_reports_no_missing_members() {
         Ready False Hibernated: the group has no pods and keeps every volume; `hibernate: false` wakes it
         Available False Hibernated: the group has no pods and keeps every volume; `hibernate: false` wakes it
         LeaderElected False Hibernated: the group has no pods and keeps every volume; `hibernate: false` wakes it
-        Progressing False Complete: the group is as the resource asks
-        Degraded False AsWanted: nothing is known to be wrong
-        ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: when a leader is lost, a download goes on once its client repeats a packet, and GRUB never does
+        Progressing False Complete: the group matches its spec
+        Degraded False AsWanted: no known problems
+        ClientsMustRepeat True AddressTranslation: do not let GRUB download through the Service: after a failover, a download resumes only when its client retransmits, and GRUB never does
         Hibernated True NoPods: the group has no pods and keeps every volume; `hibernate: false` wakes it
-        Paused False NotPaused: the operator works
+        Paused False NotPaused: the operator reconciles this resource
     "#]].assert_eq(&lines(&status));
     assert_eq!(status.members_ready.as_deref(), Some("0/0"));
     assert_eq!(status.members, []);

@@ -143,7 +143,7 @@ fn variable(given: &api::EnvVar) -> Result<EnvVar, Invalid> {
     let field = format!("pod.env[{}]", given.name);
     if VARIABLES.iter().any(|(name, _)| *name == given.name) {
         return Err(Invalid::Service(format!(
-            "`{field}` is the operator's: take another name"
+            "`{field}` is reserved by the operator: choose another name"
         )));
     }
     let value_from = given.value_from.as_ref();
@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(with("SSL_CERT_FILE").unwrap().env.len(), 1);
         let refused = with("POD_NAME").unwrap_err().to_string();
         assert!(
-            refused.starts_with("`pod.env[POD_NAME]` is the operator's"),
+            refused.starts_with("`pod.env[POD_NAME]` is reserved by the operator"),
             "{refused}"
         );
     }

@@ -13,7 +13,7 @@ pub(super) fn read<T: DeserializeOwned + Serialize>(field: &str, given: &PodPart
     let given = Value::Object(given.0.clone());
     let wrong = |why: String| {
         Invalid::Service(format!(
-            "correct `{field}`, which must be what Kubernetes takes there: {why}"
+            "correct `{field}`, which must be valid for Kubernetes: {why}"
         ))
     };
     let read: T = serde_json::from_value(given.clone()).map_err(|error| wrong(error.to_string()))?;

@@ -57,7 +57,10 @@ fn survivor_with_the_newest_log_is_chosen_and_not_that_with_the_longest() {
         assert_eq!(outage.choose(&holdings, wanted).unwrap().name, "tftp-0");
     }
     let refused = outage.choose(&holdings, Some("tftp-1")).unwrap_err();
-    assert!(refused.starts_with("tftp-0 has more than tftp-1"), "{refused}");
+    assert!(
+        refused.starts_with("tftp-0 has a newer log than tftp-1"),
+        "{refused}"
+    );
     assert!(outage.choose(&holdings, Some("tftp-2")).is_err());
 }
 
@@ -98,6 +101,6 @@ fn removal_keeps_the_quorum_and_the_last_copy() {
     assert_eq!(refusal("0=1 1=4 2=8", &[2], 2), "");
     assert_eq!(refusal("0=1 1=4 2=8", &[], 2), "");
     assert!(refusal("0=1 1=4 2=8", &[1], 2).ends_with("first bring back or replace tftp-1"));
-    assert!(refusal("0=1 1=4 2=8", &[], 0).contains("leads"));
+    assert!(refusal("0=1 1=4 2=8", &[], 0).contains("is the leader"));
     assert!(refusal("0=1 1=4?", &[], 0).contains("last copy"));
 }

@@ -8,7 +8,7 @@ use crate::resources::{ClientTls, LocalName, RestoreFrom, resource};
 
 resource! {
     Adc, "AdcHub", "adchubs", "adc",
-    "A hub for clients of the ADC protocol that survives its machines: users keep their places and their names.";
+    "A highly available ADC chat hub: users keep their slots and nicks across a failover.";
     /// The desired state of a chat hub.
     #[x_kube(
         validation = crate::resources::restore_from_stays(),
@@ -32,7 +32,7 @@ resource! {
         /// users, and a member's failure disconnects only its own. `Leader`: the Service routes to the leader only.
         /// Immutable. Default: `EveryMember`.
         #[serde(default)]
-        #[x_kube(validation = Rule::new("self == oldSelf").message("`frontends` may not be changed: the Service's endpoints have another owner then"))]
+        #[x_kube(validation = Rule::new("self == oldSelf").message("`frontends` may not be changed: the Service's endpoints would change their owner"))]
         pub frontends: AdcFrontends,
         /// Limits on connections, messages and stored data.
         #[serde(default)]

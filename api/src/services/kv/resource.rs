@@ -10,7 +10,7 @@ use crate::resources::{LocalName, RestoreFrom, Scheduling, StorageSpec, resource
 
 resource! {
     Kv, "KvCluster", "kvclusters", "kvc",
-    "A key-value store over HTTP that survives its machines: what it acknowledged is on a majority of disks.";
+    "A highly available, linearizable key-value store with HTTP, gRPC and etcd APIs: acknowledged writes are on a majority of disks.";
     /// The desired state of a key-value store.
     #[kube(validation = crate::resources::cache_names())]
     #[x_kube(
@@ -29,7 +29,7 @@ resource! {
         #[x_kube(
             merge_strategy = ListMerge::Atomic,
             validation = Rule::new("self.all(one, self.exists_one(other, other.prefix == one.prefix))")
-                .message("each prefix may stand once in `conflicts`")
+                .message("prefixes in `conflicts` must be unique")
         )]
         pub conflicts: Vec<KvConflicts>,
         /// Token authentication and authorization. If unset, every client that reaches the store has full access.

@@ -62,12 +62,14 @@ impl CacheConfig {
             ("near", self.near.len(), NEAR_MAX),
         ] {
             if given > most {
-                return Err(format!("{name}: {given} are too many, {most} are allowed"));
+                return Err(format!(
+                    "{name}: {given} are too many; at most {most} are allowed"
+                ));
             }
         }
         for (name, amount) in [("budget", limits.budget), ("rate", limits.rate)] {
             if amount == Some(Bytes(0)) {
-                return Err(format!("{name} is 0: nothing would be held"));
+                return Err(format!("{name} is 0: nothing would be cached"));
             }
         }
         Ok(())
@@ -96,10 +98,13 @@ mod tests {
         assert_eq!(read(r#","prefixes":["boot/"],"budget":"20Gi","rate":1"#), Ok(()));
         let many = |field: &str, count: usize| format!(r#","{field}":{:?}"#, vec!["a:1"; count]);
         for (fields, why) in [
-            (many("prefixes", 65), "prefixes: 65 are too many, 64 are allowed"),
-            (many("near", 33), "near: 33 are too many, 32 are allowed"),
-            (r#","budget":0"#.to_owned(), "budget is 0: nothing would be held"),
-            (r#","rate":"0""#.to_owned(), "rate is 0: nothing would be held"),
+            (many("prefixes", 65), "prefixes: 65 are too many; at most 64 are allowed"),
+            (many("near", 33), "near: 33 are too many; at most 32 are allowed"),
+            (
+                r#","budget":0"#.to_owned(),
+                "budget is 0: nothing would be cached",
+            ),
+            (r#","rate":"0""#.to_owned(), "rate is 0: nothing would be cached"),
         ] {
             assert_eq!(read(&fields), Err(why.to_owned()));
         }

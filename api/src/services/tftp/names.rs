@@ -96,11 +96,11 @@ impl NameRule {
         let compiled = RegexBuilder::new(&self.pattern)
             .size_limit(COMPILED_BYTES_MAX / groups)
             .build();
-        compiled.map_err(|error| format!("no regular expression: {error}"))?;
+        compiled.map_err(|error| format!("invalid regular expression: {error}"))?;
         networks::validate(&self.from).map_err(|wrong| format!("from: {wrong}"))?;
         match &self.to {
             Some(_) if self.refuse => {
-                return Err("it has `to`, and refuses: leave one of them out".to_owned());
+                return Err("`to` and `refuse` are both set: remove one of them".to_owned());
             }
             Some(to) if !(1..=NAMES_MAX).contains(&to.len()) => {
                 return Err(format!("to: it must have 1 to {NAMES_MAX} names"));
@@ -110,7 +110,7 @@ impl NameRule {
         if let Some(template) = &self.template {
             template.unknown.refuse("template")?;
             if template.tables.len() > TABLES_MAX {
-                return Err(format!("template: at most {TABLES_MAX} tables can be named"));
+                return Err(format!("template: at most {TABLES_MAX} tables are allowed"));
             }
         }
         if self
@@ -130,7 +130,7 @@ impl NameRule {
 pub(super) fn validate(rules: &[NameRule]) -> Result<(), String> {
     if rules.len() > RULES_MAX {
         return Err(format!(
-            "{} rules for names are given: at most {RULES_MAX} can be",
+            "{} name rules are given: at most {RULES_MAX} are allowed",
             rules.len()
         ));
     }
@@ -168,11 +168,14 @@ mod tests {
             {"pattern":"^(.{1,500})/(.{1,500})$","blockSizeMax":1024,"ignoredOptions":["windowsize"]}]"#;
         assert_eq!(read(good), Ok(()));
         for (json, part) in [
-            (r#"[{},{"pattern":"(a"}]"#, "rule 2 (`(a`): no regular expression"),
-            (r#"[{"to":["a"],"refuse":true}]"#, "leave one of them out"),
+            (
+                r#"[{},{"pattern":"(a"}]"#,
+                "rule 2 (`(a`): invalid regular expression",
+            ),
+            (r#"[{"to":["a"],"refuse":true}]"#, "remove one of them"),
             (r#"[{"pattern":"(a{300}){300}"}]"#, "size limit"),
             (r#"[{"to":[]}]"#, "1 to 16 names"),
-            (r#"[{"from":["10.0.0.1"]}]"#, "`10.0.0.1` is no network"),
+            (r#"[{"from":["10.0.0.1"]}]"#, "`10.0.0.1` is not a network"),
             (r#"[{"blockSizeMax":7}]"#, "from 8 to 65464"),
             (r#"[{"match":"a"}]"#, "no field `match`"),
         ] {

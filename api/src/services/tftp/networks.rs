@@ -6,13 +6,13 @@ use std::net::IpAddr;
 pub(super) fn validate(networks: &[String]) -> Result<(), String> {
     if networks.len() > NETWORKS_MAX {
         return Err(format!(
-            "{} networks are named: at most {NETWORKS_MAX} can be",
+            "{} networks are given: at most {NETWORKS_MAX} are allowed",
             networks.len()
         ));
     }
     match networks.iter().find(|network| !is_network(network)) {
         Some(wrong) => Err(format!(
-            "`{}` is no network like `192.0.2.0/24`",
+            "`{}` is not a network like `192.0.2.0/24`",
             wrong.escape_debug()
         )),
         None => Ok(()),

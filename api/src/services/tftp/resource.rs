@@ -15,7 +15,7 @@ use crate::resources::{ClientTls, LocalName, RestoreFrom, Scheduling, StorageSpe
 
 resource! {
     Tftp, "TftpCluster", "tftpclusters", "tftp",
-    "A TFTP server that survives its machines: running downloads go on when the leader is lost.";
+    "A highly available TFTP server: running downloads continue after a failover.";
     /// The desired state of a TFTP server.
     #[kube(validation = crate::resources::cache_names())]
     #[x_kube(
@@ -23,7 +23,7 @@ resource! {
         validation = crate::resources::restore_from_stays(),
         validation = crate::resources::archive_is_named(),
         validation = Rule::new("!has(self.restoreFrom) || self.restoreFrom.type == 'Archive'")
-            .message("`restoreFrom.type` must be 'Archive': only there, backups have the files of a TftpCluster")
+            .message("`restoreFrom.type` must be 'Archive': only archived backups contain the files of a TftpCluster")
     )]
     #[x_kube(validation = Rule::new("!has(self.sources) || self.sources.all(source, !has(source.directory) || \
             has(self.pod.volumeMounts) && self.pod.volumeMounts.exists(mount, \

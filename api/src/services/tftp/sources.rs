@@ -106,7 +106,7 @@ impl FileSource {
 pub(super) fn validate(sources: &[FileSource]) -> Result<(), String> {
     if sources.len() > SOURCES_MAX {
         return Err(format!(
-            "{} sources are named: at most {SOURCES_MAX} can be",
+            "{} sources are given: at most {SOURCES_MAX} are allowed",
             sources.len()
         ));
     }

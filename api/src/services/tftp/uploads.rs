@@ -50,7 +50,7 @@ pub struct UploadRule {
 pub(super) fn validate(rules: &[UploadRule]) -> Result<(), String> {
     if rules.len() > RULES_MAX {
         return Err(format!(
-            "{} upload rules are named: at most {RULES_MAX} can be",
+            "{} upload rules are given: at most {RULES_MAX} are allowed",
             rules.len()
         ));
     }
@@ -98,7 +98,10 @@ mod tests {
             "10.0.0.0/-1",
         ] {
             let error = refused(&format!(r#"[{{"from":["{network}"]}}]"#));
-            assert!(error.contains(&format!("`{network}` is no network")), "{error}");
+            assert!(
+                error.contains(&format!("`{network}` is not a network")),
+                "{error}"
+            );
         }
         assert!(refused(r#"[{"prefixes":""}]"#).contains("prefixes"));
     }

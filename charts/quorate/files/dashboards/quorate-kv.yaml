@@ -1,19 +1,19 @@
-# What programs that keep their settings here feel: are they answered, how fast, and when is the store full?
+# The key-value store as clients experience it: outcomes, latency and quota.
 title: "Quorate: key-value store"
-about: Whether requests are answered, how fast, and when the store is full
+about: Request outcomes, latency and storage quota
 panels:
-  - title: Answers a second
-    about: A time-out did not take place and never will; of an unknown one nobody can tell yet.
+  - title: Responses per second
+    about: A request that timed out was not applied and never will be. One with an unknown outcome may still be applied.
     unit: reqps
     queries:
       - expr: sum by (outcome) (rate(quorate_kv_requests_total{@in}[$__rate_interval]))
         legend: "{{outcome}}"
-  - title: From the request to its answer, one in a hundred
+  - title: Request latency (p99)
     unit: s
     queries:
       - expr: histogram_quantile(0.99, sum by (operation, le) (rate(quorate_kv_request_seconds_bucket{@in}[$__rate_interval])))
         legend: "{{operation}}"
-  - title: What it holds, of what it may
+  - title: Storage quota used
     about: At 100 % writes are refused.
     unit: percentunit
     queries:
@@ -27,13 +27,13 @@ panels:
         legend: "keys of {{namespace}}/{{group}}"
       - expr: max by (namespace, group) (label_replace(quorate_kv_leases{@in}, @group))
         legend: "leases of {{namespace}}/{{group}}"
-  - title: Writes that no quorum has stored yet
-    about: They are on the disk of one member alone.
+  - title: Queued offline writes
+    about: These writes exist only on one member's disk.
     queries:
       - expr: quorate_kv_outbox_pending{@in}
         legend: "{{member}}"
-  - title: Remembered writes that gave way
-    about: A quorum had written their key meanwhile.
+  - title: Dropped offline writes
+    about: Dropped by the conflict policy, because the quorum wrote the same key in the meantime.
     queries:
       - expr: sum by (namespace, group) (label_replace(increase(quorate_kv_outbox_dropped_total{@in}[$__rate_interval]), @group))
         legend: "{{namespace}}/{{group}}"

@@ -1,9 +1,9 @@
-# The operator: does it work, does it fail, and what does it cost the API server?
+# The operator: health, reconcile errors and load on the API server.
 title: "Quorate: operator"
-about: Whether it works, and what it costs
+about: Operator health and API server load
 panels:
-  - title: Operators that work
-    about: One works; others stand by.
+  - title: Active operators
+    about: One replica is active; the others stand by.
     kind: stat
     queries:
       - expr: sum(quorate_operator_leader) or vector(0)
@@ -16,28 +16,28 @@ panels:
     queries:
       - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Ready"} == 0) or vector(0)
   - title: Degraded resources
-    about: Something needs a person, or works with less than it should.
+    about: These groups need an administrator, or run with reduced redundancy.
     kind: stat
     queries:
       - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="Degraded"} == 1) or vector(0)
-  - title: Rounds through resources a second
+  - title: Reconciles per second
     unit: ops
     queries:
       - expr: sum by (kind, result) (rate(quorate_operator_reconciles_total[$__rate_interval]))
         legend: "{{kind}}: {{result}}"
-  - title: Length of a round, one in a hundred
+  - title: Reconcile duration (p99)
     unit: s
     queries:
       - expr: histogram_quantile(0.99, sum by (kind, le) (rate(quorate_operator_reconcile_seconds_bucket[$__rate_interval])))
         legend: "{{kind}}"
-  - title: Requests to the API server a second
-    about: In quiet minutes only the lease is renewed.
+  - title: API server requests per second
+    about: An idle operator only renews its lease.
     unit: reqps
     queries:
       - expr: sum by (purpose, method) (rate(quorate_operator_api_requests_total[$__rate_interval]))
         legend: "{{purpose}}: {{method}}"
   - title: Backups
-    about: 1 while the newest one that was due is in the archive.
+    about: 1 while the latest scheduled backup is in the archive.
     kind: timeline
     queries:
       - expr: max by (namespace, kind, name) (quorate_resource_condition{namespace=~"$namespace", condition="BackedUp"})

@@ -1,13 +1,13 @@
-# One group's members: who leads, who lags, and why did leadership move?
+# One group's members: leadership, replication lag and elections.
 title: "Quorate: members"
-about: Who leads, who lags, and why leadership moved
+about: Leadership, replication lag and elections
 panels:
-  - title: Who leads, since when
+  - title: Leader
     kind: timeline
     queries:
       - expr: quorate_serving{@in}
         legend: "{{member}}"
-  - title: Who is ready
+  - title: Ready members
     kind: timeline
     queries:
       - expr: quorate_ready{@in}
@@ -16,7 +16,7 @@ panels:
     kind: stat
     queries:
       - expr: max(max_over_time(quorate_term{@in}[1d]) - min_over_time(quorate_term{@in}[1d]))
-  - title: Members that vote
+  - title: Voters
     kind: stat
     queries:
       - expr: max(quorate_voters{@in})
@@ -29,23 +29,23 @@ panels:
     unit: bytes
     queries:
       - expr: max(process_resident_memory_bytes{@in})
-  - title: Entries behind the leader
-    about: What each member has yet to get. It grows where a disk or a link is slower than the group's writes.
+  - title: Replication lag
+    about: Log entries that each member is behind the leader. It grows if a disk or link cannot keep up with the writes.
     queries:
       - expr: quorate_member_lag_entries{@in}
         legend: "{{peer}}"
-  - title: Suspicion
-    about: How unusual each member's silence is (phi). From 8 on it counts as silent.
+  - title: Suspicion level (phi)
+    about: Output of the failure detector. At 8 or more, a member counts as unreachable.
     queries:
       - expr: quorate_member_phi{@in}
-        legend: "{{peer}}, as {{member}} hears it"
-  - title: Log entries a second
+        legend: "{{peer}}, as seen by {{member}}"
+  - title: Log entries per second
     unit: ops
     queries:
       - expr: max by (namespace, group) (label_replace(rate(quorate_commit_index{@in}[$__rate_interval]), @group))
         legend: "{{namespace}}/{{group}}"
-  - title: Log entries that are kept
-    about: It falls with each snapshot.
+  - title: Retained log entries
+    about: Each snapshot compacts the log.
     queries:
       - expr: quorate_last_log_index{@in} - quorate_first_log_index{@in}
         legend: "{{member}}"
@@ -54,7 +54,7 @@ panels:
     queries:
       - expr: process_resident_memory_bytes{@in}
         legend: "{{member}}"
-  - title: Processors
+  - title: CPU
     queries:
       - expr: rate(process_cpu_seconds_total{@in}[$__rate_interval])
         legend: "{{member}}"

@@ -1,44 +1,44 @@
-# What machines that boot feel: do they get their files, how fast, and who does not?
+# TFTP as booting machines experience it: throughput, latency and failures.
 title: "Quorate: TFTP"
 about: Whether clients get their files, and how fast
 panels:
-  - title: Transfers at a time
+  - title: Concurrent transfers
     queries:
       - expr: max by (namespace, group) (label_replace(quorate_tftp_sessions{@in}, @group))
         legend: "{{namespace}}/{{group}}"
-  - title: Bytes a second
+  - title: Throughput
     unit: Bps
     queries:
       - expr: sum by (namespace, group) (label_replace(rate(quorate_tftp_sent_bytes_total{@in}[$__rate_interval]), @group))
         legend: "{{namespace}}/{{group}}"
-  - title: From the request to the first packet
+  - title: Time to first packet
     unit: s
     queries:
       - expr: histogram_quantile(0.5, sum by (le) (rate(quorate_tftp_open_seconds_bucket{@in}[$__rate_interval])))
-        legend: half of them
+        legend: p50
       - expr: histogram_quantile(0.99, sum by (le) (rate(quorate_tftp_open_seconds_bucket{@in}[$__rate_interval])))
-        legend: one in a hundred
-  - title: How transfers end
-    about: Those that gave up or went idle lost their client in the middle.
+        legend: p99
+  - title: Transfer results
+    about: gave_up and idle mean that the client stopped responding during the transfer.
     unit: ops
     queries:
       - expr: sum by (end) (rate(quorate_tftp_transfers_total{@in}[$__rate_interval]))
         legend: "{{end}}"
-  - title: Answers to requests
+  - title: Request results
     unit: ops
     queries:
       - expr: sum by (result) (rate(quorate_tftp_requests_total{@in}[$__rate_interval]))
         legend: "{{result}}"
-  - title: Transfers that went on at another leader
+  - title: Transfers resumed after a failover
     queries:
       - expr: sum by (namespace, group) (label_replace(increase(quorate_tftp_resumed_transfers_total{@in}[$__rate_interval]), @group))
         legend: "{{namespace}}/{{group}}"
-  - title: How uploads end
+  - title: Upload results
     unit: ops
     queries:
       - expr: sum by (end) (rate(quorate_tftp_uploads_total{@in}[$__rate_interval]))
         legend: "{{end}}"
-  - title: Answers over HTTP
+  - title: HTTP responses
     unit: ops
     queries:
       - expr: sum by (status) (rate(quorate_tftp_http_requests_total{@in}[$__rate_interval]))

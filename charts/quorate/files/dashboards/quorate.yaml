@@ -1,4 +1,4 @@
-# All groups at a glance: is anybody without service, and what needs a person soon?
+# All groups at a glance: outages, and what needs attention soon.
 title: Quorate
 about: All groups at a glance
 panels:
@@ -21,25 +21,25 @@ panels:
     queries:
       - expr: count(quorate_resource_condition{namespace=~"$namespace", condition="BackedUp"} == 0) or vector(0)
   - title: Resources that are ready
-    about: What the operator says of each. 0 is not ready.
+    about: The Ready condition of each resource. 0 means not ready.
     kind: timeline
     queries:
       - expr: max by (namespace, kind, name) (quorate_resource_condition{namespace=~"$namespace", condition="Ready"})
         legend: "{{kind}} {{namespace}}/{{name}}"
-  - title: Who leads, since when
+  - title: Leaders
     kind: timeline
     queries:
       - expr: quorate_serving{@in}
         legend: "{{namespace}}/{{member}}"
-  - title: What fills up
-    about: File descriptors of each member, and what a key-value store may hold. At 100 % it refuses new work.
+  - title: Resource usage
+    about: File descriptors of each member, and the storage quota of key-value stores. At 100 % new work is refused.
     unit: percentunit
     queries:
       - expr: process_open_fds{@in} / process_max_fds{@in}
         legend: "descriptors of {{namespace}}/{{member}}"
       - expr: quorate_kv_storage_bytes{@in} / quorate_kv_storage_bytes_max{@in}
         legend: "keys of {{namespace}}/{{member}}"
-  - title: What changed
+  - title: Versions and restarts
     about: Members by version, and restarts in the last hour.
     queries:
       - expr: count by (version) (quorate_build_info{@in})

@@ -46,7 +46,7 @@ spec:
       command: [sh, -ec]
       args:
         - |
-          # A whole visit: features, name, a line of chat that comes back. Until the hub is open nobody is let in.
+          # A whole session: negotiate features, log in, and send a chat line that is echoed. Logins fail until the hub is up.
           cd /work
           # A connection that ends while something is sent is a failed visit, and not the end of this shell.
           trap '' PIPE

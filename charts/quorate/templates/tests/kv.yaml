@@ -46,9 +46,9 @@ spec:
       command: [sh, -ec]
       args:
         - |
-          # Until a member leads, nobody answers.
+          # Requests fail until a leader is elected.
           put() {
-            # Held open while the answer is awaited: a client that is gone gets none.
+            # Keep the connection open for the response; a client that has closed it gets none.
             {
               printf 'PUT /v1/kv/greeting HTTP/1.1\r\nHost: {{ $name }}\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello'
               busybox sleep 2

@@ -46,9 +46,9 @@ spec:
       command: [sh, -ec]
       args:
         - |
-          # Until a member leads, nobody takes the file; then the leader alone does.
+          # Only the leader accepts the file, so retry until one is elected.
           put() {
-            # Held open while the answer is awaited: a client that is gone gets none.
+            # Keep the connection open for the response; a client that has closed it gets none.
             {
               printf 'PUT /v1/files/greeting HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello' \
                 "$1" "$(busybox cat /token/token)"
@@ -63,7 +63,7 @@ spec:
       volumeMounts:
         - name: tmp
           mountPath: /tmp
-        # The operator makes it; the pod waits for it.
+        # The operator creates this Secret; the pod waits for it.
         - name: token
           mountPath: /token
           readOnly: true

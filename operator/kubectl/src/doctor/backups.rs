@@ -39,9 +39,7 @@ fn advice(reason: &str) -> &'static str {
             "create what the pod lacks, or correct the resource: the operator then replaces the Job"
         }
         "BackupRefused" => "remove the cause, then create a QuorateBackup with a new name",
-        "ForeignArchive" => {
-            "choose one of the ways that the message names; until then this group gets no backup"
-        }
+        "ForeignArchive" => "choose one of the options in the message; until then this group gets no backup",
         "TrialFailed" => {
             "read `kubectl logs job/NAME -c trial` of that backup; older backups are kept until a trial passes"
         }

@@ -50,13 +50,13 @@ fn operator(group: &Group, notes: &mut Findings) {
     match group.status.observed_generation {
         None => notes.problem(
             "operator",
-            "no operator has looked at this resource",
+            "no operator has reconciled this resource",
             "see whether an operator runs and watches this namespace (its option `--namespaces`)",
         ),
         seen if seen != group.generation => notes.warning(
             "operator",
-            "the operator has not seen the newest change of the specification",
-            "wait a few seconds; if it stays so, see the operator's logs",
+            "the operator has not seen the latest change of the spec",
+            "wait a few seconds; if this persists, see the operator's logs",
         ),
         Some(_) => {}
     }
@@ -64,9 +64,9 @@ fn operator(group: &Group, notes: &mut Findings) {
         Some(degraded) if degraded.status == "True" => notes.warning(
             "operator",
             format!("Degraded ({}): {}", degraded.reason, degraded.message),
-            "the sentence says what it needs; `kubectl describe` has the events that led there",
+            "follow the advice in the message; `kubectl describe` shows the related events",
         ),
-        _ => notes.good("operator", "the operator has no complaint"),
+        _ => notes.good("operator", "the operator reports no problem"),
     }
 }
 
@@ -84,7 +84,7 @@ fn leader(group: &Group, notes: &mut Findings) {
         };
         notes.problem(
             "leader",
-            "no member leads with a quorum that hears it: clients get no consistent answer",
+            "there is no leader with a quorum: consistent requests fail",
             &advice,
         );
         return;
@@ -103,11 +103,11 @@ fn leader(group: &Group, notes: &mut Findings) {
         notes.warning(
             "leader",
             format!(
-                "{} leads, and {} has not noticed: no quorum hears it, so that it serves nothing consistent",
+                "{} leads, and {} has not noticed: it has no quorum, so it serves no consistent requests",
                 leader.status.name,
                 doubtful.join(", ")
             ),
-            "look at the network between the members; it steps down when it hears the others",
+            "check the network between the members; the old leader steps down once it reaches the others",
         );
     }
 }
@@ -116,14 +116,14 @@ fn route(group: &Group, notes: &mut Findings) {
     if group.routes.is_empty() {
         notes.problem(
             "route",
-            "the leader's EndpointSlice is missing: clients reach nobody",
-            "the operator makes it anew within seconds: see whether it runs",
+            "the leader's EndpointSlice is missing: clients cannot connect",
+            "the operator recreates it within seconds: check that the operator is running",
         );
         return;
     }
     let Some(leader) = group.leader() else { return };
     for (slice, route) in &group.routes {
-        let pod = route.pod.as_deref().unwrap_or("nobody");
+        let pod = route.pod.as_deref().unwrap_or("no pod");
         let published = route
             .epoch
             .as_deref()
@@ -133,21 +133,21 @@ fn route(group: &Group, notes: &mut Findings) {
                 stale(notes, slice, pod, leader);
             }
             Some(epoch) if epoch == leader.epoch => {
-                notes.good("route", format!("{slice} leads to {pod}, epoch {epoch}"));
+                notes.good("route", format!("{slice} routes to {pod}, epoch {epoch}"));
             }
             Some(epoch) if epoch > leader.epoch => notes.warning(
                 "route",
                 format!("{slice} has the epoch {epoch}, later than the leader's {}", leader.epoch),
-                "look again: leadership may just have moved. If it stays so the group was founded anew: delete the slice",
+                "check again: leadership may just have moved. If this persists, the group was bootstrapped again: delete the slice",
             ),
             _ => notes.warning(
                 "route",
                 format!(
-                    "{slice} leads to {pod} under the epoch {} instead of {}",
+                    "{slice} routes to {pod} under the epoch {} instead of {}",
                     route.epoch.as_deref().unwrap_or("none"),
                     leader.epoch
                 ),
-                "look again: the leader publishes itself at once. If it stays so see its log for the API server's answer",
+                "check again: the leader publishes itself at once. If this persists, see its log for the API server's response",
             ),
         }
     }
@@ -156,9 +156,9 @@ fn route(group: &Group, notes: &mut Findings) {
 fn stale(notes: &mut Findings, slice: &str, pod: &str, leader: Leader<'_>) {
     notes.problem(
         "route",
-        format!("{slice} leads to {pod}, and {} leads", leader.status.name),
-        "look again: the leader publishes itself at once, and the operator after 2 s. If it stays so see the leader's log \
-         for what the API server answered (rights, admission policy)",
+        format!("{slice} routes to {pod}, and {} leads", leader.status.name),
+        "check again: the leader publishes itself at once, and the operator after 2 s. If this persists, see the \
+         leader's log for the API server's response (rights, admission policy)",
     );
 }
 
@@ -167,14 +167,14 @@ fn service(group: &Group, notes: &mut Findings) {
         notes.problem(
             "service",
             "the Service is missing: clients have no address",
-            "the operator makes it anew within seconds: see whether it runs",
+            "the operator recreates it within seconds: check that the operator is running",
         );
         return;
     };
     if address.has_selector && !group.serves_everywhere {
         notes.problem(
             "service",
-            "the Service has a selector, so that Kubernetes leads clients to followers too",
+            "the Service has a selector, so Kubernetes routes clients to followers too",
             "remove `spec.selector` from the Service, and find out who added it",
         );
     } else if address.type_ == "LoadBalancer" && address.hosts.is_empty() {
@@ -204,14 +204,14 @@ fn members(group: &Group, notes: &mut Findings) {
                 let trouble = pod.and_then(|pod| pod.trouble.as_deref()).unwrap_or(why);
                 notes.problem(
                     "member",
-                    format!("{name} does not answer: {trouble}"),
+                    format!("{name} is unreachable: {trouble}"),
                     &unreachable_advice(group, &name),
                 );
             }
             Some(Ok(status)) => {
                 let detail = status.detail.as_ref();
                 if let Some(alarm) = detail.and_then(|detail| detail.alarm.as_deref()) {
-                    notes.problem("member", format!("{name}: {alarm}"), "the sentence says what it needs");
+                    notes.problem("member", format!("{name}: {alarm}"), "follow the advice in the message");
                 } else if group.leader().is_none() && !detail.is_some_and(|detail| detail.ready) {
                     let holds = match status.node_id {
                         Some(_) => format!("holds the data up to entry {}", status.applied_index),
@@ -236,8 +236,8 @@ fn members(group: &Group, notes: &mut Findings) {
         if let Some(pod) = pod.filter(|pod| pod.restarts >= RESTARTS) {
             notes.warning(
                 "member",
-                format!("{name} was started again {} times", pod.restarts),
-                "`kubectl quorate logs --previous` has its last words",
+                format!("{name} has restarted {} times", pod.restarts),
+                "`kubectl quorate logs --previous` shows its log before the restart",
             );
         }
     }
@@ -247,12 +247,12 @@ fn members(group: &Group, notes: &mut Findings) {
 fn unreachable_advice(group: &Group, name: &str) -> String {
     let log = match group.pods.get(name) {
         Some(pod) if pod.restarts > 0 => {
-            Some("`kubectl quorate logs --previous` has its last words".to_owned())
+            Some("`kubectl quorate logs --previous` shows its log before the restart".to_owned())
         }
-        Some(pod) if pod.phase == "Running" => Some("`kubectl quorate logs` has its log".to_owned()),
+        Some(pod) if pod.phase == "Running" => Some("`kubectl quorate logs` shows its log".to_owned()),
         _ => None,
     };
-    let describe = Some("`kubectl describe pod` has what Kubernetes says".to_owned());
+    let describe = Some("`kubectl describe pod` shows the pod's events".to_owned());
     let all: Vec<_> = [log, describe, group.lost_node(name)]
         .into_iter()
         .flatten()
@@ -274,16 +274,16 @@ fn quorum(group: &Group, notes: &mut Findings) {
     let majority = voters.len() / 2 + 1;
     let margin = well.saturating_sub(majority);
     let says = format!(
-        "{well} of {} voters answer, {majority} are a majority",
+        "{well} of {} voters are reachable, the quorum is {majority}",
         voters.len()
     );
     if voters.len() == 1 {
-        notes.good("quorum", "a group of one: it ends with its member");
+        notes.good("quorum", "a group of one has no fault tolerance");
     } else if margin == 0 {
         notes.warning(
             "quorum",
             format!("{says}: the next loss stops the group"),
-            "bring the silent members back before anything else, and drain no node",
+            "bring the unreachable members back before anything else, and drain no node",
         );
     } else {
         notes.good("quorum", format!("{says}: {margin} more may be lost"));
@@ -292,7 +292,7 @@ fn quorum(group: &Group, notes: &mut Findings) {
         notes.warning(
             "quorum",
             format!("{} members vote, {} are wanted", voters.len(), group.wanted()),
-            "the operator changes one at a time; if it does not go on, the condition Progressing says what it waits for",
+            "the operator changes one member at a time; if it makes no progress, the condition Progressing says what it waits for",
         );
     }
 }
@@ -328,7 +328,7 @@ fn budget(group: &Group, notes: &mut Findings) {
         None => notes.warning(
             "budget",
             "there is no PodDisruptionBudget: draining nodes may take a majority away",
-            "the operator makes it anew within seconds: see whether it runs",
+            "the operator recreates it within seconds: check that the operator is running",
         ),
         Some(budget) if budget.disruptions_allowed == 0 && group.wanted() > 1 => notes.warning(
             "budget",
@@ -349,7 +349,7 @@ fn storage(group: &Group, notes: &mut Findings) {
             .iter()
             .all(|unseen| !unseen.starts_with("persistentvolumeclaims"))
         {
-            notes.good("storage", "the disks go with their pods (Ephemeral)");
+            notes.good("storage", "the disks are deleted with their pods (Ephemeral)");
         }
         return;
     }
@@ -371,7 +371,7 @@ fn storage(group: &Group, notes: &mut Findings) {
                     volume.capacity.as_deref().unwrap_or("nothing"),
                     volume.requested.as_deref().unwrap_or("nothing")
                 ),
-                "see the events of the PersistentVolumeClaim: growing may wait for the pod's restart, or rounding may be all",
+                "see the events of the PersistentVolumeClaim: the expansion may need a pod restart, or the difference may be only rounding",
             );
         }
     }

@@ -34,19 +34,19 @@ fn nothing_is_wrong() {
         &expect![[r#"
         cluster
           ok       version   the API server is 1.33
-          ok       crds      the definitions of all resources are installed
+          ok       crds      all CRDs are installed
           ok       policy    late writes of deposed leaders are refused
           ok       operator  2 of 2 pods of quorate/quorate are ready
-          ok       lease     quorate-abc works, and renews its Lease
+          ok       lease     quorate-abc is active and renews its Lease
         lab/TftpCluster/boot
-          ok       operator  the operator has no complaint
+          ok       operator  the operator reports no problem
           ok       leader    boot-1 leads, epoch 7.3
-          ok       route     boot-leader-ipv4 leads to boot-1, epoch 7.3
+          ok       route     boot-leader-ipv4 routes to boot-1, epoch 7.3
           ok       service   ClusterIP is 10.96.0.12
           ok       member    boot-0 is a follower, ready
           ok       member    boot-1 is a leader, ready
           ok       member    boot-2 is a follower, ready
-          ok       quorum    3 of 3 voters answer, 2 are a majority: 1 more may be lost
+          ok       quorum    3 of 3 voters are reachable, the quorum is 2: 1 more may be lost
           ok       spread    the members are on 3 nodes
           ok       budget    1 pod may be evicted
           ok       storage   3 volumes are bound
@@ -78,13 +78,13 @@ fn cluster_that_lacks_everything() {
         &expect![[r#"
         cluster
           PROBLEM  version   the API server is 1.29
-                             -> use Kubernetes 1.33 or newer: rules of the resources and the admission policy need it
+                             -> use Kubernetes 1.33 or newer: the CRDs' validation rules and the admission policy need it
           warning  crds      the API server does not serve TftpCluster, KvCluster, AdcHub
                              -> apply crds/ of this version, or install the chart with `crds.enabled`
           warning  policy    the admission policy of the leaders' slices is not installed
                              -> install the chart with `admissionPolicy.enabled`: without it only Raft fences old leaders
           PROBLEM  operator  no operator is installed
-                             -> install charts/quorate: running groups go on and move by themselves, but nothing repairs or upgrades them
+                             -> install charts/quorate: running groups keep serving and fail over, but nothing repairs or upgrades them
         4 checks, 0 groups: 2 problems, 2 warnings, 0 unknown
     "#]],
     );
@@ -100,10 +100,10 @@ fn cluster_that_lacks_everything() {
         false,
         &expect![[r#"
         cluster
-          unknown  version   it could not be looked at: refused
-          unknown  crds      it could not be looked at: refused
-          unknown  policy    it could not be looked at: forbidden
-          unknown  operator  it could not be looked at: forbidden
+          unknown  version   could not be checked: refused
+          unknown  crds      could not be checked: refused
+          unknown  policy    could not be checked: forbidden
+          unknown  operator  could not be checked: forbidden
         4 checks, 0 groups: 0 problems, 0 warnings, 4 unknown
     "#]],
     );
@@ -125,7 +125,7 @@ fn operator_that_hangs() {
           warning  policy    the admission policy of the leaders' slices is not bound
                              -> apply the ValidatingAdmissionPolicyBinding of the chart: without it only Raft fences old leaders
           PROBLEM  operator  none of 2 pods of quorate/quorate is ready
-                             -> see `kubectl describe` and the logs of its pods: running groups go on, but nothing repairs or upgrades them
+                             -> see `kubectl describe` and the logs of its pods: running groups keep serving, but nothing repairs or upgrades them
           PROBLEM  lease     quorate-abc holds the Lease of quorate/quorate and did not renew it
                              -> another pod takes over 15 s after the last renewal; if none does, see the operator's logs
         5 checks, 0 groups: 2 problems, 1 warning, 0 unknown
@@ -145,9 +145,9 @@ fn operator_outside_of_any_deployment() {
         &expect![[r#"
         cluster
           ok       version   the API server is 1.33
-          ok       crds      the definitions of all resources are installed
+          ok       crds      all CRDs are installed
           ok       policy    late writes of deposed leaders are refused
-          ok       operator  quorate-abc works, outside of any Deployment, and renews the Lease lab/quorate-operator
+          ok       operator  quorate-abc is active outside any Deployment, and renews the Lease lab/quorate-operator
         4 checks, 0 groups: 0 problems, 0 warnings, 0 unknown
     "#]],
     );
@@ -159,8 +159,8 @@ fn operator_outside_of_any_deployment() {
         false,
         &expect![[r#"
         cluster
-          PROBLEM  operator  no operator is installed, and whoever held the Lease lab/quorate-operator does not renew it
-                             -> install charts/quorate, or start the operator again: running groups go on and move by themselves, but nothing repairs or upgrades them
+          PROBLEM  operator  no operator is installed, and the last holder of the Lease lab/quorate-operator does not renew it
+                             -> install charts/quorate, or start the operator again: running groups keep serving and fail over, but nothing repairs or upgrades them
         4 checks, 0 groups: 1 problem, 0 warnings, 0 unknown
     "#]],
     );
@@ -199,8 +199,8 @@ fn route_that_did_not_follow() {
         false,
         &expect![[r#"
         lab/TftpCluster/boot
-          PROBLEM  route     boot-leader-ipv4 leads to boot-0, and boot-1 leads
-                             -> look again: the leader publishes itself at once, and the operator after 2 s. If it stays so see the leader's log for what the API server answered (rights, admission policy)
+          PROBLEM  route     boot-leader-ipv4 routes to boot-0, and boot-1 leads
+                             -> check again: the leader publishes itself at once, and the operator after 2 s. If this persists, see the leader's log for the API server's response (rights, admission policy)
         16 checks, 1 group: 1 problem, 0 warnings, 0 unknown
     "#]],
     );
@@ -218,10 +218,10 @@ fn epochs_that_differ() {
         false,
         &expect![[r#"
         lab/TftpCluster/boot
-          warning  route     boot-leader-ipv4 leads to boot-1 under the epoch 6.3 instead of 7.3
-                             -> look again: the leader publishes itself at once. If it stays so see its log for the API server's answer
+          warning  route     boot-leader-ipv4 routes to boot-1 under the epoch 6.3 instead of 7.3
+                             -> check again: the leader publishes itself at once. If this persists, see its log for the API server's response
           warning  route     boot-leader-ipv4 has the epoch 10.3, later than the leader's 7.3
-                             -> look again: leadership may just have moved. If it stays so the group was founded anew: delete the slice
+                             -> check again: leadership may just have moved. If this persists, the group was bootstrapped again: delete the slice
         27 checks, 2 groups: 0 problems, 2 warnings, 0 unknown
     "#]],
     );
@@ -234,7 +234,10 @@ fn one_member_is_gone_and_another_unwell() {
         .answers
         .insert("boot-0".to_owned(), Err("its pod is Pending".to_owned()));
     let pod = group.pods.get_mut("boot-0").unwrap();
-    (pod.trouble, pod.restarts) = (Some("no node takes it: 0/3 nodes are available".to_owned()), 4);
+    (pod.trouble, pod.restarts) = (
+        Some("the pod is unschedulable: 0/3 nodes are available".to_owned()),
+        4,
+    );
     edit_status(&mut group, "boot-2", |status| {
         status.applied_index = 90;
         status.detail.as_mut().unwrap().ready = false;
@@ -248,20 +251,20 @@ fn one_member_is_gone_and_another_unwell() {
         false,
         &expect![[r#"
             lab/TftpCluster/boot
-              PROBLEM  member    boot-0 does not answer: no node takes it: 0/3 nodes are available
-                                 -> `kubectl quorate logs --previous` has its last words; `kubectl describe pod` has what Kubernetes says
-              warning  member    boot-0 was started again 4 times
-                                 -> `kubectl quorate logs --previous` has its last words
+              PROBLEM  member    boot-0 is unreachable: the pod is unschedulable: 0/3 nodes are available
+                                 -> `kubectl quorate logs --previous` shows its log before the restart; `kubectl describe pod` shows the pod's events
+              warning  member    boot-0 has restarted 4 times
+                                 -> `kubectl quorate logs --previous` shows its log before the restart
               warning  member    boot-2 has not caught up (follower, applied 90 of 120)
                                  -> wait while the numbers grow; if they do not, see its log
-              warning  quorum    2 of 3 voters answer, 2 are a majority: the next loss stops the group
-                                 -> bring the silent members back before anything else, and drain no node
+              warning  quorum    2 of 3 voters are reachable, the quorum is 2: the next loss stops the group
+                                 -> bring the unreachable members back before anything else, and drain no node
               warning  budget    no pod may be evicted now, so that draining a node of this group waits
                                  -> this ends when every member is ready
               PROBLEM  storage   the volume data-boot-0 is Pending
                                  -> see the events of the PersistentVolumeClaim: its storage class may be missing or full
               warning  storage   the volume data-boot-2 has 1Gi, and 2Gi is wanted
-                                 -> see the events of the PersistentVolumeClaim: growing may wait for the pod's restart, or rounding may be all
+                                 -> see the events of the PersistentVolumeClaim: the expansion may need a pod restart, or the difference may be only rounding
             18 checks, 1 group: 2 problems, 5 warnings, 0 unknown
         "#]],
     );
@@ -279,7 +282,7 @@ fn no_leader_and_a_deposed_leader() {
         false,
         &expect![[r#"
             lab/TftpCluster/boot
-              PROBLEM  leader    no member leads with a quorum that hears it: clients get no consistent answer
+              PROBLEM  leader    there is no leader with a quorum: consistent requests fail
                                  -> bring enough members back for a majority, and delete no volume; `kubectl quorate logs` says why they do not elect one
             14 checks, 1 group: 1 problem, 0 warnings, 0 unknown
         "#]],
@@ -294,10 +297,10 @@ fn no_leader_and_a_deposed_leader() {
         false,
         &expect![[r#"
         lab/TftpCluster/boot
-          warning  leader    boot-0 leads, and boot-1 has not noticed: no quorum hears it, so that it serves nothing consistent
-                             -> look at the network between the members; it steps down when it hears the others
-          PROBLEM  route     boot-leader-ipv4 leads to boot-1, and boot-0 leads
-                             -> look again: the leader publishes itself at once, and the operator after 2 s. If it stays so see the leader's log for what the API server answered (rights, admission policy)
+          warning  leader    boot-0 leads, and boot-1 has not noticed: it has no quorum, so it serves no consistent requests
+                             -> check the network between the members; the old leader steps down once it reaches the others
+          PROBLEM  route     boot-leader-ipv4 routes to boot-1, and boot-0 leads
+                             -> check again: the leader publishes itself at once, and the operator after 2 s. If this persists, see the leader's log for the API server's response (rights, admission policy)
         16 checks, 1 group: 1 problem, 1 warning, 0 unknown
     "#]],
     );
@@ -340,16 +343,16 @@ fn members_on_one_node_of_an_unreconciled_resource() {
         lab/TftpCluster/boot
           warning  pause     the operator changes nothing: the group is paused
                              -> run `kubectl quorate resume`; until then nothing is repaired, scaled or upgraded
-          PROBLEM  operator  no operator has looked at this resource
+          PROBLEM  operator  no operator has reconciled this resource
                              -> see whether an operator runs and watches this namespace (its option `--namespaces`)
           warning  operator  Degraded (UpgradeFailed): boot-0 does not start
-                             -> the sentence says what it needs; `kubectl describe` has the events that led there
-          PROBLEM  service   the Service has a selector, so that Kubernetes leads clients to followers too
+                             -> follow the advice in the message; `kubectl describe` shows the related events
+          PROBLEM  service   the Service has a selector, so Kubernetes routes clients to followers too
                              -> remove `spec.selector` from the Service, and find out who added it
           warning  spread    3 members are on node-0: losing it stops the group
                              -> give the scheduler more nodes, or set `scheduling.spread: Required` and replace the pods one by one
           warning  budget    there is no PodDisruptionBudget: draining nodes may take a majority away
-                             -> the operator makes it anew within seconds: see whether it runs
+                             -> the operator recreates it within seconds: check that the operator is running
         18 checks, 1 group: 2 problems, 4 warnings, 0 unknown
     "#]],
     );
@@ -393,12 +396,12 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
         &[group(), hibernating(), behind, paused],
         &expect![[r#"
         lab/TftpCluster/boot
-          ok       pods      they are replaced one at a time: boot-0, boot-2, boot-1, which leads and hands over first
-          ok       clients   transfers go on
+          ok       pods      they are replaced one at a time: boot-0, boot-2, boot-1, which transfers leadership first
+          ok       clients   transfers continue
           ok       pods      it hibernates, and wakes with the new version
           warning  pods      the upgrade would wait for these to be ready: boot-2
                              -> `kubectl quorate doctor` says what is wrong
-          ok       clients   transfers go on
+          ok       clients   transfers continue
           warning  pods      it stays as it is: the group is paused
                              -> run `kubectl quorate resume` when it is to be upgraded
         6 checks, 4 groups: 0 problems, 2 warnings, 0 unknown
@@ -415,11 +418,11 @@ fn upgrade_is_told_with_what_stands_in_its_way() {
         &expect![[r#"
             lab/TftpCluster/boot
               warning  image     its members keep the image mirror/agent:1, which the resource names
-                                 -> change `image` after the upgrade, or take it out; until then no pod is replaced
+                                 -> change `image` after the upgrade, or remove it; until then no pod is replaced
               warning  pods      its pods keep their version until you delete them: `upgrade.type` is OnDelete
                                  -> delete one at a time, the leader last, and wait until each is ready
-              ok       clients   transfers go on
-              ok       pods      they are replaced one at a time: boot-0, boot-2, boot-1, which leads and hands over first
+              ok       clients   transfers continue
+              ok       pods      they are replaced one at a time: boot-0, boot-2, boot-1, which transfers leadership first
               PROBLEM  storage   everything that it stores is lost: its only disk is deleted with its pod (Ephemeral)
                                  -> set `replicas: 3` before, or make a backup
             5 checks, 3 groups: 1 problem, 2 warnings, 0 unknown
@@ -443,8 +446,8 @@ fn lost_disks_name_the_recovery_and_the_last_copy() {
         false,
         &expect![[r#"
         lab/TftpCluster/boot
-          PROBLEM  leader    no member leads with a quorum that hears it: clients get no consistent answer
-                             -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to make a new group from it
+          PROBLEM  leader    there is no leader with a quorum: consistent requests fail
+                             -> the quorum is lost: the data of boot-1, boot-2 is gone. The last copy is on boot-0: keep it, and run `kubectl quorate -n lab recover boot` to create a new group from it
           warning  member    boot-0 holds the data up to entry 120, and has no leader
                              -> see the finding on the leader
           warning  member    boot-1 has an empty disk, and has no leader
@@ -461,7 +464,7 @@ fn pod_without_a_node_has_no_log_and_can_be_replaced() {
     let mut group = group();
     let pending = crate::view::Pod {
         phase: "Pending".to_owned(),
-        trouble: Some("no node takes it: volume node affinity conflict".to_owned()),
+        trouble: Some("the pod is unschedulable: volume node affinity conflict".to_owned()),
         ..crate::view::Pod::default()
     };
     group.pods.insert("boot-2".to_owned(), pending);
@@ -474,10 +477,10 @@ fn pod_without_a_node_has_no_log_and_can_be_replaced() {
         false,
         &expect![[r#"
         lab/TftpCluster/boot
-          PROBLEM  member    boot-2 does not answer: no node takes it: volume node affinity conflict
-                             -> `kubectl describe pod` has what Kubernetes says; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
-          warning  quorum    2 of 3 voters answer, 2 are a majority: the next loss stops the group
-                             -> bring the silent members back before anything else, and drain no node
+          PROBLEM  member    boot-2 is unreachable: the pod is unschedulable: volume node affinity conflict
+                             -> `kubectl describe pod` shows the pod's events; if the node of boot-2 is gone for good, run `kubectl quorate -n lab replace boot boot-2`
+          warning  quorum    2 of 3 voters are reachable, the quorum is 2: the next loss stops the group
+                             -> bring the unreachable members back before anything else, and drain no node
         16 checks, 1 group: 1 problem, 1 warning, 0 unknown
     "#]],
     );

@@ -23,7 +23,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         notes.warning(
             "image",
             format!("its members keep the image {image}, which the resource names"),
-            "change `image` after the upgrade, or take it out; until then no pod is replaced",
+            "change `image` after the upgrade, or remove it; until then no pod is replaced",
         );
         return notes.findings;
     }
@@ -52,7 +52,7 @@ pub(super) fn findings(group: &Group) -> Vec<Finding> {
         notes.warning(
             "backup",
             format!("the newest backup is missing: {}", missed.message),
-            "make one before: `kubectl quorate backup`, or a QuorateBackup",
+            "take one first: `kubectl quorate backup`, or a QuorateBackup",
         );
     }
     notes.findings
@@ -63,7 +63,7 @@ fn pods(group: &Group, type_: UpgradeType, notes: &mut Findings) {
     let Some(leader) = group.leader() else {
         return notes.problem(
             "pods",
-            "the upgrade would wait: no member leads with a quorum that hears it",
+            "the upgrade would wait: there is no leader with a quorum",
             "`kubectl quorate doctor` says what is wrong",
         );
     };
@@ -102,7 +102,7 @@ fn pods(group: &Group, type_: UpgradeType, notes: &mut Findings) {
     } else if names.len() > 1 {
         notes.good(
             "pods",
-            format!("they are replaced one at a time: {order}, which leads and hands over first"),
+            format!("they are replaced one at a time: {order}, which transfers leadership first"),
         );
     }
 }
@@ -118,7 +118,7 @@ fn only_member(storage: StorageType, notes: &mut Findings) {
     } else {
         notes.warning(
             "clients",
-            "nobody is served while its only pod is replaced",
+            "clients are not served while its only pod is replaced",
             "set `replicas: 3` before, if that matters",
         );
     }
@@ -128,11 +128,9 @@ fn only_member(storage: StorageType, notes: &mut Findings) {
 fn clients(group: &Group) -> &'static str {
     let kind = KINDS.iter().find(|kind| kind.kind == group.kind);
     match kind.map(|kind| kind.service) {
-        Some(ServiceKind::Tftp) => "transfers go on",
-        Some(ServiceKind::Kv) => "requests go on; each change of the leader delays some for milliseconds",
-        Some(ServiceKind::Adc) => {
-            "users of a replaced pod are asked to connect again, and get their nicks back"
-        }
-        None => "they are led to the new leader",
+        Some(ServiceKind::Tftp) => "transfers continue",
+        Some(ServiceKind::Kv) => "requests continue; each leader change delays some for milliseconds",
+        Some(ServiceKind::Adc) => "users of a replaced pod are asked to reconnect, and get their nicks back",
+        None => "they are redirected to the new leader",
     }
 }

@@ -29,7 +29,7 @@ fn group_that_lost_its_leader_and_a_disk() {
     let mut group = group();
     group
         .answers
-        .insert("boot-1".to_owned(), Err("no answer within 15 s".to_owned()));
+        .insert("boot-1".to_owned(), Err("timed out after 15 s".to_owned()));
     group.pods.get_mut("boot-1").unwrap().trouble = Some("CrashLoopBackOff: its log says why".to_owned());
     edit_status(&mut group, "boot-2", |status| {
         status.node_id = None;
@@ -52,13 +52,13 @@ fn group_that_lost_its_leader_and_a_disk() {
         &expect![[r#"
         TftpCluster/boot in lab: not Ready (NoLeader): one of three members answers
         ├─ address  10.96.0.12 69/UDP (ClusterIP)
-        ├─ route    no slice: clients reach nobody
-        ├─ leader   none that a quorum hears
+        ├─ route    no EndpointSlice: clients cannot connect
+        ├─ leader   none with a quorum
         ├─ unseen   poddisruptionbudgets: forbidden
         └─ members  1 of 3 ready, version 0.1.0
-           ├─ boot-0  follower  id 1   on node-0    ready
-           ├─ boot-1  silent           on node-1    CrashLoopBackOff: its log says why
-           └─ boot-2  learner   no id  on node-2    its disk is full: free some space
+           ├─ boot-0  follower     id 1   on node-0    ready
+           ├─ boot-1  unreachable         on node-1    CrashLoopBackOff: its log says why
+           └─ boot-2  learner      no id  on node-2    its disk is full: free some space
     "#]],
     );
 }
@@ -88,7 +88,7 @@ fn group_in_the_middle_of_an_upgrade() {
     group.answers.remove("boot-0");
     group.status.upgrade_step = Some(operator_api::resources::UpgradeStep {
         pod: "boot-0".to_owned(),
-        reason: "it is made anew with the image quorate/agent:0.2.0".to_owned(),
+        reason: "it is recreated with the image quorate/agent:0.2.0".to_owned(),
     });
     group.status.members = vec![operator_api::resources::MemberReport {
         name: "boot-0".to_owned(),
@@ -108,8 +108,8 @@ fn group_in_the_middle_of_an_upgrade() {
         ├─ address  10.96.0.12 69/UDP (ClusterIP)
         ├─ route    boot-1 10.244.1.7 epoch 7.3
         ├─ leader   boot-1 epoch 7.3
-        ├─ upgrade  boot-0: it is made anew with the image quorate/agent:0.2.0
-        ├─ paused   the operator changes nothing: `resume` ends that
+        ├─ upgrade  boot-0: it is recreated with the image quorate/agent:0.2.0
+        ├─ paused   the operator changes nothing until `resume`
         ├─ caches   harbour: 1 of 2 ready, up to 4Mi to fetch
         ├─ caches   pier: 1 of 1 ready
         └─ members  2 of 3 ready, version 0.1.0

@@ -28,7 +28,7 @@ impl World {
             read: [None, None, None],
             now: START,
         };
-        assert_eq!(world.steps(), ["authority Missing", "members Missing"]);
+        assert_eq!(world.steps(), ["ca Missing", "members Missing"]);
         world.everyone_reads();
         assert_eq!(world.steps(), ["nothing"]);
         world
@@ -72,7 +72,7 @@ impl World {
                     return steps;
                 }
                 RotationStep::Ca { previous, why } => {
-                    steps.push(format!("authority {}", word(&why)));
+                    steps.push(format!("ca {}", word(&why)));
                     self.ca = Some(certificates::ca("boot", previous, self.now).unwrap());
                 }
                 RotationStep::Members(why) => {
@@ -150,17 +150,17 @@ fn nothing_is_due_in_the_first_two_thirds() {
 #[test]
 fn ten_years_pass_and_members_always_understand_each_other() {
     let mut world = World::new();
-    let mut ca_bundle = 0;
+    let mut ca_rotations = 0;
     for check in 1..730 {
         world.now = START + check * 5 * DAY;
         let steps = world.steps();
-        ca_bundle += steps.iter().filter(|step| step.starts_with("authority")).count();
+        ca_rotations += steps.iter().filter(|step| step.starts_with("ca")).count();
         // Kubelets deliver a changed Secret to one node after the other.
         world.all_understand_each_other();
         let slow = usize::try_from(check % 3).unwrap();
         world.reads(slow);
     }
-    assert_eq!(ca_bundle, 2);
+    assert_eq!(ca_rotations, 2);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn ca_rotation_waits_for_members_to_reload() {
     world.read = [None, None, None];
     world.everyone_reads();
     world.now += 10 * DAY;
-    assert_eq!(world.steps(), ["authority Due", "trust", "wait"]);
+    assert_eq!(world.steps(), ["ca Due", "trust", "wait"]);
     assert!(world.is_shown_by(&old));
     world.reads(0);
     world.reads(1);
@@ -196,7 +196,7 @@ fn one_member_that_never_reads_holds_a_succession_up_until_it_is_urgent() {
     let mut world = World::new();
     let old = world.ca.clone().unwrap();
     world.ca = None;
-    assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
+    assert_eq!(world.steps(), ["ca Missing", "trust", "wait"]);
     world.read[1] = None;
     world.now = START + 74 * DAY;
     world.reads(0);
@@ -216,12 +216,12 @@ fn deleted_secrets_are_recreated_without_breaking_trust() {
     assert_eq!(world.steps(), ["members Missing", "wait"]);
     world.everyone_reads();
     world.ca = None;
-    assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
+    assert_eq!(world.steps(), ["ca Missing", "trust", "wait"]);
     world.everyone_reads();
     assert_eq!(world.steps(), ["members Succession", "wait"]);
     // The CA is lost again, in the middle of its rotation.
     world.ca = None;
-    assert_eq!(world.steps(), ["authority Missing", "trust", "wait"]);
+    assert_eq!(world.steps(), ["ca Missing", "trust", "wait"]);
     world.members = None;
     assert_eq!(world.steps(), ["members Missing", "wait"]);
 }
@@ -229,13 +229,13 @@ fn deleted_secrets_are_recreated_without_breaking_trust() {
 #[test]
 fn damaged_certificates_are_replaced_with_a_reason() {
     let damages: [(&str, Damage); 6] = [
-        ("is no certificate in PEM", |world| {
+        ("is not a PEM certificate", |world| {
             world.members.as_mut().unwrap().certificate = "oops".to_owned();
         }),
-        ("has no key in PEM", |world| {
+        ("has no PEM key", |world| {
             world.members.as_mut().unwrap().key.clear()
         }),
-        ("has a key that is another one's", |world| {
+        ("has a key that does not match", |world| {
             world.members.as_mut().unwrap().key = world.ca.as_ref().unwrap().key.clone();
         }),
         ("has expired, or is not valid yet", |world| {
@@ -268,18 +268,18 @@ fn damaged_certificates_are_replaced_with_a_reason() {
 fn damaged_ca_is_replaced_and_stays_trusted_if_possible() {
     let mut world = World::new();
     world.ca.as_mut().unwrap().key = "oops".to_owned();
-    assert_eq!(world.steps(), ["authority Unusable", "trust", "wait"]);
+    assert_eq!(world.steps(), ["ca Unusable", "trust", "wait"]);
     assert_eq!(blocks(&world.members.as_ref().unwrap().ca_bundle).len(), 2);
     let mut world = World::new();
     world.ca = Some(certificates::ca("other", String::new(), START).unwrap());
-    assert_eq!(world.steps()[0], "authority Unusable");
+    assert_eq!(world.steps()[0], "ca Unusable");
     let mut world = World::new();
     world.members.as_mut().unwrap().ca_bundle = "oops".to_owned();
     assert_eq!(world.steps(), ["trust", "nothing"][..1]);
     // Every certificate has expired, so members cannot authenticate each other anyway.
     let mut world = World::new();
     world.now = START + CA_SECONDS + DAY;
-    assert_eq!(world.steps(), ["authority Unusable", "members Unusable", "wait"]);
+    assert_eq!(world.steps(), ["ca Unusable", "members Unusable", "wait"]);
     assert_eq!(blocks(&world.members.unwrap().ca_bundle).len(), 1);
 }
 

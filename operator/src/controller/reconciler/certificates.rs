@@ -64,23 +64,22 @@ impl<K: Group> GroupReconciler<'_, K> {
 /// The event for an executed rotation step. The first certificates of a new group get no event.
 fn event_of(step: &RotationStep, is_new: bool) -> Option<Event> {
     let (what, why) = match step {
-        RotationStep::Ca { why, .. } => ("the authority of the certificates between members", why),
-        RotationStep::Members(why) => ("the certificate between members", why),
+        RotationStep::Ca { why, .. } => ("the peer CA", why),
+        RotationStep::Members(why) => ("the peer certificate", why),
         RotationStep::Forget => {
-            let note =
-                "every member shows a certificate of the new authority: the former one is trusted no more";
+            let note = "every member presents a certificate from the new CA; the old CA is no longer trusted";
             return Some(events::normal("AuthorityReplaced", note));
         }
         RotationStep::Nothing | RotationStep::Wait(_) | RotationStep::Trust => return None,
     };
     let note = match why {
         _ if is_new => return None,
-        RenewalReason::Due => format!("{what} was renewed before its end"),
+        RenewalReason::Due => format!("{what} was renewed before it expired"),
         RenewalReason::Succession => {
-            format!("{what} was issued by the new authority, which every member trusts")
+            format!("{what} was issued by the new CA, which every member trusts")
         }
-        RenewalReason::Missing => format!("{what} was gone, and is made anew"),
-        RenewalReason::Unusable(why) => format!("{what} {why}, and is made anew"),
+        RenewalReason::Missing => format!("{what} was missing and is regenerated"),
+        RenewalReason::Unusable(why) => format!("{what} {why}, and is regenerated"),
     };
     Some(match why {
         RenewalReason::Due | RenewalReason::Succession => events::normal("CertificatesRenewed", &note),

@@ -1,14 +1,14 @@
-//! The parts of documents and of the chart that are made from the definitions. `just generate` writes them anew.
+//! The parts of the manual and of the chart that are generated from the CRDs. `just generate` updates them.
 
 use super::*;
 
-/// Begins a table of options in a document. The kind of a resource and the path of a field in its specification
-/// follow: `<!-- options: KvCluster limits -->`.
+/// Start marker of an option table in a document, followed by the resource's kind and the path of a field in its spec:
+/// `<!-- options: KvCluster limits -->`.
 const TABLE: &str = "<!-- options: ";
 
 const TABLE_END: &str = "<!-- end of options -->";
 
-/// Begins the list of definitions in `Chart.yaml`, which is the last thing in that file.
+/// Start marker of the list of CRDs, which is the last item in `Chart.yaml`.
 const LIST: &str = "  artifacthub.io/crds: |\n";
 
 fn crd(kind: &str) -> Value {

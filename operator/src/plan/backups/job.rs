@@ -108,7 +108,7 @@ fn failure(pod: &Pod) -> Option<(Reason, String)> {
         let why = status
             .message
             .as_deref()
-            .unwrap_or("its pod did not run to its end");
+            .unwrap_or("its pod did not run to completion");
         return (status.phase.as_deref() == Some("Failed")).then(|| (Reason::Failed, why.to_owned()));
     };
     let log = state.message.as_deref().unwrap_or_default();
@@ -140,7 +140,7 @@ fn job_failure(job: &Job) -> String {
         .flat_map(|status| status.conditions.iter().flatten());
     let failed = conditions.find(|condition| condition.type_ == "Failed");
     let message = failed.and_then(|failed| failed.message.clone());
-    message.unwrap_or_else(|| "its pod did not run to its end".to_owned())
+    message.unwrap_or_else(|| "its pod did not run to completion".to_owned())
 }
 
 /// What keeps a pod from starting, as far as its status says.
