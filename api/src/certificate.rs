@@ -5,14 +5,17 @@ use yasna::{ASN1Result, BERReaderSeq};
 
 /// A certificate's validity period, in Unix seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Life {
+pub struct Validity {
     /// Start of the validity period (`notBefore`).
     pub from: i64,
     /// End of the validity period (`notAfter`), exclusive.
     pub until: i64,
 }
 
-impl Life {
+#[doc(hidden)]
+pub use Validity as Life;
+
+impl Validity {
     /// Parses the validity of a DER-encoded X.509 certificate (RFC 5280 §4.1); `None` if it is malformed.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
@@ -41,14 +44,14 @@ impl Life {
 }
 
 /// Reads the validity from a `TBSCertificate`, skipping the version, serial number, algorithm and issuer before it.
-fn read_validity(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Life> {
+fn read_validity(parts: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Validity> {
     for _ in 0..4 {
         parts.next().read_der()?;
     }
     let life = parts.next().read_sequence(|times| {
         let from = read_time(times)?;
         let until = read_time(times)?;
-        Ok(Life { from, until })
+        Ok(Validity { from, until })
     });
     skip_rest(parts)?;
     life

@@ -8,7 +8,7 @@ use base::pem::certificates;
 use base::{blocking, read_text};
 use jiff::Timestamp;
 use operator_api::AgentConfig;
-use operator_api::certificate::Life;
+use operator_api::certificate::Validity;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use replication::Health;
 
@@ -81,7 +81,7 @@ impl Certificates {
     }
 
     /// Keeps the last values for an unreadable file, whose error the TLS code reports.
-    fn note(&self, shown: &ServedCertificate, life: Option<Life>, now: Timestamp, health: &Health) {
+    fn note(&self, shown: &ServedCertificate, life: Option<Validity>, now: Timestamp, health: &Health) {
         let Some(life) = life else { return };
         self.from.with_label_values(&[shown.to]).set(life.from);
         self.until.with_label_values(&[shown.to]).set(life.until);
@@ -105,9 +105,9 @@ impl Certificates {
 }
 
 /// The validity period of the first certificate in a file, which is the member's own.
-fn life(file: &std::path::Path) -> Option<Life> {
+fn life(file: &std::path::Path) -> Option<Validity> {
     let chain = certificates(&read_text(file).ok()?, "certificate").ok()?;
-    Life::of(&chain[0])
+    Validity::of(&chain[0])
 }
 
 #[cfg(test)]

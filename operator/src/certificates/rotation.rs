@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use operator_api::certificate::Life;
+use operator_api::certificate::Validity;
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
@@ -207,15 +207,15 @@ pub(crate) fn digest(ca_bundle: &str, chain: &str) -> String {
     hex::encode(hash.finalize())
 }
 
-fn parse(pem: &str) -> Result<(CertificateDer<'static>, Life), String> {
+fn parse(pem: &str) -> Result<(CertificateDer<'static>, Validity), String> {
     let der =
         CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| "is not a PEM certificate".to_owned())?;
-    let validity = Life::of(&der).ok_or("is not an X.509 certificate")?;
+    let validity = Validity::of(&der).ok_or("is not an X.509 certificate")?;
     Ok((der, validity))
 }
 
 /// Checks that a CA can issue certificates now. Returns its validity, or why it cannot.
-fn ca_validity(ca: &Ca, group: &str, now: i64) -> Result<Life, String> {
+fn ca_validity(ca: &Ca, group: &str, now: i64) -> Result<Validity, String> {
     let (der, validity) = parse(&ca.certificate)?;
     if !validity.holds(now) {
         return Err("has expired, or is not valid yet".to_owned());
@@ -234,7 +234,7 @@ fn members_validity(
     trusted: &str,
     server_name: &str,
     now: i64,
-) -> Result<Life, String> {
+) -> Result<Validity, String> {
     let (der, validity) = parse(&members.certificate)?;
     if !validity.holds(now) {
         return Err("has expired, or is not valid yet".to_owned());

@@ -98,7 +98,10 @@ mod tests {
         assert_eq!(read(r#","prefixes":["boot/"],"budget":"20Gi","rate":1"#), Ok(()));
         let many = |field: &str, count: usize| format!(r#","{field}":{:?}"#, vec!["a:1"; count]);
         for (fields, why) in [
-            (many("prefixes", 65), "prefixes: 65 are too many; at most 64 are allowed"),
+            (
+                many("prefixes", 65),
+                "prefixes: 65 are too many; at most 64 are allowed",
+            ),
             (many("near", 33), "near: 33 are too many; at most 32 are allowed"),
             (
                 r#","budget":0"#.to_owned(),
