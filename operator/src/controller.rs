@@ -27,7 +27,7 @@ use crate::validate::Settings;
 
 pub(crate) use recorders::Recorders;
 
-/// What every controller shares.
+/// Clients and settings shared by all controllers.
 #[derive(Clone)]
 pub(crate) struct Shared {
     /// Client of the API server.

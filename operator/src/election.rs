@@ -203,7 +203,7 @@ const LEASE_SECONDS: i32 = 15;
 /// A holder that cannot renew for this long stops, well before another replica may take over.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How long reading and writing the record once may take.
+/// Timeout for one attempt to read and write the Lease.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Pause between two attempts to take or renew the Lease.

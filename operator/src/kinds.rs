@@ -119,7 +119,7 @@ pub(crate) fn each(visitor: &mut impl Visitor) {
 /// A port that clients use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClientPort {
-    /// Its name in the Service, the slice and the pod.
+    /// The port's name in the Service, the EndpointSlice and the pod.
     pub name: &'static str,
     /// `UDP` or `TCP`.
     pub protocol: &'static str,
@@ -216,7 +216,7 @@ fn check_port(
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Mount {
     pub volume: Volume,
-    /// Where it is mounted.
+    /// The mount path.
     pub path: String,
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn lasting<T: PartialEq>(since: &mut Since<T>, seen: T, now: Instant)
 /// The in-memory state of one resource.
 #[derive(Debug, Default)]
 pub(crate) struct ResourceState {
-    /// What was last applied of each child object.
+    /// Fingerprint of the last apply of each child object.
     pub applied: BTreeMap<ChildKey, Applied>,
     /// Identity that the leader allocated for a new member, until it is sent to that member.
     pub offer: Option<Offer>,

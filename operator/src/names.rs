@@ -36,9 +36,9 @@ pub(crate) const GROUP_ANNOTATION: &str = "quorate.dev/group-id";
 /// pod. Scheduled backups have it too: a failed one is retried when the resource changes.
 pub(crate) const GENERATION_ANNOTATION: &str = "quorate.dev/generation";
 
-/// Annotation of the StatefulSet: hash of the configuration in its pod template, which the operator does not keep in memory.
-/// It also changes without the resource: with the operator's version, and while a group gets its first certificates.
-/// On the Job of a backup it is the hash of the Job's specification.
+/// Annotation of the StatefulSet: hash of the configuration in its pod template, which the operator does not keep in
+/// memory. It can change while the resource does not: with the operator's version, and while a group enables mTLS. On a
+/// backup's Job it is the hash of the Job's spec.
 pub(crate) const CONFIG_ANNOTATION: &str = "quorate.dev/configuration";
 
 /// Legacy pod annotation with a hash of the certificates, which earlier operators changed to restart a hub's pods. An
@@ -253,9 +253,9 @@ impl Names {
         format!("{}-peer-tls", self.resource)
     }
 
-    /// ConfigMap with the pods' configuration, by the hash of its text. Another configuration has another
-    /// name, so a pod that restarts by itself during an upgrade keeps the configuration of its own revision.
-    /// The StatefulSet's revisions tell configurations apart as they do images, so a roll-back restores both.
+    /// Name of the ConfigMap with the pods' configuration, which includes the hash of its text. A pod that restarts
+    /// during an upgrade thus keeps the configuration of its own revision, and a rollback restores image and
+    /// configuration together.
     pub(crate) fn config_map(&self, config_hash: &str) -> String {
         format!("{}-config-{config_hash}", self.stateful_set())
     }

@@ -40,8 +40,7 @@ impl Stores {
     /// Waits until the watches have listed every existing object once. Only one task may wait: kube 5.0 does
     /// not wake all of several.
     pub(crate) async fn filled(&self) {
-        // An error means that the writer of the store is gone. The controller ends then, and this wait with
-        // it.
+        // An error means that the store's writer is gone, and the controller is shutting down anyway.
         self.pods.wait_until_ready().await.ok();
         self.stateful_sets.wait_until_ready().await.ok();
         self.slices.wait_until_ready().await.ok();

@@ -59,12 +59,11 @@ pub(crate) struct StatefulSet {
     pub of_generation: Option<i64>,
     /// Hash of the configuration that new pods get.
     pub config_hash: Option<String>,
-    /// Its annotation [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION).
+    /// Value of the annotation [`PODS_CERTIFICATES_ANNOTATION`](crate::names::PODS_CERTIFICATES_ANNOTATION).
     pub pods_certificates: Option<String>,
     /// Revision of new pods; `None` until the StatefulSet controller has seen the newest change.
     pub update_revision: Option<String>,
-    /// Why the API server refuses to create its pods, in the server's own words; `None` if no refusal is
-    /// known.
+    /// The API server's reason for rejecting the StatefulSet's pods; `None` if none is known.
     pub refusal: Option<String>,
 }
 
@@ -95,7 +94,7 @@ pub(crate) struct CacheSet {
     pub is_rolled_out: bool,
 }
 
-/// What was observed of a group.
+/// The observed state of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Observed {
     /// The members' pods, by name.
@@ -178,10 +177,10 @@ pub(crate) enum Progress {
     Halted(&'static str, String),
 }
 
-/// What to do, and where the group stands.
+/// The next action for a group, and its progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// How many pods the StatefulSet is to have now.
+    /// Desired `replicas` of the StatefulSet right now.
     pub pods: i32,
     pub action: Action,
     pub progress: Progress,
@@ -242,8 +241,8 @@ pub(crate) fn plan(group: &Validated, observed: &Observed) -> Plan {
             .unwrap_or_else(|| (Action::Nothing, membership_progress(group, observed, &step))),
     };
     let progress = match progress {
-        // Which pods are outdated is known only when their template is the newest, and the StatefulSet controller has
-        // seen it.
+        // Outdated pods can be identified only once the pod template is current and the StatefulSet controller has
+        // observed it.
         Progress::Complete if !is_current => {
             Progress::Moving("Upgrading", "the pod template is being updated".to_owned())
         }

@@ -19,7 +19,7 @@ use crate::plan::backups::{BackupHealth, BackupSummary};
 use crate::plan::{Observed, Plan, Progress, recovery};
 use crate::validate::Validated;
 
-/// What a status is computed from.
+/// The inputs from which a status is computed.
 pub(crate) struct Report<'a> {
     /// The wanted state of the group.
     pub group: &'a Validated,

@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     pub namespace: String,
     /// DNS domain of the cluster, such as `cluster.local`.
     pub cluster_domain: String,
-    /// IP family that the cluster gives to Services that ask for none.
+    /// The cluster's default IP family for Services.
     pub ip_family: IpFamily,
     /// PodMonitor settings for resources that have none of their own.
     pub pod_monitor: PodMonitorSpec,
@@ -156,7 +156,7 @@ impl Storage {
     }
 }
 
-/// How clients reach the leader.
+/// Settings of the client Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServiceShape {
     pub type_: &'static str,
@@ -437,6 +437,6 @@ fn listen_address(service: &ServiceShape, addresses: &[String]) -> IpAddr {
 /// The schema has the same limit.
 const REPLICAS_MAX: i32 = 7;
 
-/// Bytes of the configuration's SHA-256 in the name of its ConfigMap. They only have to tell the
-/// configurations of one resource apart.
+/// Bytes of the configuration's SHA-256 in the name of its ConfigMap. They only need to distinguish the configurations
+/// of one resource.
 const HASH_BYTES: usize = 5;

@@ -42,9 +42,9 @@ pub(crate) struct Finding {
     pub verdict: Verdict,
     /// `cluster`, or the namespace, kind and name of a resource.
     pub about: String,
-    /// What was checked, in one word, such as `route`.
+    /// Name of the check, such as `route`.
     pub check: &'static str,
-    /// What was found, in a sentence.
+    /// The finding's message.
     pub says: String,
     /// What the administrator should do.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -97,8 +97,7 @@ pub(crate) struct OperatorPods {
 pub(crate) struct Lease {
     /// The operator that holds the Lease; `None` after it was released.
     pub holder: Option<String>,
-    /// Whether it was renewed while it was watched. Its times are not used, because the clocks of machines
-    /// differ.
+    /// Whether the Lease was renewed while it was polled. Its timestamps are not used, because machine clocks differ.
     pub is_renewed: bool,
 }
 

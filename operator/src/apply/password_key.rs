@@ -15,7 +15,7 @@ use crate::names::{MANAGER, PASSWORD_KEY};
 use crate::observe::NotOurs;
 use crate::validate::Validated;
 
-/// The key for a hub that has none yet: that of a former hub of this name, or a new one.
+/// The password key for a new hub: the retained key of a deleted hub of the same name, or else a new one.
 pub(super) async fn take(client: &Client, group: &Validated) -> Result<String, Apply> {
     if let Some((_, key)) = kept(client, group).await? {
         return Ok(key);

@@ -89,8 +89,8 @@ fn inherit(group: &Validated, metadata: &mut ObjectMeta) {
     );
 }
 
-/// Each retry would add another backup that cannot be restored, and retention would remove an older one that can. A pod
-/// that was evicted says nothing about the backup, and is retried.
+/// Fails the Job at once if the test restore fails. Each retry would add another backup that cannot be restored, and
+/// retention would remove an older one that can. An evicted pod says nothing about the backup, and is retried.
 fn trial_is_not_retried() -> PodFailurePolicy {
     let evicted = PodFailurePolicyRule {
         action: "Count".to_owned(),
@@ -154,7 +154,7 @@ fn pod(group: &Validated, spec: &BackupSpec, backup: &QuorateBackup, prunes: boo
     }
 }
 
-/// Those of `pod.volumes` that hold configuration, such as CA certificates. Disks and shares stay with the members: the
+/// The entries of `pod.volumes` that hold configuration, such as CA certificates. Disks and shares are left out: the
 /// backup pod needs none, and could not start if one is attached to another node.
 fn configuration(group: &Validated) -> impl Iterator<Item = &Volume> {
     group.pod.volumes.iter().filter(|volume| {
@@ -272,13 +272,13 @@ fn volumes(group: &Validated, spec: &BackupSpec) -> Vec<Volume> {
         .collect()
 }
 
-/// How often a pod that failed is replaced. Kubernetes waits for 10 s, then for 20 s.
+/// Maximum retries of a failed pod. Kubernetes backs off for 10 s, then for 20 s.
 const RETRIES_MAX: i32 = 2;
 
 /// Deadline of a backup, in seconds. The first backup of a large TFTP group copies every file.
 const SECONDS_MAX: i64 = 6 * 3600;
 
-/// For how many seconds a Job that failed stays, for its logs. The operator deletes the others when it has read their report.
+/// TTL of a failed Job, which is kept for its logs. The operator deletes successful Jobs once it has read their report.
 const FAILED_TTL_SECONDS: i32 = 24 * 3600;
 
 #[cfg(test)]

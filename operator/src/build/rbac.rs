@@ -1,4 +1,4 @@
-//! What a member may do in the cluster: change its own group's endpoint slice, and nothing else.
+//! RBAC for members: they may update their own group's EndpointSlices, and nothing else.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role, RoleBinding, RoleRef, Subject};

@@ -96,8 +96,8 @@ fn annotations<const N: usize>(all: [(&str, Option<String>); N]) -> Option<BTree
     (!there.is_empty()).then_some(there)
 }
 
-/// The claim template, and its retention policy: Kubernetes deletes no claim when the StatefulSet is scaled or deleted.
-/// `plan/claims.rs` decides when one goes.
+/// The volume claim template and its retention policy. Kubernetes deletes no claim when the StatefulSet is scaled or
+/// deleted; `plan/claims.rs` decides that.
 fn claims(
     group: &Validated,
     inputs: &BuildInputs,

@@ -139,7 +139,7 @@ impl Scope {
     }
 }
 
-/// What all watches have in common.
+/// Configuration shared by all watches.
 fn watch_config() -> watcher::Config {
     watcher::Config::default()
         .page_size(PAGE_OBJECTS)

@@ -19,7 +19,7 @@ type GaugeWriter = Box<dyn Fn(&Gauges) + Send + Sync>;
 /// The gauges for one scrape.
 struct Gauges {
     conditions: IntGaugeVec,
-    /// Why resources are degraded.
+    /// One series per degraded resource, labelled with the reason.
     degraded: IntGaugeVec,
 }
 

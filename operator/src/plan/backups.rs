@@ -10,7 +10,7 @@ use operator_api::resources::{BackupSpec, BackupState, BackupStatus, BackupTrial
 use crate::names::{GENERATION_ANNOTATION, SCHEDULED_LABEL};
 use crate::validate::{Schedule, Validated};
 
-/// What the status of a group says about its backups.
+/// The backup-related parts of a group's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BackupSummary {
     pub standing: Option<BackupHealth>,
@@ -29,15 +29,15 @@ pub(crate) enum BackupHealth {
 /// Why a backup makes no progress, or has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Its pod does not start.
+    /// The backup's pod does not start.
     Stuck,
-    /// Its Job cannot be created.
+    /// The backup's Job cannot be created.
     Refused,
-    /// Its pod ended with an error.
+    /// The backup's pod exited with an error.
     Failed,
     /// The archive holds backups of another group.
     ForeignArchive,
-    /// It is in the archive, and its test restore failed.
+    /// The backup is in the archive, but its test restore failed.
     TrialFailed,
 }
 
@@ -261,8 +261,8 @@ fn seconds(time: Option<&Time>) -> i64 {
 
 const DAY: i64 = 24 * 60 * 60;
 
-/// By how many seconds a trial may come early. A trial ends some time after its backup was due; without this, a daily
-/// schedule would miss a daily trial every other day.
+/// Seconds by which a test restore may run early. It finishes some time after its backup was due, so without this slack
+/// a daily schedule would skip a daily test every other day.
 const TRIAL_EARLY: i64 = 60 * 60;
 
 /// After how many seconds a backup that failed is retried, if its schedule does not do so sooner.

@@ -11,7 +11,8 @@ use super::{Observed, Plan};
 use crate::names::GROUP_ANNOTATION;
 use crate::validate::{Storage, Validated};
 
-/// What the claims of one StatefulSet depend on. Claims are not watched: they are read again when this changes.
+/// The state that one StatefulSet's claims are reconciled against. Claims are not watched; they are reread when this
+/// changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClaimInputs {
     /// Number of pods that the StatefulSet has now. Each must have a claim.
@@ -74,7 +75,7 @@ impl ClaimInputs {
             ordinals: (0..caches.replicas).collect(),
             is_settled: true,
         });
-        // Their pods are not watched, but the StatefulSet counts them.
+        // The caches' pods are not watched, but their StatefulSet counts them.
         let set = observed.caches.get(&caches.names.stateful_set());
         let pod_marks = set.map(|set| format!("{}/{}", set.ready, set.pods));
         Self::new(caches, pods, pod_marks.into_iter().collect(), membership)

@@ -41,7 +41,7 @@ pub(crate) fn repair(state: SliceState, lasting: Duration) -> Repair {
     }
 }
 
-/// How long a wrong slice is left to the leader, which corrects it at once if it can.
+/// How long the operator leaves a wrong slice to the leader, which normally corrects it at once.
 const WRONG_MAX: Duration = Duration::from_secs(2);
 
 /// How long a leader must keep serving before a slice with a later epoch counts as bogus. If a later leader existed,

@@ -129,7 +129,7 @@ impl<'a> Rollout<'a> {
                 pod: None,
             };
         };
-        // The follower that is furthest behind goes first: the group misses it least.
+        // Replace the follower with the most lag first, because it contributes least to the quorum.
         let follower = self
             .outdated()
             .filter(|pod| pod.name != leader.name)

@@ -13,7 +13,7 @@ use operator_api::resources::{self as api, GroupSpec, Spread, TopologySpreadCons
 use super::{Settings, pod_fragment};
 use crate::kinds::Invalid;
 
-/// How members' pods are run.
+/// Validated settings of the members' pods.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PodShape {
     pub image: String,
@@ -202,7 +202,7 @@ fn toleration(given: &api::Toleration) -> Toleration {
     }
 }
 
-/// What a member requests by default. An idle member uses 14 MiB, and one with 10,000 keys 50 MiB.
+/// Default resource requests of a member. An idle member uses 14 MiB, and one with 10,000 keys 50 MiB.
 const USUAL_REQUESTS: [(&str, &str); 2] = [("cpu", "50m"), ("memory", "64Mi")];
 
 #[cfg(test)]

@@ -13,13 +13,13 @@ use crate::names::{BACKUP_CONTAINER, TRIAL_CONTAINER};
 pub(crate) enum Activity {
     /// A container runs, or has just done its work.
     Working,
-    /// Its newest pod has failed, and Kubernetes will create another one. Holds the cause.
+    /// The newest pod has failed, and Kubernetes will create another one. Holds the cause.
     Retrying(Reason, String),
     /// No container has started yet.
     Starting {
         /// Since when the pod has been starting, in Unix seconds.
         since: i64,
-        /// UID of the pod, or of the Job while it has none. Its events say what the status does not.
+        /// UID of the pod, or of the Job while it has none, for looking up events that explain the delay.
         uid: String,
         /// What the pod's status gives as the cause.
         cause: Option<String>,

@@ -23,7 +23,7 @@ fn group(schedule: Option<&str>) -> Validated {
     validate(&resource, &Settings::default()).unwrap()
 }
 
-/// A backup by the schedule, made and ended at these times.
+/// A scheduled backup with these creation and completion times.
 fn backup(name: &str, created: i64, state: &str, completed: i64) -> QuorateBackup {
     serde_json::from_value(json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup",

@@ -45,7 +45,7 @@ fn members_that_are_to_go_leave_before_the_others_hibernate() {
     world.check("remove 4 at boot-0, 5 pods, moving RemovingMember");
     world.observed.stateful_set = set;
     world.observed.stateful_set.as_mut().unwrap().replicas = 3;
-    // Their volumes are deleted only while a leader says that they have left.
+    // The volumes of removed members are deleted only while a leader confirms the removal.
     for ordinal in [3, 4] {
         assert_eq!(plan(&world.service, &world.observed).pods, 3);
         world.observed.pods.remove(&name(ordinal));
