@@ -192,13 +192,15 @@ impl Imported {
         }
         if self.orphans > 0 {
             text.push_str(&format!(
-                "; the directory is empty, so the {} files imported from it earlier are kept: is its disk mounted? `quorate-agent files rm` removes them",
+                "; the directory is empty, so the {} files imported from it earlier are kept: is its disk mounted? \
+                 `quorate-agent files rm` removes them",
                 self.orphans
             ));
         }
         if !self.kept.is_empty() {
             text.push_str(&format!(
-                "; {} not overwritten because they came from elsewhere: {}; after `quorate-agent files rm`, the directory's files replace them",
+                "; {} not overwritten because they came from elsewhere: {}; after `quorate-agent files rm`, \
+                 the directory's files replace them",
                 self.kept.len(),
                 first_of(&self.kept)
             ));
@@ -276,8 +278,8 @@ mod tests {
         };
         let text = imported.summary(Path::new("root"));
         let expected = "1 file imported from root, 2 unchanged, 3 removed that it no longer has; 1 not \
-                        overwritten because they came from elsewhere: switch.cfg; after `quorate-agent files rm`, the directory's files replace them; \
-                        22 left out: \"0\\t\" (why), ";
+                        overwritten because they came from elsewhere: switch.cfg; after `quorate-agent files rm`, \
+                        the directory's files replace them; 22 left out: \"0\\t\" (why), ";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.ends_with("\"19\\t\" (why) and 2 more"), "{text}");
     }
