@@ -7,6 +7,7 @@
     not(all(feature = "tftp", feature = "kv", feature = "adc")),
     allow(
         dead_code,
+        unused_imports,
         reason = "the admin port and the adapters' interface have parts that only one service uses"
     )
 )]
