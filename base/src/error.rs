@@ -36,7 +36,7 @@ pub fn is_disk_full(error: &io::Error) -> bool {
     )
 }
 
-/// Says why a port could not be opened and what to do about it. `protocol` is `TCP` or `UDP`.
+/// Explains why binding a port failed, and what to do about it. `protocol` is `TCP` or `UDP`.
 #[must_use]
 pub fn port_refused(protocol: &str, address: SocketAddr, error: &io::Error) -> String {
     let (ip, port) = (address.ip(), address.port());

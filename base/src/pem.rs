@@ -5,10 +5,10 @@ use std::io::Cursor;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Reads all certificates of a PEM file. `what` names them in errors, such as `authorities`.
+/// Parses all certificates in a PEM file. `what` names the file in errors, such as `CA`.
 ///
 /// # Errors
-/// When there is none, or the text is no PEM.
+/// When the text is not valid PEM, or contains no certificate.
 pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let all = CertificateDer::pem_reader_iter(Cursor::new(pem))
         .collect::<Result<Vec<_>, _>>()
@@ -19,22 +19,21 @@ pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static
     Ok(all)
 }
 
-/// Reads the first private key of a PEM file. The error does not show the text.
+/// Parses the first private key in a PEM file. The error never includes the file's content.
 ///
 /// # Errors
-/// When there is none.
+/// When the text contains no private key.
 pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     PrivateKeyDer::from_pem_reader(Cursor::new(pem))
         .map_err(|_| "the key file holds no private key in PEM".to_owned())
 }
 
-/// Says in a sentence why rustls refused a certificate chain and its key.
+/// Explains why rustls rejected a certificate chain and its key.
 #[must_use]
 pub fn certificate_refused(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InconsistentKeys(_) => "certificate and key do not go together".to_owned(),
-        // The cause comes from a crate below rustls, which keeps it as text. `openssl x509 -req`
-        // makes such certificates.
+        // rustls exposes this cause only as text. `openssl x509 -req` creates such certificates.
         _ if format!("{error:?}").contains("UnsupportedCertVersion") => {
             "the certificate is one of X.509 version 1, and TLS needs version 3: make it anew with extensions, as \
              `openssl req -x509 -addext subjectAltName=DNS:NAME` does"

@@ -1,4 +1,4 @@
-//! Files that are read again when they change, such as tokens and certificates.
+//! Reloads files such as tokens and certificates when they change.
 
 use std::fmt;
 use std::io;
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use crate::{blocking, read_text};
 
-/// How often the files are checked for changes. A kubelet takes up to a minute to bring a changed Secret.
+/// How often the files are checked for changes. A kubelet takes up to a minute to update a mounted Secret.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Largest size of each file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Makes a value of the files' contents, which have the order of the files.
+/// Parses the files' contents, which are passed in the order of the paths.
 type Parse<T> = dyn Fn(&[Vec<u8>]) -> Result<T, String> + Send + Sync;
 
-/// The parsed contents of some files. They follow the files' changes while [`Reloadable::watch`] runs. If
-/// changed files cannot be used, the former value stays in force. Clones share the value.
+/// A value parsed from one or more files, and reloaded while [`Reloadable::watch`] runs. If changed files are invalid,
+/// the previous value stays in effect. Clones share the value.
 pub struct Reloadable<T>(Arc<Files<T>>);
 
 struct Files<T> {
@@ -30,9 +30,9 @@ struct Files<T> {
 
 struct Loaded<T> {
     value: T,
-    /// The contents that `value` was made of.
+    /// The contents from which `value` was parsed.
     contents: Vec<Vec<u8>>,
-    /// Why the files as they are now are not used.
+    /// Why the last reload failed.
     alarm: Option<String>,
 }
 
@@ -49,11 +49,11 @@ impl<T> fmt::Debug for Reloadable<T> {
 }
 
 impl<T: Send + Sync + 'static> Reloadable<T> {
-    /// Reads the files. `what` names their contents in messages, such as `certificate`. Files that people
-    /// wrote with an editor of Windows are understood; see [`read_text`]. Each may have 1 MiB.
+    /// Reads and parses the files. `what` names their contents in messages, such as `certificate`. Each file may have
+    /// up to 1 MiB. Byte-order marks and UTF-16 are accepted; see [`read_text`].
     ///
     /// # Errors
-    /// When a file cannot be read, or `parse` refuses the contents; in words that name the files.
+    /// When a file cannot be read, or `parse` rejects the contents. The message names the files.
     pub fn open(
         what: &'static str,
         paths: Vec<PathBuf>,
@@ -74,20 +74,20 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
         })))
     }
 
-    /// Looks at the value that is in force. A lock is held meanwhile, so `read` must be short.
+    /// Calls `read` with the current value. A lock is held meanwhile, so `read` must be short.
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         self.0.loaded(|loaded| read(&loaded.value))
     }
 
-    /// Why the files as they are now are not used; none while they are.
+    /// Why the last reload failed; `None` if the current files are in use.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
         self.0.loaded(|loaded| loaded.alarm.clone())
     }
 
-    /// Checks the files once a second, and calls `report` when something is new: with [`Reloadable::alarm`],
-    /// thus with none when the files are used as they are now. Ends when all clones are gone. One call is
-    /// enough for all of them.
+    /// Checks the files once a second, and reloads them when they change. Calls `report` with [`Reloadable::alarm`]
+    /// whenever the value or the alarm changes. The future ends when all clones have been dropped; one call covers all
+    /// of them.
     pub fn watch<R: Fn(Option<&str>) + Send>(
         &self,
         report: R,
@@ -129,7 +129,7 @@ impl<T> Files<T> {
         read(&self.loaded.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Uses what the files hold now, if it can be used. Returns whether the value or the alarm is another one.
+    /// Parses the contents if they have changed. Returns whether the value or the alarm changed.
     fn reload(&self, contents: Result<Vec<Vec<u8>>, String>) -> bool {
         let parsed = match contents {
             Ok(same) if self.loaded(|loaded| loaded.contents == same) => Ok(None),

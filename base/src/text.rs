@@ -1,24 +1,23 @@
-//! Text files as people's editors save them (configuration, tokens, certificates), and clients' text as people may see it.
+//! Reads hand-edited text files (configuration, tokens, certificates), and escapes untrusted text for display.
 
 use std::path::Path;
 use std::{fs, io};
 
-/// Reads a file that a person wrote; see [`strip_bom`].
+/// Reads a hand-edited text file, and applies [`strip_bom`].
 ///
 /// # Errors
-/// When it cannot be read.
+/// When the file cannot be read.
 pub fn read_text(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path).map(strip_bom)
 }
 
-/// Converts text to UTF-8 without a byte-order mark (U+FEFF). Windows' editors begin files with such a mark,
-/// and save as UTF-16 what they call Unicode; neither JSON nor PEM allows either. Bytes without a mark are
-/// left as they are.
+/// Removes a byte-order mark (U+FEFF), and converts UTF-16 to UTF-8. Windows editors write both, and neither JSON nor
+/// PEM allows them. Input without a byte-order mark is returned unchanged.
 #[must_use]
 pub fn strip_bom(mut bytes: Vec<u8>) -> Vec<u8> {
     let decode = |unit: fn([u8; 2]) -> u16| {
         let units = bytes[2..].chunks(2);
-        // Half a character at the end becomes U+FFFD, which whoever reads the text refuses.
+        // A trailing odd byte becomes U+FFFD, which the caller's parser then rejects.
         let units = units.map(|pair| pair.try_into().map_or(0xD800, unit));
         let text: String = char::decode_utf16(units)
             .map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER))

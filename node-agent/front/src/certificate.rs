@@ -1,4 +1,4 @@
-//! The certificate that clients are shown, and those that they show.
+//! A server's TLS certificate, and the verification of client certificates.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +11,8 @@ use rustls::{RootCertStore, ServerConfig};
 use yasna::models::ObjectIdentifier;
 use yasna::{ASN1Result, BERReader};
 
-/// A certificate chain and its key, ready for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, new
-/// connections use changed files; open connections go on. Files that cannot be used change nothing. Clones
-/// share the certificate.
+/// A certificate chain and its key, for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, changed files are reloaded
+/// for new connections; open connections are not affected. Invalid files are ignored. Clones share the certificate.
 #[derive(Debug, Clone)]
 pub struct Certificate(Reloadable<Usable>);
 
@@ -24,16 +23,16 @@ struct Usable {
 }
 
 impl Certificate {
-    /// Reads PEM files. `protocols` are the names that clients may choose from (ALPN), the preferred one
-    /// first.
+    /// Reads the PEM files. `protocols` are the ALPN protocols to offer, the preferred one first.
     ///
     /// # Errors
-    /// When the files cannot be read, or do not belong together; in words that name them.
+    /// When the files cannot be read, or the key does not match the certificate. The message names the files.
     pub fn open(cert_file: &Path, key_file: &Path, protocols: &[&str]) -> Result<Self, String> {
         Self::open_for(None, cert_file, key_file, protocols)
     }
 
-    /// As [`Certificate::open`]. With `client_ca_file`, clients must show a certificate that one of its authorities signed.
+    /// Like [`Certificate::open`]. With `client_ca_file`, clients must present a certificate that one of the CAs in it
+    /// signed (mTLS).
     ///
     /// # Errors
     /// As [`Certificate::open`].
@@ -53,12 +52,12 @@ impl Certificate {
         Reloadable::open("certificate", files, parse).map(Self)
     }
 
-    /// Reads the files again when they change; see [`Reloadable::watch`].
+    /// Reloads the files when they change; see [`Reloadable::watch`].
     pub fn follow<R: Fn(Option<&str>) + Send>(&self, report: R) -> impl Future<Output = ()> + Send + use<R> {
         self.0.watch(report)
     }
 
-    /// The settings for a new connection.
+    /// The TLS configuration for a new connection.
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
         self.0.read(|usable| usable.config.clone())
@@ -70,7 +69,7 @@ impl Certificate {
         self.0.read(|usable| usable.own.clone())
     }
 
-    /// Why the files as they are now are not used; none while they are.
+    /// Why the last reload failed; `None` if the current files are in use.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
         self.0.alarm()
@@ -84,7 +83,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let name = yasna::parse_der(certificate, |certificate| {
         certificate.read_sequence(|parts| {
             let name = parts.next().read_sequence(|parts| {
-                // Version, number, algorithm, issuer and validity come before the subject.
+                // The version, serial number, algorithm, issuer and validity precede the subject.
                 for _ in 0..5 {
                     parts.next().read_der()?;
                 }
@@ -107,7 +106,7 @@ fn read_common_name(subject: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
                 let kind = parts.next().read_oid()?;
                 let value = parts.next().read_tagged_der()?;
                 if kind == ObjectIdentifier::from_slice(COMMON_NAME) {
-                    // All kinds of text that authorities use today are UTF-8, or a part of it.
+                    // All string types that CAs use today are UTF-8 or a subset of it.
                     found = String::from_utf8(value.value().to_vec()).ok();
                 }
                 Ok(())
@@ -117,7 +116,7 @@ fn read_common_name(subject: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
     Ok(found)
 }
 
-/// The kind of name that a common name is (X.520, `id-at-commonName`).
+/// The OID of the common name (X.520, `id-at-commonName`).
 const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 
 fn usable(
@@ -150,7 +149,7 @@ fn usable(
         .with_single_cert(chain, private_key(key)?)
         .map_err(|error| certificate_refused(&error))?;
     if authorities.is_some() {
-        // Sessions are not resumed: every connection shows its certificate, because trust can end.
+        // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }

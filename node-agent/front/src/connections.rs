@@ -1,4 +1,4 @@
-//! The connections of clients that send requests and wait for answers, such as those of HTTP.
+//! Accepts and limits the client connections of request-response protocols, such as HTTP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use tracing::{debug, warn};
 
 use crate::{ConnectionLimit, LeaderPort, Listener, Turn};
 
-/// How long a client waits when there are too many connections.
+/// How long a new connection waits for a free slot when the limit is reached.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Clients of one listener that wait, or are being told that there are too many.
+/// Maximum number of connections on each listener that are waiting for a slot or being rejected.
 const WAITING_MAX: usize = 1024;
-/// How long a client may take to be told that there are too many connections.
+/// Timeout for sending the rejection to a client that exceeds the connection limit.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Speaks a service's protocol. It is cloned for each connection.
+/// Implements a service's protocol. It is cloned for each connection.
 pub trait Serve: Clone + Send + Sync + 'static {
-    /// Serves one connection until it ends. If there are too many (`is_full`), the client has to be told so,
-    /// whatever it asks for; this is given up after two seconds.
+    /// Serves one connection until it ends. If `is_full` is set, the connection limit is reached: respond to any
+    /// request with an error. That future is dropped after two seconds.
     fn serve(self, stream: TcpStream, is_full: bool) -> impl Future<Output = ()> + Send;
 }
 
@@ -42,8 +42,8 @@ impl<P: Serve> Connections<P> {
         }
     }
 
-    /// Accepts connections from one listener. Never returns. Connections are accepted even when there are too
-    /// many: if a client gave up while it waited in the backlog, its request would be carried out later.
+    /// Accepts connections from one listener. Never returns. It accepts even beyond the limit: if a client timed out in
+    /// the listen backlog, its request would still be executed later.
     pub async fn accept(&self, listener: &Listener) {
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         loop {
@@ -63,12 +63,11 @@ impl<P: Serve> Connections<P> {
         }
     }
 
-    /// Accepts connections at the leader's port whenever this member leads. Never returns.
+    /// Accepts connections on the leader's port whenever this member is the leader. Never returns.
     ///
-    /// `passed` is a socket of that port which all members share. Connections wait in its queue while nobody
-    /// leads. They must not wait there for long: clients need an answer, and a request that was given up must
-    /// not take place once a quorum is back. So members that do not lead accept the connections that were left
-    /// waiting.
+    /// `passed` is a listening socket for that port which all members share. While there is no leader, connections wait
+    /// in its backlog. They must not wait long: clients need a response, and an abandoned request must not be executed
+    /// once a quorum is back. So followers accept the connections that have been left waiting.
     pub async fn accept_as_leader<S: State>(
         &self,
         mut port: LeaderPort<S>,
@@ -99,7 +98,7 @@ impl<P: Serve> Connections<P> {
         std::future::pending().await
     }
 
-    /// Waits until all connections have ended, at most for this time. None may be accepted any more.
+    /// Waits up to `wait` until all connections have ended. The caller must have stopped accepting.
     pub async fn ended(&self, wait: Duration) {
         self.tasks.close();
         if tokio::time::timeout(wait, self.tasks.wait()).await.is_err() {
@@ -114,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    /// Says whether there was room, and waits until the client closes the connection.
+    /// Sends the value of `is_full`, and waits until the client closes the connection.
     #[derive(Clone)]
     struct Greeter;
 

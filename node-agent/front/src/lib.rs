@@ -1,14 +1,13 @@
-//! The front of a member: what the servers of all services share between their sockets and the replicated
-//! state. It speaks no protocol.
+//! The parts that the servers of all services share between their sockets and the replicated state. This crate
+//! implements no protocol.
 //!
-//! A server of a service is made of these parts:
-//!
-//! - [`Port`] opens a port that every member serves, and says in the member's health why it is closed.
-//! - [`LeaderPort`] opens the port at which clients find the leader, while this member leads.
-//! - [`Listener`] accepts TCP connections, and [`ConnectionLimit`] says how many may be open. [`Connections`]
-//!   does both for protocols of requests and answers.
-//! - [`Certificate`] is what clients are shown over TLS, and says whose certificates they must show. It follows its files.
-//! - [`Peers`] asks the leader's service, or that of another member.
+//! - [`Port`] opens a port that every member serves, and reports failures to the member's health.
+//! - [`LeaderPort`] opens the port at which clients reach the leader, while this member is the leader.
+//! - [`Listener`] accepts TCP connections, and [`ConnectionLimit`] limits their number. [`Connections`] combines both
+//!   for request-response protocols.
+//! - [`Certificate`] holds the server's TLS certificate and the CAs of clients, and reloads them when their files
+//!   change.
+//! - [`Peers`] sends requests to the service on the leader or on another member.
 
 mod certificate;
 mod connections;

@@ -1,4 +1,4 @@
-//! How many connections may be open.
+//! Connection limits.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Limits the open connections of a server, all together and of each client address. Clones share the limits,
-/// so one may stand before several ports.
+/// Limits a server's open connections, in total and for each client address. Clones share the limits, so several ports
+/// can use the same ones.
 #[derive(Debug, Clone)]
 pub struct ConnectionLimit {
     all: Arc<Semaphore>,
@@ -21,7 +21,7 @@ struct PerAddress {
     open: Mutex<BTreeMap<IpAddr, u32>>,
 }
 
-/// Allows one connection to be open; given back when dropped.
+/// Allows one connection to be open. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct Permit {
     _one: OwnedSemaphorePermit,
@@ -47,8 +47,8 @@ impl Drop for OfAddress {
 }
 
 impl ConnectionLimit {
-    /// At most `connections_max` connections, and `per_address_max` of one address; 0: no limit for each
-    /// address.
+    /// Allows `connections_max` connections in total, and `per_address_max` from each address. A `per_address_max` of 0
+    /// means unlimited.
     #[must_use]
     pub fn new(connections_max: usize, per_address_max: u32) -> Self {
         Self {
@@ -69,8 +69,7 @@ impl ConnectionLimit {
         self.with_address(one, address)
     }
 
-    /// Like [`ConnectionLimit::permit`], but waits for another connection to end if there are too many in
-    /// all.
+    /// Like [`ConnectionLimit::permit`], but waits up to `wait` for a free slot if the total limit is reached.
     pub async fn permit_within(&self, wait: Duration, address: IpAddr) -> Option<Permit> {
         let one = tokio::time::timeout(wait, self.all.clone().acquire_owned()).await;
         self.with_address(one.ok()?.ok()?, address)

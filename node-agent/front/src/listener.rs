@@ -11,13 +11,12 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
-/// Connections that wait to be accepted; Linux grants at most `net.core.somaxconn`, 4096 by default.
+/// The listen backlog. Linux caps it at `net.core.somaxconn`, which is 4096 by default.
 const BACKLOG: i32 = 4096;
 /// How long to wait after a failed accept.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// How often members that do not lead look for connections that no leader accepts. They accept them if some
-/// were there twice in a row. So a connection waits for longer than most elections take, and for much less
-/// than clients wait.
+/// How often followers check the backlog for connections that no leader accepts. They accept when it was non-empty
+/// twice in a row. A connection thus waits longer than most elections take, but much less than client timeouts.
 const LEADER_WAIT: Duration = Duration::from_millis(200);
 
 /// A listening TCP socket. Other members may accept from the same one.
@@ -29,7 +28,7 @@ enum Kind {
     Prompt(TcpListener),
     Waiting {
         socket: std::net::TcpListener,
-        /// Whether what is in the queue now has waited long enough.
+        /// Whether the connections in the backlog have waited long enough.
         is_due: AtomicBool,
     },
 }
@@ -53,7 +52,7 @@ impl Listener {
     /// When the address cannot be bound.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // Connections of an earlier process that the kernel still remembers must not block the port.
+        // Connections of an earlier process in `TIME_WAIT` must not block the port.
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
@@ -65,11 +64,11 @@ impl Listener {
         TcpListener::from_std(socket).map(|socket| Self(Kind::Prompt(socket)))
     }
 
-    /// For members that do not lead: accepts from the socket that all members of a group share, but only
-    /// connections that no leader accepted for a while.
+    /// Creates a listener for followers. It uses the socket that all members of a group share, but accepts only
+    /// connections that no leader has accepted for a while.
     ///
     /// # Errors
-    /// When the process has no file descriptor left.
+    /// When the process is out of file descriptors.
     pub fn for_the_waiting(passed: &std::net::TcpListener) -> io::Result<Self> {
         let socket = passed.try_clone()?;
         socket.set_nonblocking(true)?;
@@ -79,7 +78,8 @@ impl Listener {
         }))
     }
 
-    /// The next connection, and the client's address. IPv4 addresses that came in IPv6 form are IPv4.
+    /// Accepts the next connection, and returns it with the client's address. IPv4-mapped addresses are converted to
+    /// IPv4.
     pub async fn accept(&self) -> (TcpStream, IpAddr) {
         loop {
             let accepted = match &self.0 {
@@ -88,7 +88,7 @@ impl Listener {
             };
             match accepted {
                 Ok((stream, address)) => return (stream, address.ip().to_canonical()),
-                // Out of file descriptors, or a client that was gone at once: neither is a reason to end.
+                // The process is out of file descriptors, or the client disconnected at once. Neither is fatal.
                 Err(error) => {
                     warn!(%error, "accepting a client");
                     tokio::time::sleep(ACCEPT_RETRY).await;
@@ -97,8 +97,8 @@ impl Listener {
         }
     }
 
-    /// Like [`Listener::accept`], but passes over clients that have left. They gave their requests up, and
-    /// these must not take place.
+    /// Like [`Listener::accept`], but skips clients that have already disconnected. Their abandoned requests must not
+    /// be executed.
     pub async fn accept_present(&self) -> (TcpStream, IpAddr) {
         loop {
             let accepted = self.accept().await;
@@ -128,15 +128,15 @@ async fn accept_waiting(
             }
         }
         tokio::time::sleep(LEADER_WAIT).await;
-        // While a leader accepts, the queue is empty but for moments.
+        // While a leader is accepting, the backlog is almost always empty.
         let has_some = is_ready(socket, PollFlags::IN);
         is_due.store(had_some && has_some, Ordering::Relaxed);
         had_some = has_some;
     }
 }
 
-/// Whether the client has closed its side of the connection. A client may do that only to say that no further
-/// request comes. This cannot be told apart, and hyper refuses such a client as well.
+/// Whether the client has closed its side of the connection. A half-close that only marks the end of the requests looks
+/// the same, and hyper rejects such clients as well.
 fn has_left(stream: &TcpStream) -> bool {
     is_ready(stream, PollFlags::RDHUP)
 }

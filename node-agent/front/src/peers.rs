@@ -1,4 +1,4 @@
-//! The way to the leader's service, and to the services of the other members.
+//! Requests to the service on the leader and on other members.
 
 use std::sync::Arc;
 
@@ -6,29 +6,29 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use replication::{AskError, Leadership, NodeId, Replica, ReplyStream, State};
 
-/// Size of the pieces in which an answer is sent.
+/// Responses are sent in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Asks the services of other members and answers theirs. Questions and answers are bytes, which the service
-/// encodes.
+/// Sends requests to the service on other members, and handles theirs. Requests and responses are bytes, which the
+/// service encodes.
 pub struct Peers<S: State> {
     replica: Replica<S>,
     answer_bytes_max: usize,
 }
 
-/// Who leads, as seen from this member.
+/// Where the leader is, as seen from this member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leader {
-    /// This member. Its lease may be over all the same.
+    /// This member is the leader, although its lease may have expired.
     Here,
-    /// Another member.
+    /// The member with this node id is the leader.
     There(NodeId),
-    /// Nobody, or nobody that this member knows of.
+    /// This member knows of no leader.
     Unknown,
 }
 
 impl<S: State> Peers<S> {
-    /// Longer answers than `answer_bytes_max` count as none.
+    /// Responses larger than `answer_bytes_max` are treated as failures.
     pub const fn new(replica: Replica<S>, answer_bytes_max: usize) -> Self {
         Self {
             replica,
@@ -36,7 +36,7 @@ impl<S: State> Peers<S> {
         }
     }
 
-    /// Who leads.
+    /// Where the leader is now.
     #[must_use]
     pub fn leader(&self) -> Leader {
         match *self.replica.leadership().borrow() {
@@ -46,8 +46,8 @@ impl<S: State> Peers<S> {
         }
     }
 
-    /// Answers the questions of other members with `answer`, as long as `service` lives. Call it at most once
-    /// for each member.
+    /// Handles the requests of other members with `answer`, as long as `service` lives. Call it at most once for each
+    /// member.
     pub fn answer_for<T, F>(
         &self,
         service: &Arc<T>,
@@ -59,8 +59,8 @@ impl<S: State> Peers<S> {
         self.answer_in_parts_for(service, |_, _| None, answer);
     }
 
-    /// As [`Peers::answer_for`], for a service that also answers in parts: `parts` has the answers to such questions, and
-    /// none for the others.
+    /// Like [`Peers::answer_for`], for a service that streams some responses. `parts` returns the stream for such a
+    /// request, and `None` for those that `answer` handles.
     pub fn answer_in_parts_for<T, F>(
         &self,
         service: &Arc<T>,
@@ -83,7 +83,7 @@ impl<S: State> Peers<S> {
         }));
     }
 
-    /// Asks another member; none if no answer came.
+    /// Sends a request to another member. Returns `None` if it fails.
     pub async fn ask(&self, peer: NodeId, question: Bytes) -> Option<BytesMut> {
         let mut parts = self.replica.ask(peer, question).await.ok()?;
         let mut whole = BytesMut::new();
@@ -97,8 +97,7 @@ impl<S: State> Peers<S> {
         Some(whole)
     }
 
-    /// Asks `leader` for as long as it may lead; none if no answer came. Stops waiting when this member learns
-    /// of another leader.
+    /// Sends a request to `leader`. Returns `None` if it fails, or as soon as this member learns of another leader.
     pub async fn ask_leader(&self, leader: NodeId, question: Bytes) -> Option<BytesMut> {
         let mut leadership = self.replica.leadership();
         let deposed = leadership.wait_for(|now| match now {
@@ -112,13 +111,13 @@ impl<S: State> Peers<S> {
     }
 }
 
-/// The answer to a question that is not answered, in words.
+/// A response that consists of the error `why`.
 #[must_use]
 pub fn refused(why: &str) -> ReplyStream {
     Box::pin(futures::stream::iter([Err(AskError(why.to_owned()))]))
 }
 
-/// An answer in pieces of [`CHUNK_BYTES`].
+/// Splits a response into chunks of [`CHUNK_BYTES`].
 fn chunks(whole: Result<Bytes, AskError>) -> impl Iterator<Item = Result<Bytes, AskError>> {
     let mut left = Some(whole);
     std::iter::from_fn(move || match left.take()? {

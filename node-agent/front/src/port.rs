@@ -1,4 +1,4 @@
-//! Ports that are open to clients: those of every member, and the one at which clients find the leader.
+//! Client ports: those that every member opens, and the one that only the leader opens.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,10 +13,10 @@ use tracing::info;
 const LEADER_PORT: &str = "client port";
 /// How long a member that cannot open a port waits before it tries again.
 const OPEN_RETRY: Duration = Duration::from_millis(200);
-/// How long a leader whose lease ran out waits before it looks again, while Raft has not named another.
+/// How often a leader whose lease has expired checks it again, until Raft reports another leader.
 const LEASE_RECHECK: Duration = Duration::from_millis(5);
 
-/// A port for clients. While it cannot be opened, the member's health says why.
+/// A client port. While it cannot be opened, the member's health reports the reason.
 #[derive(Debug, Clone)]
 pub struct Port {
     name: &'static str,
@@ -26,7 +26,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// A TCP port. `name` tells it from the member's other ports in its health, such as `member port`.
+    /// A TCP port. `name` identifies it in the member's health, such as `member port`.
     #[must_use]
     pub const fn tcp(name: &'static str, address: SocketAddr, health: Health) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Port {
     }
 }
 
-/// The port at which clients find the leader, whoever that is.
+/// The port at which clients reach the current leader.
 ///
 /// ```ignore
 /// loop {
@@ -90,21 +90,21 @@ pub struct LeaderPort<S: State> {
     replica: Replica<S>,
     leadership: watch::Receiver<Leadership>,
     lease: Lease,
-    /// Whether the member was told that the port is open.
+    /// Whether the port has been reported as open with `Replica::set_listening`.
     is_open: bool,
 }
 
-/// What a member does at the leader's port until [`LeaderPort::changed`].
+/// This member's role on the leader's port, valid until [`LeaderPort::changed`] resolves.
 #[derive(Debug)]
 pub enum Turn<T> {
-    /// It serves clients. Check [`Lease::is_valid`] before each answer.
+    /// This member serves clients. Check [`Lease::is_valid`] before each response.
     Lead {
         /// The Raft term in which this member leads.
         term: u64,
         /// The open port.
         socket: T,
     },
-    /// Another member serves them, or nobody.
+    /// Another member serves clients, or there is no leader.
     Follow {
         /// The leader, if known.
         leader: Option<NodeId>,
@@ -112,7 +112,7 @@ pub enum Turn<T> {
 }
 
 impl<S: State> LeaderPort<S> {
-    /// The TCP port of the service whose state `replica` is.
+    /// The leader's TCP port for the service of `replica`.
     #[must_use]
     pub fn tcp(address: SocketAddr, replica: Replica<S>) -> Self {
         Self::new(Port::tcp(LEADER_PORT, address, replica.health()), replica)
@@ -146,10 +146,10 @@ impl<S: State> LeaderPort<S> {
         self.port.address
     }
 
-    /// Waits until it is clear whether this member serves clients. If so, opens the port by calling `open`
-    /// until it succeeds, and tells the member so: whoever routes clients to the leader waits for this.
+    /// Waits until this member's role is known. If it is the leader, calls `open` until it succeeds, and reports the
+    /// port as open. Clients are routed to the leader only after that report.
     ///
-    /// Close what the last call returned before you call it again.
+    /// Close the socket from the previous call before you call this again.
     pub async fn turn<T>(&mut self, mut open: impl FnMut() -> io::Result<T>) -> Turn<T> {
         self.set_open(None);
         loop {
@@ -173,7 +173,7 @@ impl<S: State> LeaderPort<S> {
         }
     }
 
-    /// Resolves when another member leads, or another term began, since the last call of [`LeaderPort::turn`].
+    /// Resolves when the leader or the term has changed since the last call of [`LeaderPort::turn`].
     pub async fn changed(&mut self) {
         if self.leadership.changed().await.is_err() {
             // The member has ended, and its services with it.
@@ -181,7 +181,7 @@ impl<S: State> LeaderPort<S> {
         }
     }
 
-    /// Who leads. What the last call of [`LeaderPort::turn`] returned counts as seen.
+    /// Watches who the leader is. The value that [`LeaderPort::turn`] last returned is marked as seen.
     pub fn leadership(&mut self) -> &mut watch::Receiver<Leadership> {
         &mut self.leadership
     }
@@ -193,8 +193,8 @@ impl<S: State> LeaderPort<S> {
         socket
     }
 
-    /// For a service whose members all serve the port: tells the member, while the port is open, in which term
-    /// it leads. Never returns.
+    /// For a service whose members all serve the port: keeps reporting the term in which this member is the leader.
+    /// Call it while the port is open. Never returns.
     pub async fn report_term(&mut self) {
         loop {
             let leads = match *self.leadership.borrow_and_update() {

@@ -1,4 +1,4 @@
-//! One member of a group: its identity, its log, Raft on them, and its connections.
+//! Layer 7: the state that all tasks of one member share, and the checks and reports that are based on it.
 
 pub(crate) mod discovery;
 pub(crate) mod disk_checks;
@@ -38,28 +38,28 @@ use crate::storage::data_dir::DataDir;
 use crate::storage::types::MemberNode;
 use crate::transport::tls::Certificates;
 
-/// Messages outside the log that wait for this member's service; further ones are dropped.
+/// Maximum number of peer messages queued for this member's service; further ones are dropped.
 const TOLD_QUEUE_MAX: usize = 4096;
 
-/// One member, joined or not.
+/// The shared state of one member, before and after it has joined a group.
 pub(crate) struct Member {
     pub(crate) options: NodeOptions,
     pub(crate) data: DataDir,
     /// The name of the service; may be empty.
     pub(crate) service: &'static str,
-    /// The certificate shown to peers, and the authorities trusted; plain TCP without it.
+    /// This member's certificate and trusted CAs. Without them, peers use plain TCP.
     pub(crate) certificates: Option<Certificates>,
     pub(crate) applied: Arc<dyn Machine>,
     pub(crate) lease: Lease,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// The Raft term in which the service's listener is open to clients.
     pub(crate) listening: watch::Sender<Option<u64>>,
-    /// The leader that last handed leadership to this member, behind the term in which it led.
+    /// The last leadership transfer to this member: the old leader's term and node id.
     pub(crate) handed_over: Mutex<Option<(u64, NodeId)>>,
     pub(crate) past: Mutex<Past>,
     pub(crate) catch_up: CatchUp,
     pub(crate) readiness: Readiness,
-    /// Ticks when anything in the status may have changed.
+    /// Notified whenever the status may have changed.
     pub(crate) changed: watch::Sender<()>,
     pub(crate) failure: watch::Sender<Option<String>>,
     pub(crate) alarm: Mutex<Option<String>>,
@@ -69,13 +69,13 @@ pub(crate) struct Member {
     pub(crate) health: Health,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    /// Held by whatever changes the identity or the membership: one step at a time.
+    /// Locked during each change of the identity or the membership, so that they run one at a time.
     pub(crate) step: Arc<tokio::sync::Mutex<()>>,
-    /// Where the member looks for its group; unset if others tell it.
+    /// Set if the member finds its group through seeds; unset if the admin API tells it which group to join.
     pub(crate) bootstrap: OnceLock<Bootstrap>,
-    /// The caches that ask this member.
+    /// The edge caches that send requests to this member.
     pub(crate) guests: Guests,
-    /// Tells this run from every other process, also from one with a copy of its data directory.
+    /// Distinguishes this process from all others, including one that runs on a clone of its data directory.
     pub(crate) process_id: Uuid,
     pub(crate) running: OnceLock<Running>,
     answerer: OnceLock<Answerer>,
@@ -165,7 +165,8 @@ impl Member {
         self.past.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells whoever leads clients here that the service is open to them in `term`, or closed.
+    /// Publishes that the service accepts clients in `term`, or (`None`) that it does not. Routing clients to the
+    /// leader waits for this.
     pub(crate) fn set_listening(&self, term: Option<u64>) {
         if let (Some(term), Some(running)) = (term, self.running()) {
             let handed_over = *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner);
@@ -176,7 +177,7 @@ impl Member {
     }
 
     pub(crate) fn hear(&self, told: Told) {
-        // Dropped when the service does not keep up: it is best effort by contract.
+        // Delivery is best effort: the message is dropped if the service does not keep up.
         let _ = self.told.try_send(told);
     }
 

@@ -1,4 +1,5 @@
-//! The member as the agent program sees it: status, membership steps, shutdown.
+//! Layer 9: the handles through which the agent ([`Node`]) and a service ([`Replica`]) use a member, and its gRPC
+//! servers.
 
 mod bootstrap_server;
 mod edge_cache;
@@ -89,26 +90,26 @@ impl Node {
         self.member.health.clone()
     }
 
-    /// Ticks when the status may have changed.
+    /// Returns a receiver that is notified whenever the status may have changed.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<()> {
         self.member.changed.subscribe()
     }
 
-    /// The Raft term in which this member leads and its service's listener is open to clients; else none.
+    /// Watches the term in which this member is the leader and its service accepts clients; `None` at other times.
     #[must_use]
     pub fn listening(&self) -> watch::Receiver<Option<u64>> {
         self.member.listening.subscribe()
     }
 
-    /// Whether this member may answer clients as the leader right now.
+    /// The leader's lease; see [`Lease::is_valid`].
     #[must_use]
     pub fn lease(&self) -> Lease {
         self.member.lease.clone()
     }
 
-    /// The member that handed leadership to this one for `term`, as long as it answers: its service still
-    /// runs. None after an election that nobody asked for.
+    /// The member that transferred leadership to this one for `term`, as long as it is reachable and so still runs its
+    /// service. `None` after an ordinary election.
     #[must_use]
     pub fn handed_over_by(&self, term: u64) -> Option<NodeId> {
         let running = self.member.running()?;
@@ -122,18 +123,20 @@ impl Node {
             .map(|(_, by)| by)
     }
 
-    /// Makes this member the only voter of a new group, which begins with the backup that the options name.
-    /// Call it once in a group's life, on one member. With a backup, the end of `group_id` is replaced so that the group is
-    /// of the backup's lineage ([`same_lineage`](crate::same_lineage)); the result has the group's UUID.
+    /// Bootstraps a new group with this member as its only voter, restoring the backup in the options if there is one.
+    /// Call it once for each group, on one member.
+    ///
+    /// With a backup, the last bytes of `group_id` are replaced so that the group is in the backup's lineage
+    /// ([`same_lineage`](crate::same_lineage)). The result has the actual UUID.
     ///
     /// # Errors
-    /// When this member is in a group already, or the backup cannot be used.
+    /// When this member is already in a group, or the backup cannot be used.
     pub async fn initialize(&self, group_id: Uuid) -> Result<Identity, MembershipError> {
         initialize(&self.member, group_id).await
     }
 
-    /// Installs what fetches the backup that the options name. Call it before the group is bootstrapped; only the first
-    /// call counts.
+    /// Installs the source that fetches the backup named in the options. Call it before the group is bootstrapped. Only
+    /// the first call has an effect.
     pub fn fetch_backup_with(&self, source: Arc<dyn BackupSource>) {
         self.member.backup_source.get_or_init(|| source);
     }
@@ -157,10 +160,10 @@ impl Node {
         add_learner(&self.member, node).await
     }
 
-    /// Takes the identity that a leader gave out in [`Node::add_learner`]. Repeating it is harmless.
+    /// Joins a group under the identity that its leader returned from [`Node::add_learner`]. Idempotent.
     ///
     /// # Errors
-    /// When this member is in a group already, under another identity.
+    /// When this member is already in a group under another identity.
     pub async fn join(&self, identity: Identity) -> Result<(), MembershipError> {
         let stored = Stored {
             identity,
@@ -169,22 +172,24 @@ impl Node {
         become_member(&self.member, stored, None).await
     }
 
-    /// Founds a group with the other members that were started with the same seeds, or gets into theirs. Resolves once
-    /// this member is in a group; until then its status says what it waits for. Members that were started with seeds
-    /// also let others in, so call it on every start.
+    /// Bootstraps a group with the other members that have the same seeds, or joins theirs. Resolves once this member
+    /// is in a group; until then its status says what it is waiting for. It also enables this member to admit others,
+    /// so call it at every start.
     ///
-    /// Whoever may connect to the peer port gets into the group: use TLS between peers.
+    /// Any client that can connect to the peer port can join the group: use mTLS between peers.
     pub async fn find_group(&self, seeds: Seeds) {
         find_group(&self.member, seeds).await;
     }
 
-    /// Makes this process a cache of the group at these seeds, and returns the line to it. A cache is no member there: it
-    /// is a group of its own, in which it leads. `client_address` is where its clients are, for the members' lists of caches.
-    /// `window` is how many bytes may be under way to it on each connection. Call it on every start, in the place of
+    /// Makes this process an edge cache of the group at these seeds, and returns the link to that group. The cache does
+    /// not join it, but runs as a one-member group of its own. Call this at every start, instead of
     /// [`Node::find_group`].
     ///
+    /// `client_address` is where the cache serves clients; members show it in their lists of caches. `window` limits
+    /// the bytes in flight to the cache on each connection.
+    ///
     /// # Errors
-    /// When the data directory is that of a member, or cannot be used.
+    /// When the data directory belongs to a member, or cannot be used.
     pub async fn follow(
         &self,
         seeds: &Seeds,
@@ -194,46 +199,46 @@ impl Node {
         follow(&self.member, seeds, client_address, window).await
     }
 
-    /// The caches that asked this member in the last hour, each with the time since its last answer ended; zero while one
-    /// is being given.
+    /// The edge caches that sent requests to this member in the last hour, each with its idle time. That is zero while
+    /// a request is in progress.
     #[must_use]
     pub fn guests(&self) -> Vec<(Guest, Duration)> {
         self.member.guests.list()
     }
 
-    /// Notes where a member of the group is now. For the next 30 seconds, connections are opened there first, and only then
-    /// where it is recorded.
+    /// Records a member's current IP address. For the next 30 seconds, new connections try it before the recorded
+    /// address.
     pub fn is_at(&self, member: NodeId, address: IpAddr) {
         if let Some(running) = self.member.running() {
             running.peers.heard(member, Source::Gossip, address);
         }
     }
 
-    /// Notes that a member of `group` has its peer port at `address` (`host:port`). For the next 15 seconds,
-    /// [`Node::find_group`] bootstraps no group, and asks there if no seed is in one.
+    /// Records that a member of `group` has its peer port at `address` (`host:port`). For the next 15 seconds,
+    /// [`Node::find_group`] does not bootstrap a group, and contacts that address if no seed is in one.
     pub fn sees_group(&self, group: Uuid, address: String) {
         if let Some(bootstrap) = self.member.bootstrap.get() {
             bootstrap.sightings.note(group, address);
         }
     }
 
-    /// Tells this member that a process with its identity is ready at `address` (`host:port` of its peer port). If that is so
-    /// and no leader calls this member, it ends ([`Node::failed`]), and is rebuilt as a new member from its next start on.
-    /// Takes up to 2 s.
+    /// Reports that a process with this member's identity is ready at `address` (`host:port` of its peer port). If a
+    /// probe confirms that and no leader contacts this member, it fails ([`Node::failed`]), and is rebuilt as a new
+    /// member at its next start. Takes up to 2 s.
     pub async fn sees_twin(&self, address: &str) {
         self.member.yield_to_successor(address).await;
     }
 
-    /// Ends this member ([`Node::failed`]) when its group has removed it while it was off. It is a new member from its next
-    /// start on. Call it after [`Node::find_group`]; it resolves only then, or when the member stops.
+    /// Fails this member ([`Node::failed`]) if its group removed it while it was down. It joins as a new member at its
+    /// next start. Call it after [`Node::find_group`]. Resolves only when the member fails or stops.
     pub async fn end_when_removed(&self) {
         end_when_removed(&self.member).await;
     }
 
-    /// Asks the leader to let this member vote, which it does once the member has caught up.
+    /// Asks the leader to promote this member to a voter, which it does once the member has caught up.
     ///
     /// # Errors
-    /// When there is no leader, or it refuses: enough members vote.
+    /// When there is no leader, or the group already has the maximum number of voters.
     pub async fn ask_for_vote(&self) -> Result<(), MembershipError> {
         ask_for_vote(&self.member).await
     }
@@ -246,10 +251,10 @@ impl Node {
         promote(&self.member, id).await
     }
 
-    /// Records another name and other addresses of a member, which has moved. Nothing happens if they are recorded already.
+    /// Updates a member's name and addresses in the membership. Does nothing if they are unchanged.
     ///
     /// # Errors
-    /// When this member does not lead, `id` is no member, or the change is not committed in time.
+    /// When this member is not the leader, `id` is not a member, or the change is not committed in time.
     pub async fn record(
         &self,
         id: NodeId,
@@ -273,10 +278,10 @@ impl Node {
         remove(&self.member, id).await
     }
 
-    /// Hands leadership to `to`, or to the voter whose log is furthest. Stops serving clients before it does.
+    /// Transfers leadership to `to`, or to the most up-to-date voter. Stops serving clients first.
     ///
     /// # Errors
-    /// When this member does not lead, or nobody takes over.
+    /// When this member is not the leader, or no other member takes over.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<(), MembershipError> {
         transfer(&self.member, to).await
     }
@@ -287,11 +292,11 @@ impl Node {
         recovery::log_end(&self.member)
     }
 
-    /// Disaster recovery: ends this member of `group` ([`Node::failed`]). Its next start makes it the only voter of a new
-    /// group that has all of its data, uncommitted log entries included. If that fails, it starts as it was, with an alarm
-    /// that begins with [`RECOVERY_FAILED`](crate::RECOVERY_FAILED).
+    /// Disaster recovery: fails this member of `group` ([`Node::failed`]). Its next start makes it the only voter of a
+    /// new group with all of its data, including uncommitted log entries. If that fails, it starts unchanged, with an
+    /// alarm that starts with [`RECOVERY_FAILED`](crate::RECOVERY_FAILED).
     ///
-    /// The caller must know that the other members are no quorum, and that none of them has a newer log.
+    /// The caller must ensure that the other members have no quorum, and that none of them has a newer log.
     ///
     /// # Errors
     /// When this member holds no data of `group`, knows a leader, or cannot write to its disk.
@@ -299,34 +304,34 @@ impl Node {
         recovery::recover(&self.member, group)
     }
 
-    /// Asks the peers, for up to a second, whether disaster recovery has replaced this member's group. If so, ends the
-    /// member ([`Node::failed`]) and returns true. Its next start sets its data aside. Call it before serving clients.
+    /// Asks the peers, for up to a second, whether disaster recovery has replaced this member's group. If so, fails the
+    /// member ([`Node::failed`]) and returns true; its next start sets its data aside. Call it before serving clients.
     pub async fn end_if_replaced(&self) -> bool {
         recovery::end_if_replaced(&self.member).await
     }
 
-    /// Repeats [`Node::end_if_replaced`] while peers do not answer. Resolves when the member ends or stops.
+    /// Repeats [`Node::end_if_replaced`] whenever peers are unreachable. Resolves when the member fails or stops.
     pub async fn end_when_replaced(&self) {
         recovery::end_when_replaced(&self.member).await;
     }
 
-    /// Whether the member has ended for a step of disaster recovery, which its next start takes.
+    /// Whether a disaster recovery step is waiting for the member's next start.
     #[must_use]
     pub fn needs_restart(&self) -> bool {
         self.member.data.pending().is_ok_and(|pending| pending.is_some())
     }
 
-    /// Takes a backup of `service` from this member's state. It holds everything up to an index of at least
-    /// `at_least`; the call waits up to 10 s for that. The state goes on while the backup is written.
+    /// Takes a backup of this member's state for `service`. First waits up to 10 s until the log is applied up to
+    /// `at_least`. Entries continue to be applied while the backup is written.
     ///
     /// # Errors
-    /// When this member is in no group, or has not applied that index in time.
+    /// When this member is not in a group, or has not applied that index in time.
     pub async fn backup(&self, service: &str, at_least: u64) -> Result<TakenBackup, MembershipError> {
         backup(&self.member, service.to_owned(), at_least).await
     }
 
-    /// The youngest entries of this member's log in words, the newest first: at most `entries_max`, and fewer if
-    /// they are large. The last ones may not be committed yet.
+    /// Summarises the newest entries of this member's log, newest first: at most `entries_max`, and fewer if they are
+    /// large. The newest may not be committed yet.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -334,14 +339,14 @@ impl Node {
         recent(&self.member, entries_max).await
     }
 
-    /// Hands leadership over if this member leads, then stops it. Afterwards the log is synced and another
-    /// process can use the data directory.
+    /// Transfers leadership if this member is the leader, then stops the member. Afterwards the log is fsynced, and
+    /// another process can use the data directory.
     pub async fn stop(&self) {
         stop(&self.member).await;
     }
 
-    /// Resolves with the reason when the member cannot go on (a failed sync, a bug). The process has
-    /// to end then.
+    /// Resolves with the reason when the member fails fatally, for example after a failed fsync. The process must then
+    /// exit.
     pub async fn failed(&self) -> String {
         let mut failure = self.member.failure.subscribe();
         loop {

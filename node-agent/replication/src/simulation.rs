@@ -17,7 +17,7 @@ use crate::raft::elections::Rhythm;
 use crate::raft::leadership::Lease;
 use crate::raft::timers::{Timers, timers};
 
-/// How long a follower bears the silence of its leader, for models of networks. Times count from any one moment.
+/// A follower's election timeout, for simulations that model a network. Times are relative to an arbitrary epoch.
 pub struct Patience {
     rhythm: Rhythm,
     timers: Timers,
@@ -25,7 +25,7 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// The patience of a follower that has heard nothing yet.
+    /// Creates the timeout of a follower that has received no heartbeat yet.
     #[must_use]
     pub fn new(timing: Timing) -> Self {
         let timers = timers(timing);
@@ -36,18 +36,17 @@ impl Patience {
         }
     }
 
-    /// Notes that a heartbeat came at `now`.
+    /// Records a heartbeat that arrived at `now`.
     pub fn heard(&self, now: Duration) {
         self.rhythm.heard(self.epoch + now);
     }
 
-    /// Notes that this member leads from now on.
+    /// Records that this member has become the leader.
     pub fn leads(&self) {
         self.rhythm.leads();
     }
 
-    /// The silence after which the follower stands for election, with a new random part. Without `by_degrees` it is
-    /// that of a fixed time-out.
+    /// Draws a new randomised election timeout. It adapts to the recorded heartbeats only if `by_degrees` is set.
     #[must_use]
     pub fn silence(&self, by_degrees: bool) -> Duration {
         let pause = self.timers.pause();
@@ -75,12 +74,12 @@ pub const BUGS: &[Bug] = &[
     ),
 ];
 
-/// Hands leadership over, as [`Node::transfer`] does.
+/// Transfers leadership like [`Node::transfer`], except when the bug `transfer-abandoned` is planted.
 ///
 /// # Errors
-/// Those of [`Node::transfer`].
+/// As [`Node::transfer`].
 pub async fn transfer(node: &Node) -> Result<(), MembershipError> {
-    /// Leaves the lease given away for good, unless the transfer has ended.
+    /// Revokes the lease permanently if it is dropped before the transfer has ended.
     struct Abandoned(Option<Lease>);
     impl Drop for Abandoned {
         fn drop(&mut self) {

@@ -26,21 +26,21 @@ pub struct Histogram<T = ()> {
 pub struct PercentileStats {
     /// How many values were recorded.
     pub samples: u64,
-    /// What 0.1 % of the values do not exceed.
+    /// The 0.1th percentile.
     pub p0_1: u64,
-    /// What 1 % of the values do not exceed.
+    /// The 1st percentile.
     pub p1: u64,
-    /// What 5 % of the values do not exceed.
+    /// The 5th percentile.
     pub p5: u64,
-    /// What 10 % of the values do not exceed.
+    /// The 10th percentile.
     pub p10: u64,
-    /// What 50 % of the values do not exceed.
+    /// The median.
     pub p50: u64,
-    /// What 90 % of the values do not exceed.
+    /// The 90th percentile.
     pub p90: u64,
-    /// What 99 % of the values do not exceed.
+    /// The 99th percentile.
     pub p99: u64,
-    /// What 99.9 % of the values do not exceed.
+    /// The 99.9th percentile.
     pub p99_9: u64,
 }
 
@@ -89,8 +89,7 @@ impl<T> Histogram<T> {
             .fold(0, |sum, counted| sum.saturating_add(*counted))
     }
 
-    /// The value that `share` of a thousand values do not exceed, rounded down to the least one
-    /// of its bucket.
+    /// The quantile at `share` per mille, rounded down to the lower bound of its bucket.
     fn per_mille(&self, share: u64) -> u64 {
         let rank = (u128::from(self.samples()) * u128::from(share)).div_ceil(1000);
         let mut seen = 0;

@@ -4,27 +4,27 @@ use std::io;
 
 use crate::contract::group::NodeId;
 
-/// A service that cannot go on, and why.
+/// A fatal error of a service, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ServeError(pub String);
 
-/// Why a command was not ordered, or not known to be.
+/// Why a proposal failed, or why its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Nothing was ordered: this member does not lead, or no quorum hears it.
+    /// The command was not appended: this member is not the leader, or has lost contact with its quorum.
     #[error("this member is not the leader")]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The command may have been ordered: leadership was lost on the way.
+    /// Leadership was lost after the command was appended. It may or may not be committed.
     #[error("whether the command was stored is not known")]
     OutcomeUnknown,
-    /// Nothing was ordered: the disk is full.
+    /// The command was not appended, because the disk is full.
     #[error("the disk is full: free some space and try again")]
     StorageFull,
-    /// Nothing was ordered: the member stops.
+    /// The command was not appended, because the member is shutting down.
     #[error("this member is stopping")]
     Stopping,
 }
@@ -32,33 +32,33 @@ pub enum ProposeError {
 /// Why a linearizable read was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// This member does not lead, or no quorum hears it.
+    /// This member is not the leader, or no quorum has confirmed its leadership.
     #[error("this member is not the leader")]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// The member stops.
+    /// The member is shutting down.
     #[error("this member is stopping")]
     Stopping,
 }
 
-/// Why a membership step or a backup failed, or why its outcome is not known.
+/// Why a membership change or a backup failed, or why its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Only the leader can take this step.
+    /// Only the leader can make this change.
     #[error("this member is not the leader")]
     NotLeader {
         /// `host:port` of the leader's admin port, if known.
         leader_admin_address: Option<String>,
     },
-    /// The step cannot be taken; the sentence says why.
+    /// The request was rejected; the string gives the reason.
     #[error("{0}")]
     Invalid(String),
-    /// The step was not finished in time, but may still take effect.
+    /// The change timed out, but may still take effect.
     #[error("{0}")]
     Timeout(String),
-    /// The member stops.
+    /// The member is shutting down.
     #[error("this member is stopping")]
     Stopping,
 }
@@ -68,7 +68,7 @@ pub enum MembershipError {
 #[error("{0}")]
 pub struct StartError(pub String);
 
-/// Makes a [`StartError`] of an I/O error; `what` says what was being done.
+/// Converts an I/O error into a [`StartError`] whose message starts with `what`.
 pub(crate) fn start_error(what: &str) -> impl Fn(io::Error) -> StartError + '_ {
     move |error| StartError(format!("{what}: {error}"))
 }

@@ -8,26 +8,26 @@ use uuid::Uuid;
 /// A member's Raft node id: a small positive integer, never reused in its group.
 pub type NodeId = u64;
 
-/// A member's place in a group. A node id is never used twice: an empty disk gets a new one.
+/// Identifies a member and its group. A node id is never reused: a member with an empty disk gets a new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
-    /// The group's UUID, carried and checked by every call between members.
+    /// The group's UUID. Every RPC between members carries it, and the receiver checks it.
     pub group_id: Uuid,
     /// The member's Raft node id.
     pub node_id: NodeId,
 }
 
-/// Who leads, as far as this member knows.
+/// This member's view of who the leader is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
-    /// This member leads, has applied an entry of its own term, and is heard by a quorum. While serving,
-    /// check [`Lease::is_valid`] before each answer: a paused process learns late that it was deposed.
+    /// This member is the leader, has applied an entry of its own term, and is in contact with a quorum. Check
+    /// [`Lease::is_valid`] before each response: a paused process learns late that it was deposed.
     Leader {
         /// The Raft term in which this member leads.
         term: u64,
     },
-    /// Another member leads, or nobody.
+    /// Another member is the leader, or there is none.
     Follower {
         /// The leader, if known.
         leader: Option<NodeId>,
@@ -41,24 +41,24 @@ pub struct Peer {
     pub id: NodeId,
     /// The peer's configured name, unique in the group.
     pub name: String,
-    /// `host:port` where the others reach it.
+    /// `host:port` of its peer port.
     pub address: String,
     /// Whether the peer is a voter; else it is a learner.
     pub voter: bool,
 }
 
-/// A member's part in its group: its Raft role, unless it is a cache.
+/// A member's Raft role, or `Cache` for an edge cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Orders commands.
+    /// Appends commands to the log and replicates them.
     Leader,
-    /// Holds a copy and votes.
+    /// Replicates the log and votes.
     Follower,
-    /// Holds a copy and does not vote, or has not joined yet.
+    /// Replicates the log without voting, or has not joined a group yet.
     Learner,
-    /// Asks for votes.
+    /// Is campaigning for leadership.
     Candidate,
-    /// Follows a group without being a member; see [`Node::follow`].
+    /// An edge cache: follows a group without being a member. See [`Node::follow`].
     Cache,
 }
 
@@ -71,37 +71,37 @@ pub struct NodeStatus {
     pub node_id: Option<NodeId>,
     /// The member's Raft role.
     pub role: Role,
-    /// The highest term it knows.
+    /// The highest Raft term that the member has seen.
     pub term: u64,
-    /// The last log index it knows to be committed.
+    /// The highest log index that the member knows to be committed.
     pub commit_index: u64,
-    /// The last log index it has applied.
+    /// The index of the last entry applied to the state.
     pub applied_index: u64,
-    /// The first log index it still holds.
+    /// The index of the oldest entry that has not been purged from the log.
     pub first_log_index: u64,
-    /// The last log index it holds.
+    /// The index of the newest entry in the log.
     pub last_log_index: u64,
-    /// The last log index of its newest snapshot.
+    /// The index of the last entry in the newest snapshot.
     pub snapshot_index: u64,
-    /// Node id of the leader. None when no leader is known, or when it has been silent for longer than
-    /// elections take.
+    /// Node id of the leader. `None` if no leader is known, or if it has been unreachable for longer than an election
+    /// takes.
     pub leader: Option<NodeId>,
-    /// Whether it leads and may answer clients.
+    /// Whether the member is the leader and may serve clients.
     pub serving: bool,
     /// Whether the member belongs to the group, knows a leader, and has caught up with what it knows to be committed.
     /// It then stays ready while at most 1,024 committed entries wait to be applied.
     pub ready: bool,
-    /// Whether the member is a voter that has applied all that it knows to be committed, but has heard no leader for
-    /// longer than elections take. It can still answer what needs no quorum.
+    /// Whether the member is a voter that has applied everything it knows to be committed, but has had no leader for
+    /// longer than an election takes. It can still serve requests that need no quorum.
     pub cut_off: bool,
-    /// The members it knows, in the order of their ids.
+    /// The known members, sorted by node id.
     pub members: Vec<MemberInfo>,
-    /// The problem that a person has to solve, in a sentence; none when all is well.
+    /// A problem that needs the administrator; `None` if there is none.
     pub alarm: Option<String>,
-    /// Identifies the authorities and the certificate chain that new connections to peers use: SHA-256 over
-    /// both files, each behind its length (64 bits, little-endian), in hexadecimal. None without TLS.
+    /// Digest of the CA and certificate files that new peer connections use: SHA-256 over both files, each prefixed
+    /// with its length (64 bits, little-endian), in hexadecimal. `None` without TLS.
     pub peer_certificates: Option<String>,
-    /// How this member came to lead; none while it does not serve clients.
+    /// How this member became the leader; `None` while it does not serve clients.
     pub succession: Option<Succession>,
 }
 
@@ -129,7 +129,7 @@ impl Default for NodeStatus {
     }
 }
 
-/// A member as the membership records it.
+/// A member's entry in the Raft membership, with its replication status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
     /// Raft node id of this member.
@@ -142,31 +142,32 @@ pub struct MemberInfo {
     pub admin_address: String,
     /// Whether the member is a voter; else it is a learner.
     pub voter: bool,
-    /// The last log index that the member is known to hold; only the leader knows.
+    /// The highest log index known to be replicated to this member. Only the leader reports it.
     pub matched_index: Option<u64>,
-    /// Set while the leader's calls to this member fail; only the leader knows.
+    /// Set while the leader's RPCs to this member fail. Only the leader reports it.
     pub away: Option<Away>,
 }
 
-/// A member that does not answer its leader.
+/// An ongoing failure of the leader's RPCs to one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Away {
-    /// Time since the first of the calls that have all failed. A restart takes a member about a second.
+    /// Time since the first of the consecutive failures. For comparison, a member restarts in about a second.
     pub lasts: Duration,
-    /// Why the last call failed, in the words of the network, of TLS, or of whoever answered at that address.
+    /// The error of the last RPC, from the network, from TLS, or from the process at that address.
     pub why: String,
 }
 
-/// How a member came to lead.
+/// How a member became the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Succession {
     /// The Raft term in which it leads.
     pub term: u64,
-    /// Node id of the leader before it. None if this member knew of none since it started, or led last itself.
+    /// Node id of the previous leader. `None` if this member has seen none since it started, or was the previous leader
+    /// itself.
     pub former: Option<NodeId>,
-    /// Whether the former leader handed leadership over; otherwise it fell silent.
+    /// True after a leadership transfer, false after an election timeout.
     pub handed_over: bool,
-    /// Time from the last call of the former leader until this member served clients.
+    /// Time from the previous leader's last RPC until this member started to serve clients.
     pub pause: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! A service's report of its own health. The agent shows these sentences as the member's alarm.
+//! A service's report of its own health. The agent shows the reasons as the member's alarm.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::{info, warn};
 
-/// The present faults of a service, one for each of its parts. Clones share them.
+/// The current faults of a service, at most one for each named part. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Health(Arc<Mutex<BTreeMap<Cow<'static, str>, Fault>>>);
 
@@ -31,8 +31,8 @@ impl Health {
         );
     }
 
-    /// Reports that `part` needs a person's help, although clients are served.
-    /// Otherwise like [`Health::down`].
+    /// Like [`Health::down`], for a fault that needs the administrator but does not keep the member from serving
+    /// clients.
     pub fn trouble(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
         let reason = reason.into();
         self.report(
@@ -44,7 +44,7 @@ impl Health {
         );
     }
 
-    /// Takes back what was reported about `part`.
+    /// Clears the fault of `part`.
     pub fn well(&self, part: impl Into<Cow<'static, str>>) {
         let part = part.into();
         if self.lock().remove(&part).is_some() {
@@ -52,13 +52,14 @@ impl Health {
         }
     }
 
-    /// Whether something keeps this member from serving clients.
+    /// Whether any fault keeps this member from serving clients.
     #[must_use]
     pub fn is_down(&self) -> bool {
         self.lock().values().any(|fault| fault.is_down)
     }
 
-    /// All reasons in one text, first those that keep the member from serving clients; none when all is well.
+    /// The reasons of all faults in one string, starting with those that keep the member from serving clients. `None`
+    /// if there are no faults.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
         let faults = self.lock();

@@ -1,13 +1,14 @@
-//! Lineage: a group, and the groups that began with its backups or with a surviving member's state.
+//! A lineage is a group and all groups that were restored from its backups or recovered from a surviving member.
 //!
-//! Each of them has a UUID of its own, so their members never mix. They share its last 6 bytes, which are random in a UUID
-//! of version 4 (RFC 9562 §5.4), so an archive can tell a restored group from an unrelated one.
+//! Each group has its own UUID, so members of different groups never mix. The UUIDs of a lineage share their last 6
+//! bytes, which are random in version 4 (RFC 9562 §5.4). A backup archive can thus distinguish a restored group from an
+//! unrelated one.
 
 use uuid::{Builder, Uuid, Version};
 
 use crate::contract::group::Identity;
 
-/// A new random UUID for a group that begins with the state of `predecessor`.
+/// A new random UUID for a group that is restored or recovered from `predecessor`.
 ///
 /// State that comes from no group (the nil UUID, as in an imported etcd snapshot) starts a new lineage.
 #[must_use]
@@ -21,7 +22,7 @@ pub fn same_lineage(a: Uuid, b: Uuid) -> bool {
     a.as_bytes()[LINEAGE_AT..] == b.as_bytes()[LINEAGE_AT..]
 }
 
-/// `id` with the lineage of `predecessor`.
+/// Returns `id` with its lineage bytes replaced by those of `predecessor`.
 pub(crate) fn in_lineage_of(predecessor: Uuid, id: Uuid) -> Uuid {
     if predecessor.is_nil() {
         return id;
@@ -44,7 +45,7 @@ pub fn replaces(group: Uuid, member: Identity) -> bool {
         && member.node_id < start_ms * 1000
 }
 
-/// The UUID of a group that is recovered from `predecessor` and begins at the log index `start_ms * 1000`.
+/// The UUID of a group that is recovered from `predecessor` and whose log starts at index `start_ms * 1000`.
 pub(crate) fn recovered_id(predecessor: Uuid, start_ms: u64) -> Uuid {
     let [_, _, _, _, _, _, random @ ..] = successor_id(predecessor).into_bytes();
     Builder::from_unix_timestamp_millis(start_ms, &random).into_uuid()
@@ -84,7 +85,7 @@ mod tests {
         assert!(!replaces(second, of_second) && !replaces(first, of_second));
         assert!(!replaces(second, member(third, NOW_MS * 1000 + 1001)));
         assert!(!replaces(second, member(Uuid::new_v4(), 3)));
-        // A test restore of a backup must not end the group that the backup came from.
+        // A trial restore of a backup must not shut down the group that the backup came from.
         let restored = successor_id(third);
         assert!(!replaces(restored, of_first) && !replaces(restored, of_second));
         assert!(!replaces(third, member(restored, NOW_MS * 1000 + 5000)));

@@ -19,13 +19,14 @@ pub struct Told {
     pub message: Bytes,
 }
 
-/// The answer to [`Replica::ask`] in chunks, which services keep at 1 MiB or less; an error ends it.
+/// The response to [`Replica::ask`], as a stream of chunks that services keep at 1 MiB or less. An error ends the
+/// stream.
 pub type ReplyStream = Pin<Box<dyn Stream<Item = Result<Bytes, AskError>> + Send>>;
 
-/// The service's callback that answers [`Replica::ask`] of other members.
+/// The service's callback for requests that other members send with [`Replica::ask`].
 pub type Answerer = Arc<dyn Fn(Bytes) -> ReplyStream + Send + Sync>;
 
-/// A question to a peer that was not answered, and why.
+/// Why a request to a peer failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct AskError(pub String);

@@ -2,20 +2,20 @@
 
 use std::path::PathBuf;
 
-/// Election timers, as named profiles.
+/// Named profiles for the heartbeat interval and the election timeout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Timing {
-    /// Heartbeat 30 ms, election after 100 to 200 ms beyond the lease of 200 ms.
+    /// Heartbeats every 30 ms. An election starts 100 to 200 ms after the leader's lease of 200 ms has expired.
     #[default]
     Lan,
-    /// Heartbeat 100 ms, election after 300 to 600 ms beyond the lease of 600 ms.
+    /// Heartbeats every 100 ms. An election starts 300 to 600 ms after the leader's lease of 600 ms has expired.
     Edge,
 }
 
 /// PEM files for mutual TLS between peers. New connections use changed files within seconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerTls {
-    /// Certificate authorities; one of them signed every peer's certificate.
+    /// The trusted CAs. One of them must have signed each peer's certificate.
     pub ca_file: PathBuf,
     /// This member's certificate chain.
     pub cert_file: PathBuf,
@@ -23,22 +23,22 @@ pub struct PeerTls {
     pub key_file: PathBuf,
     /// The name that every peer's certificate carries.
     pub server_name: String,
-    /// Whether peers without certificates are let in and called, too.
+    /// Whether to also accept and open plaintext connections, for peers that have no certificate yet.
     pub optional: bool,
 }
 
-/// The addresses at which members look for their group: `host:port` of peers.
+/// The seed addresses (`host:port` of peer ports) at which members look for their group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seeds(Vec<String>);
 
 impl Seeds {
-    /// The most seeds. All of them vote, and each commit waits for a majority.
+    /// Maximum number of seeds. All seeds vote, and each commit waits for a majority of them.
     pub const MAX: usize = 7;
 
-    /// Takes addresses in any order. All founders of a group need the same ones.
+    /// Accepts the addresses in any order. All initial members of a group need the same set.
     ///
     /// # Errors
-    /// When there are none or too many, or one is there twice.
+    /// When the list is empty, too long, or contains a duplicate.
     pub fn try_new(mut addresses: Vec<String>) -> Result<Self, String> {
         addresses.sort();
         if addresses.is_empty() || addresses.len() > Self::MAX {
@@ -54,7 +54,7 @@ impl Seeds {
         }
     }
 
-    /// In ascending order.
+    /// The addresses, sorted.
     #[must_use]
     pub fn addresses(&self) -> &[String] {
         &self.0

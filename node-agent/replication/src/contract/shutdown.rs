@@ -2,28 +2,28 @@
 
 use tokio_util::sync::CancellationToken;
 
-/// A request to stop, given to everything that runs.
+/// A shutdown signal. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown(CancellationToken);
 
 impl Shutdown {
-    /// A shutdown that nobody has requested yet.
+    /// Creates a signal that has not been triggered.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Asks everything that holds a clone to stop.
+    /// Signals all holders of a clone to stop.
     pub fn request(&self) {
         self.0.cancel();
     }
 
-    /// Resolves once stopping was requested.
+    /// Resolves once shutdown has been requested.
     pub async fn requested(&self) {
         self.0.cancelled().await;
     }
 
-    /// Whether stopping was requested.
+    /// Whether shutdown has been requested.
     #[must_use]
     pub fn is_requested(&self) -> bool {
         self.0.is_cancelled()

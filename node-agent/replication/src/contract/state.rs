@@ -7,9 +7,8 @@ use serde::de::DeserializeOwned;
 
 use crate::contract::summary::Words;
 
-/// When and where in the log a command was ordered. The leader stamps the time into the entry (see
-/// [`Replica::unix_ms`]); it never goes back from one entry to the next. [`State::apply`] may know
-/// no other time.
+/// The timestamp and log index of a command. The leader writes the timestamp into the entry (see [`Replica::unix_ms`]),
+/// and it never decreases from one entry to the next. [`State::apply`] must use no other clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogTime {
     /// Milliseconds since the Unix epoch.
@@ -21,39 +20,39 @@ pub struct LogTime {
 /// The deterministic half of a service: the same commands in the same order give the same bytes
 /// on every replica.
 pub trait State: Default + Send + Sync + 'static {
-    /// One log entry. A stored format (postcard): variants and fields are only appended, golden
-    /// bytes are tested.
+    /// The payload of one log entry. It is stored with postcard, so only append variants and fields, and test the
+    /// golden bytes.
     type Command: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// What [`State::apply`] tells the proposer; refusals are outcomes too. Never stored, never sent to
+    /// The result that [`State::apply`] returns to the proposer, including rejections. It is never stored or sent to
     /// another member.
     type Outcome: Send + Sync + 'static;
-    /// The service's name. It is noted in the member's data directory, so that no other service starts there.
-    /// When it is empty, nothing is noted.
+    /// The service's name. It is recorded in the data directory, so that no other service can start on it. An empty
+    /// name is not recorded.
     const SERVICE: &'static str = "";
 
-    /// Applies one command. Total: no error, no panic, no clock, no randomness, no I/O,
-    /// no hash-ordered iteration.
+    /// Applies one command. Must not fail or panic, and must not use clocks, randomness, I/O or hash-ordered iteration.
     fn apply(&mut self, at: LogTime, command: Self::Command) -> Self::Outcome;
 
-    /// Whether [`State::apply`] may need more than some milliseconds for this command. It is then applied on a thread
-    /// of its own, and heartbeats go on meanwhile. A needless `true` costs two changes of thread.
+    /// Whether [`State::apply`] may need more than a few milliseconds for this command. It then runs on a separate
+    /// thread, so that heartbeats continue. A needless `true` costs two thread switches.
     fn may_take_long(&self, _at: LogTime, _command: &Self::Command) -> bool {
         false
     }
 
-    /// The whole state as bytes, version first. Equal states give equal bytes.
+    /// Serialises the whole state, starting with a format version. Equal states give equal bytes.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Writes the bytes of [`State::snapshot`] to `to`. Implement it where the state can do so without making a copy first.
+    /// Writes the bytes of [`State::snapshot`] to `to`. Override it if the state can be streamed without a copy in
+    /// memory.
     ///
     /// # Errors
-    /// When `to` fails.
+    /// When writing to `to` fails.
     fn write_snapshot(&self, to: &mut dyn io::Write) -> io::Result<()> {
         to.write_all(&self.snapshot())
     }
 
-    /// The state as it is now, as a function that writes the bytes of [`State::snapshot`]. Commands wait until this returns, and
-    /// no longer. Implement it where the state can share what is large with the function.
+    /// Captures the current state as a function that writes the bytes of [`State::snapshot`] later. Commands are
+    /// blocked only until `freeze` returns. Override it if the state can share its large parts with that function.
     fn freeze(&self) -> Frozen {
         let mut bytes = Vec::new();
         let written = self.write_snapshot(&mut bytes);
@@ -64,14 +63,14 @@ pub trait State: Default + Send + Sync + 'static {
     /// The inverse of [`State::snapshot`].
     ///
     /// # Errors
-    /// When the bytes are not a snapshot of a version that this program reads.
+    /// When the bytes are not a snapshot in a supported format version.
     fn restore(bytes: &[u8]) -> Result<Self, RestoreError>;
 
-    /// The same as [`State::restore`], of bytes that are read one after the other. Implement it where the state can do so without
-    /// holding all of them in memory.
+    /// Like [`State::restore`], from a reader. Override it if the state can be decoded without buffering the whole
+    /// snapshot.
     ///
     /// # Errors
-    /// Also when `from` fails.
+    /// As [`State::restore`], and when reading from `from` fails.
     fn read(from: &mut dyn io::Read) -> Result<Self, RestoreError> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes).map_err(|error| RestoreError {
@@ -80,23 +79,25 @@ pub trait State: Default + Send + Sync + 'static {
         Self::restore(&bytes)
     }
 
-    /// Makes the state's own counters go on from `number`; called when a group is founded from a backup.
-    /// `number` is greater than every number that the old group gave out. This is for numbers that the state
-    /// draws itself and that clients see; those made from [`LogTime::index`] are new anyway.
+    /// Makes the state's own counters continue from `number`. Called when a group is restored from a backup; `number`
+    /// is greater than every number that the old group issued.
+    ///
+    /// This is for client-visible numbers that the state generates itself. Numbers derived from [`LogTime::index`] are
+    /// new anyway.
     fn count_from(&mut self, _number: u64) {}
 
-    /// Says what a command does, for people who look at the log. Values, passwords and what users write to each
-    /// other are left out: whoever reaches the admin port sees these words.
+    /// Summarises a command for administrators who inspect the log. Leave out values, passwords and users' messages:
+    /// every client of the admin port can see the summary.
     #[must_use]
     fn describe(_command: &Self::Command) -> Words {
         Words::default()
     }
 }
 
-/// A state as it was at one moment. Each call writes all of its bytes, while the state itself goes on.
+/// A point-in-time copy of a state. Each call writes the whole snapshot, while the live state keeps changing.
 pub type Frozen = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send + Sync>;
 
-/// Bytes that are no snapshot this program can read.
+/// A snapshot that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("state unreadable: {reason}")]
 pub struct RestoreError {

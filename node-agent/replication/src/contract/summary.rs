@@ -3,23 +3,23 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-/// Names that are listed; further ones are only counted.
+/// Maximum number of names in a summary; further names are only counted.
 const NAMES_MAX: usize = 5;
-/// Characters of a name that are shown.
+/// Longer names are truncated to this many characters.
 const NAME_CHARS_MAX: usize = 100;
 
-/// What a log entry does, in words.
+/// A human-readable summary of a log entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Words {
-    /// What is done, without any name: `put`, or `2 × put, delete`.
+    /// The operations, without their targets: `put`, or `2 × put, delete`.
     pub what: Cow<'static, str>,
-    /// What it is done to, such as the names of keys or files; may be empty. A service that lets only some
-    /// people see names has to hide them.
+    /// The targets of the operations, such as keys or file names; may be empty. A service that restricts who may see
+    /// names must hide this field.
     pub names: String,
 }
 
 impl Words {
-    /// Describes one or several changes: each is what is done, and the name that it is done to, if it has one.
+    /// Summarises a list of changes. Each change is an operation and, optionally, the name of its target.
     pub fn of<N: Display>(changes: impl IntoIterator<Item = (&'static str, Option<N>)>) -> Self {
         let (mut whats, mut names, mut more) = (Vec::<(&str, u64)>::new(), Vec::new(), 0_u64);
         for (what, name) in changes {

@@ -4,21 +4,22 @@ use uuid::Uuid;
 
 use crate::contract::group::{NodeId, NodeStatus, Role};
 
-/// The first half of the UUID of every cache's own group ("cache" in ASCII, and the version 8 of RFC 9562 §5.8). By it, a
-/// data directory is known to be a cache's.
+/// The upper half of the UUID of every edge cache's own group: "cache" in ASCII, and version 8 (RFC 9562 §5.8). It
+/// identifies a data directory as that of an edge cache.
 pub(crate) const CACHE: u64 = 0x6361_6368_6500_8000;
 
-/// Whether this is the group of a cache.
+/// Whether `group` is an edge cache's own group.
 pub(crate) fn is_cache(group: Uuid) -> bool {
     group.as_u64_pair().0 == CACHE
 }
 
-/// The id of the cache whose own group this is. Those of members are indexes of log entries, far below.
+/// The id of the edge cache whose own group this is. It cannot collide with node ids, which are log indexes and far
+/// smaller.
 pub(crate) fn cache_id(group: Uuid) -> NodeId {
     group.as_u64_pair().1 | 1 << 63
 }
 
-/// What a cache says of itself: its own group is nobody else's business.
+/// Converts a status to that of an edge cache, hiding the cache's internal one-member group.
 pub(crate) fn as_cache(status: NodeStatus) -> NodeStatus {
     NodeStatus {
         group_id: None,

@@ -1,5 +1,5 @@
-//! The caches that follow this group, by what they said of themselves last. They are no members: one that is lost is
-//! forgotten after a while, and costs nothing.
+//! A member's list of the edge caches that follow its group, with the last report of each. Edge caches are not members:
+//! a lost one simply expires from the list.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,21 +9,21 @@ use tokio::time::Instant;
 
 use crate::transport::proto;
 
-/// The most caches that a member lists. It answers further ones all the same.
+/// Maximum number of listed edge caches. Further ones are still served.
 const LISTED_MAX: usize = 256;
-/// How long a cache is listed after it asked last.
+/// How long an edge cache stays listed after its last request.
 const LISTED_FOR: Duration = Duration::from_secs(60 * 60);
 
-/// What a cache says of itself to the members that it asks.
+/// What an edge cache reports about itself in its requests to members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guest {
-    /// Its configured name.
+    /// The cache's configured name.
     pub name: String,
     /// `host:port` of its admin port.
     pub admin_address: String,
-    /// `host:port` where its own clients are.
+    /// `host:port` at which the cache serves its clients.
     pub client_address: String,
-    /// Bytes that it should hold and has not fetched yet.
+    /// Bytes that the cache still has to fetch.
     pub lacks: u64,
 }
 
@@ -49,20 +49,20 @@ impl From<Guest> for proto::Guest {
     }
 }
 
-/// The caches that asked this member. Clones share them.
+/// The edge caches that have sent requests to this member. Clones share the list.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Guests(Arc<Mutex<BTreeMap<String, Seen>>>);
 
 #[derive(Debug)]
 struct Seen {
     guest: Guest,
-    /// Its questions that are being answered.
+    /// The number of its requests in progress.
     questions: u32,
-    /// When the last answer ended.
+    /// When the last response ended.
     until: Instant,
 }
 
-/// A question that is being answered. Its end is noted when this is dropped.
+/// A request in progress. Dropping it records the end of the response.
 #[derive(Debug)]
 pub(crate) struct Visit {
     guests: Guests,
@@ -74,7 +74,7 @@ impl Guests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists a cache, and notes that it is being answered for as long as the visit is kept.
+    /// Lists an edge cache, and counts it as active until the returned guard is dropped. `None` if the list is full.
     pub(crate) fn receive(&self, guest: Guest) -> Option<Visit> {
         self.receive_at(Instant::now(), guest)
     }
@@ -97,8 +97,7 @@ impl Guests {
         Some(Visit { guests, name })
     }
 
-    /// The listed caches in the order of their names, each with the time since its last answer ended; zero while one is
-    /// being given.
+    /// The listed edge caches, sorted by name, each with its idle time. That is zero while a request is in progress.
     pub(crate) fn list(&self) -> Vec<(Guest, Duration)> {
         self.list_at(Instant::now())
     }

@@ -1,10 +1,11 @@
-//! The way from a cache to the group that it follows.
+//! The WAN link from an edge cache to the group that it follows.
 //!
-//! A cache is no member of that group. It is a group of its own with one member, which always leads, so that its service
-//! works whatever the line does. It knows the followed group by seed addresses only, and asks the services there.
+//! An edge cache is not a member of that group. It is a one-member group of its own and always its leader, so its
+//! service keeps working when the link is down. It knows the followed group only by its seed addresses, and sends
+//! requests to the service there.
 //!
-//! The line may be slow, lose packets, and break for minutes. So its connections have more time than those between
-//! members, and a question goes to the next seed when one does not answer.
+//! The link may be slow, lossy, or down for minutes. So its timeouts are longer than those between members, and a
+//! request fails over to the next seed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -29,13 +30,13 @@ use crate::transport::proto::bootstrap_client::BootstrapClient;
 use crate::transport::proto::{Introduction, Question};
 use crate::transport::tls::Certificates;
 
-/// How long a member may take to begin its answer: the connection and its handshake, with some lost packets.
+/// Timeout until a response starts. It covers connecting and the TLS handshake, with a few lost packets.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
-/// The part of the health report that says that the seeds lead to an unrelated group.
+/// The name under which the health report says that the seeds belong to an unrelated group.
 const FOLLOWED: &str = "followed group";
 
-/// The line of one cache. Clones share their connections.
+/// An edge cache's link to the group that it follows. Clones share the connections.
 #[derive(Clone)]
 pub struct Line(Arc<Shared>);
 
@@ -55,11 +56,11 @@ pub(crate) struct LocalCache {
 struct Shared {
     cache: LocalCache,
     seeds: Vec<String>,
-    /// Bytes that may be under way to the cache on each connection.
+    /// The HTTP/2 window: maximum bytes in flight to the cache on each connection.
     window: u32,
-    /// Whether `window` holds for each response instead: see [`Line::expect_small_messages`].
+    /// Whether `window` applies to each response instead: see [`Line::expect_small_messages`].
     is_per_stream: AtomicBool,
-    /// The seed that is asked first: the one that answered last.
+    /// Index of the seed to try first: the one that responded last.
     at: AtomicUsize,
     /// Open connections, by seed and lane.
     channels: Mutex<BTreeMap<Place, Channel>>,
@@ -67,10 +68,10 @@ struct Shared {
     followed: Mutex<Option<Uuid>>,
 }
 
-/// A seed and a lane.
+/// Identifies a connection by the index of its seed and its lane.
 type Place = (usize, usize);
 
-/// A member of the followed group, as it introduces itself.
+/// A member of the followed group, as returned by [`Line::introduce`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// The member's configured name.
@@ -81,7 +82,7 @@ pub struct Host {
 
 impl Line {
     pub(crate) fn new(cache: LocalCache, seeds: Vec<String>, window: u32, followed: Option<Uuid>) -> Self {
-        // Caches begin with different members, so that no single one has to answer all of them.
+        // Edge caches start with different seeds, which spreads their load over the members.
         let first = cache.guest.name.bytes().map(usize::from).sum::<usize>() % seeds.len().max(1);
         Self(Arc::new(Shared {
             cache,
@@ -94,25 +95,25 @@ impl Line {
         }))
     }
 
-    /// Prepares the line for long streams of small messages, thousands of which may arrive at once after a pause of the link.
-    /// The window then limits each response, and no longer all responses of a connection together.
+    /// Prepares the link for long streams of small messages, thousands of which may arrive at once after an outage. The
+    /// window then limits each response instead of the whole connection.
     pub fn expect_small_messages(&self) {
         self.0.is_per_stream.store(true, Ordering::Relaxed);
         self.channels().clear();
     }
 
-    /// The id under which the followed group knows what this cache has written. It stays the same as long as the cache
-    /// keeps its data, and no member and no other cache has it.
+    /// The id by which the followed group identifies this cache's writes. It is unique among members and edge caches,
+    /// and stable as long as the cache keeps its data.
     #[must_use]
     pub fn cache_id(&self) -> NodeId {
         self.0.cache.cache_id
     }
 
-    /// Asks the service of a member, or of the next one if that does not answer. Questions on different lanes have
-    /// connections of their own. With `lacks`, the bytes that the cache has yet to fetch, the member lists the cache.
+    /// Sends a request to the service on a member, and fails over to the other seeds. Each `lane` has its own
+    /// connection. If `lacks` is set, the member lists this cache with that many bytes still to fetch.
     ///
     /// # Errors
-    /// When no seed answers; the text says why, for each of them.
+    /// When no seed responds. The message has the error of each seed.
     pub async fn ask(
         &self,
         lane: usize,
@@ -142,10 +143,11 @@ impl Line {
         Err(AskError(refusals.join("; ")))
     }
 
-    /// Asks the service of the member that has answered last, and no other one: for what must not be done twice.
+    /// Sends a request to the member that responded last, without failover. Use it for requests that are not
+    /// idempotent.
     ///
     /// # Errors
-    /// When it does not answer. It may have understood the question all the same.
+    /// When the member does not respond. It may still have executed the request.
     pub async fn ask_once(&self, lane: usize, question: Bytes) -> Result<ReplyStream, AskError> {
         let at = self.0.at.load(Ordering::Relaxed);
         let question = Question {
@@ -156,13 +158,13 @@ impl Line {
         asked.map_err(|why| AskError(format!("{}: {why}", self.0.seeds[at])))
     }
 
-    /// A line to another cache, at this address.
+    /// Creates a link to another edge cache at `address`.
     #[must_use]
     pub fn to(&self, address: String) -> Self {
         Self::new(self.0.cache.clone(), vec![address], self.0.window, None)
     }
 
-    /// Asks another member from now on: the present one has no use.
+    /// Switches to the next seed, because the current one is of no use.
     pub fn turn(&self) {
         let next = (self.0.at.load(Ordering::Relaxed) + 1) % self.0.seeds.len();
         self.0.at.store(next, Ordering::Relaxed);
@@ -174,8 +176,8 @@ impl Line {
         *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that the cache takes files or keys from `group`, which older members do not name. Ends the alarm of
-    /// [`Line::refuse_empty_group`].
+    /// Records that the cache copies its files or keys from `group`, and clears the alarm of
+    /// [`Line::refuse_empty_group`]. `group` is `None` if the member runs an older version that does not report it.
     pub fn accept_group(&self, group: Option<Uuid>) {
         self.0.cache.health.well(FOLLOWED);
         let former = self.followed_group();
@@ -191,7 +193,8 @@ impl Line {
         }
     }
 
-    /// Raises the alarm that the seeds lead to an unrelated, empty group, and asks another member next. Returns the alarm.
+    /// Raises an alarm because the seeds belong to an unrelated, empty group, and switches to the next seed. Returns
+    /// the alarm.
     #[must_use]
     pub fn refuse_empty_group(&self) -> String {
         let alarm = "the seeds lead to an empty group that is not the one that this cache has copied: the cache keeps \
@@ -201,10 +204,10 @@ impl Line {
         alarm.to_owned()
     }
 
-    /// Asks the member at a seed who it is.
+    /// Requests the name and admin address of the member at `seed`.
     ///
     /// # Errors
-    /// When it does not answer, or runs another service; in words for people.
+    /// When it does not respond, or runs another service.
     pub async fn introduce(&self, seed: &str) -> Result<Host, String> {
         let channel = self.dial(seed)?;
         let mut client = BootstrapClient::new(channel);
@@ -259,7 +262,7 @@ impl Line {
         dialled.map_err(|error| format!("{seed} is no address: {error}"))
     }
 
-    /// Uses a new connection from the next question on. Answers that still come on the old one go on.
+    /// Makes the next request open a new connection. Responses in progress on the old one continue.
     fn hang_up(&self, place: Place) {
         self.channels().remove(&place);
     }

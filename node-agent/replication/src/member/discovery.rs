@@ -1,7 +1,8 @@
-//! Evidence that a group exists although no seed is in it. A reinstalled seed joins that group, and bootstraps no second one.
+//! The state of a member that finds its group through seeds, including evidence that a group exists although no seed is
+//! in it. A reinstalled seed then joins that group instead of bootstrapping a second one.
 //!
-//! Three sources count: Raft calls that are meant for the seed's former node id, gossip, and members that introduce
-//! themselves to seeds which Raft does not call ([`call_seeds`]).
+//! There are three sources of evidence: Raft RPCs for the seed's former node id, gossip, and the introductions that
+//! members send to seeds outside their group (`membership/bootstrap/announce.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,12 +18,12 @@ use crate::contract::options::Seeds;
 /// How long a started seed listens for an existing group before it takes part in a bootstrap. It covers a connection attempt
 /// that times out (1 s), the longest election pause, and the next attempt. Tests of this crate have no lost packets.
 const LISTEN_FOR: Duration = Duration::from_millis(if cfg!(test) { 1500 } else { 3000 });
-/// How long a sighting counts. Gossip repeats its own every 10 s.
+/// How long a sighting stays valid. Gossip renews its sightings every 10 s.
 const KEPT_FOR: Duration = Duration::from_secs(15);
-/// The most addresses that are kept: as many as a group has members.
+/// Maximum number of stored addresses: the maximum size of a group.
 const SIGHTINGS_MAX: usize = 64;
 
-/// What a member that was started with seeds keeps for [`Member`].
+/// The state of a member that was started with seeds.
 pub(crate) struct Bootstrap {
     pub(crate) seeds: Seeds,
     /// Why the member is in no group yet.
@@ -39,7 +40,8 @@ impl Bootstrap {
         }
     }
 
-    /// Why the member is in no group yet, or that members of another group than its own call it.
+    /// Without a `group`: why the member has not joined one yet. With one: a warning if members of another group
+    /// contact this member.
     pub(crate) fn alarm(&self, group: Option<Uuid>) -> Option<String> {
         match group {
             None => self.held().clone(),
@@ -52,7 +54,7 @@ impl Bootstrap {
     }
 }
 
-/// The members of groups that this process has heard of lately.
+/// The members of any group that this process has recently seen.
 pub(crate) struct Sightings {
     started: Instant,
     /// Group and time of the last sighting, by `host:port` of the member's peer port.
@@ -67,7 +69,7 @@ impl Sightings {
         }
     }
 
-    /// Notes that a member of `group` has its peer port at `address`.
+    /// Records that a member of `group` has its peer port at `address`.
     pub(crate) fn note(&self, group: Uuid, address: String) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|_, (_, at)| at.elapsed() < KEPT_FOR);
@@ -76,7 +78,7 @@ impl Sightings {
         }
     }
 
-    /// The group of each address that was sighted lately.
+    /// The group of each recently seen address.
     pub(crate) fn recent(&self) -> BTreeMap<String, Uuid> {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = seen.iter().filter(|(_, (_, at))| at.elapsed() < KEPT_FOR);
@@ -99,9 +101,9 @@ impl Sightings {
         Ok(())
     }
 
-    /// The alarm of a member of the group `own` that members of another group call.
+    /// The alarm to raise if a member of a group other than `own` was seen recently.
     fn other_group(&self, own: Uuid) -> Option<String> {
-        // Members of a group that disaster recovery has replaced give way by themselves.
+        // Members of a group that disaster recovery has replaced shut down by themselves.
         let is_replaced = |group_id| replaces(own, Identity { group_id, node_id: 0 });
         let is_rival = |(_, group): &(String, Uuid)| *group != own && !is_replaced(*group);
         let (address, group) = self.recent().into_iter().find(is_rival)?;

@@ -1,6 +1,6 @@
-//! Checks whether a started member can trust what its disk holds. If not, it gives up its identity and all
-//! that belongs to it, and waits to be admitted as a new member: with entries missing from its log, it would
-//! vote as if it had never acknowledged them.
+//! Checks at startup whether a member can trust its disk. If not, it discards its identity, log and snapshot, and waits
+//! to be admitted as a new member. With entries missing from its log, it would vote as if it had never acknowledged
+//! them.
 
 use std::io;
 
@@ -28,8 +28,8 @@ pub(crate) fn check_service(data: &DataDir, service: &str) -> Result<(), StartEr
 }
 
 impl Member {
-    /// Notes the service's name in the data directory, once its state could be read. Best effort: the note
-    /// only makes a later error plainer.
+    /// Records the service's name in the data directory, after its state was read successfully. This is best effort:
+    /// the record only improves a later error message.
     pub(crate) fn note_service(&self) {
         if !self.service.is_empty()
             && self.data.service().is_ok_and(|found| found.is_none())
@@ -39,8 +39,8 @@ impl Member {
         }
     }
 
-    /// Says why Raft did not start. If the directory names no service, the state may be that of another
-    /// service, which looks damaged here.
+    /// Builds the error for a failed start of Raft. If the directory records no service, the state may belong to
+    /// another service, which looks like corruption here.
     pub(crate) fn unreadable(&self, error: &impl std::fmt::Display) -> StartError {
         let other = match self.data.service() {
             Ok(None) => "; the directory may belong to a group of another service",
@@ -85,8 +85,8 @@ impl Member {
         Ok(None)
     }
 
-    /// Opens the log of an identity; none when it is corrupt or lacks its beginning, and then the identity is
-    /// given up.
+    /// Opens the log. If it is corrupt, or there is a gap between the snapshot and the log, discards the identity and
+    /// returns `None`.
     pub(crate) async fn open_log(&self, stored: &Stored) -> Result<Option<Wal>, StartError> {
         let durability = self.durability_of_this_run()?;
         let options = wal::Options {
@@ -109,7 +109,7 @@ impl Member {
                     Some(why) => why,
                 }
             }
-            // A corrupt log is never cut: entries that this member acknowledged may be gone.
+            // A corrupt log is never truncated: entries that this member acknowledged may be missing.
             Err(error @ wal::OpenError::Corrupt { .. }) => error.to_string(),
             Err(error) => return Err(StartError(format!("cannot open the log: {error}"))),
         };
@@ -132,8 +132,8 @@ impl Member {
         }
     }
 
-    /// Says what is missing if snapshot and log do not give the whole state; none if they do. The log holds
-    /// the entries that follow `purged`.
+    /// Describes the gap between the snapshot and the log, if there is one. `purged` is the index of the last purged
+    /// entry.
     async fn lacks_beginning(&self, purged: Option<u64>) -> Result<Option<String>, StartError> {
         let Some(purged) = purged else {
             return Ok(None);

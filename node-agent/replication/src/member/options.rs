@@ -8,7 +8,7 @@ use wal::Durability;
 use crate::contract::options::{PeerTls, Timing};
 use crate::storage::backup::RestoreFrom;
 
-/// What [`Node::start`] needs to know.
+/// The options of [`Node::start`].
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     /// The member's name, unique in its group and stable over restarts.
@@ -27,6 +27,6 @@ pub struct NodeOptions {
     pub durability: Durability,
     /// Mutual TLS between peers; plain TCP without it.
     pub tls: Option<PeerTls>,
-    /// Backup that the group starts from when this member founds it; without it the group starts empty.
+    /// The backup to restore when this member bootstraps the group. Without one, the group starts empty.
     pub restore: Option<RestoreFrom>,
 }

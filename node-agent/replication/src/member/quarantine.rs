@@ -1,9 +1,9 @@
-//! Takes a member out of service whose disk does not hold what its node id stands for: the disk was rolled back, or is a
-//! copy of another member's. Such a member could vote twice, or elect a leader that lacks acknowledged entries.
+//! Takes a member out of service when its disk was rolled back, or is a clone of another member's. Such a member could
+//! vote twice, or elect a leader that lacks acknowledged entries.
 //!
-//! The member marks its data directory and ends. After the restart it has no node id, like a member with an empty disk, so
-//! that every driver replaces it. Its data is removed only when a leader has admitted it again: until then it may be the
-//! last copy.
+//! The member marks its data directory and exits. After the restart it has no node id, like a member with an empty
+//! disk, so the operator or the agent replaces it. Its data is deleted only after a leader has admitted it again: until
+//! then it may be the last copy.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -23,14 +23,15 @@ use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::Empty;
 use crate::transport::proto::peer_client::PeerClient;
 
-/// Metadata of a probe: [`Member::process_id`] of the caller, who may reach itself under another address.
+/// The metadata key for the prober's [`Member::process_id`]. It detects a probe that reaches its own sender under
+/// another address.
 const PROBE: &str = "quorate-probe";
-/// How long a probe may take. A member that has moved waits this long at most when it starts.
+/// Timeout of a probe. It bounds the startup delay of a member whose address has changed.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two probes. It is shorter than the time after which a leader records a move.
+/// The interval between probes. It is shorter than the time after which a leader records a member's new address.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
-/// A member that no leader has called for this long yields to another process with its node id that is ready. It is longer
-/// than a copy needs to find its original.
+/// After this long without contact from a leader, a member yields to a ready process with the same node id. It is
+/// longer than a clone needs to find its original.
 const UNCALLED_FOR: Duration = Duration::from_secs(5);
 
 /// Why a member must not use its node id.
@@ -43,8 +44,8 @@ pub(crate) enum Cause {
 impl Cause {
     const ALL: [Self; 2] = [Self::RolledBack, Self::Cloned];
 
-    /// The name of the empty file that marks a data directory. It needs no block of a full disk, and does not apply to any
-    /// later identity.
+    /// The name of the empty marker file. It needs no block on a full disk, and contains the identity so that it does
+    /// not apply to a later one.
     fn mark(self, Identity { group_id, node_id }: Identity) -> String {
         let cause = match self {
             Self::RolledBack => "rolled-back",
@@ -82,7 +83,7 @@ impl Member {
         Cause::ALL.into_iter().find(is_marked)
     }
 
-    /// Prepares [`Member::rebuilding_alarm`]. Call it before the data in quarantine is given up.
+    /// Sets [`Member::rebuilding_alarm`]. Call it before the quarantined data is deleted.
     pub(crate) fn begin_rebuilding(&self) {
         let why = self
             .quarantined()
@@ -93,7 +94,7 @@ impl Member {
         }
     }
 
-    /// Says why this member is being rebuilt, until it has been ready once.
+    /// The alarm that explains why this member is being rebuilt. It clears when the member first becomes ready.
     pub(crate) fn rebuilding_alarm(&self, is_ready: bool) -> Option<String> {
         let mut alarm = self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner);
         alarm.take_if(|_| is_ready);
@@ -106,11 +107,11 @@ impl Member {
         self.quarantine_alarm(identity).map(|_| identity)
     }
 
-    /// Checks that data in quarantine may be given up for a place in `group`. `None` stands for a group that is still to be
-    /// bootstrapped. The error is the member's alarm.
+    /// Checks that quarantined data may be deleted in order to join `group`. `None` stands for a group that has yet to
+    /// be bootstrapped. The error becomes the member's alarm.
     pub(crate) fn may_enter(&self, group: Option<Uuid>) -> Result<(), String> {
         match self.quarantined() {
-            // That data is set aside, not given up.
+            // After disaster recovery the data is set aside, not deleted.
             Some(kept) if group.is_some_and(|group| replaces(group, kept)) => Ok(()),
             Some(kept) if Some(kept.group_id) != group => Err(format!(
                 "{} holds data of the group {}, which this member does not give up for another group: move the \
@@ -122,13 +123,14 @@ impl Member {
         }
     }
 
-    /// Marks the data directory and ends the member. Returns the reason; `evidence` becomes a part of it.
+    /// Marks the data directory and fails the member. Returns the reason, which includes `evidence`.
     pub(crate) fn quarantine(&self, identity: Identity, cause: Cause, evidence: &str) -> String {
         let sentence = cause.sentence(identity);
         if cfg!(simulation) {
             panic!("no simulated disk is rolled back or copied, but {sentence} ({evidence})");
         }
-        // Without a mark the member would end again at each start. The evidence came from a process that has the data.
+        // Without a marker the member would fail again at each start, so drop the identity instead. The process that
+        // gave the evidence has the data.
         let marked = self.data.set_mark(&cause.mark(identity));
         if let Err(error) = marked.or_else(|_| self.data.forget_identity()) {
             warn!(%error, "the data directory cannot be marked");
@@ -138,16 +140,16 @@ impl Member {
         reason
     }
 
-    /// Ends this member if its group records another address for it, and a process with its identity runs there. A member
-    /// that has merely moved finds none. Returns the reason.
+    /// Quarantines this member if its group records another address for it, and a process with the same identity runs
+    /// there. A member that has merely moved finds no such process. Returns the reason.
     pub(crate) async fn yield_to_original(&self, identity: Identity, recorded: &str) -> Option<String> {
         let is_copy = recorded != self.options.peer_advertise && self.has_twin_at(identity, recorded).await;
         let evidence = format!("the original runs at {recorded}");
         is_copy.then(|| self.quarantine(identity, Cause::Cloned, &evidence))
     }
 
-    /// Ends this member if no leader calls it, and a process with its identity runs at `address`. The caller knows that
-    /// process to be ready: the group has followed it there while this one was off.
+    /// Quarantines this member if no leader contacts it, and a process with the same identity runs at `address`. The
+    /// caller knows that process to be ready: the group switched to it while this one was down.
     pub(crate) async fn yield_to_successor(&self, address: &str) {
         let Some(running) = self.running() else {
             return;
@@ -159,7 +161,7 @@ impl Member {
         }
     }
 
-    /// Whether another process at `address` takes calls for this identity.
+    /// Whether another process at `address` accepts RPCs for this identity.
     async fn has_twin_at(&self, identity: Identity, address: &str) -> bool {
         let Ok(channel) = dial(address, self.certificates.clone()) else {
             return false;
@@ -191,8 +193,8 @@ impl Member {
     }
 }
 
-/// Keeps looking for the original while the group records another address for this member: the original may start later than
-/// its copy. A leader does not yield, because it may hold entries that the original lacks.
+/// Keeps probing for the original while the group records another address for this member, because the original may
+/// start later than its clone. A leader does not yield: it may hold entries that the original lacks.
 pub(crate) async fn watch_for_original(member: Arc<Member>, running: Running) {
     let identity = running.identity;
     let is_elsewhere = |recorded: &String| *recorded != member.options.peer_advertise;

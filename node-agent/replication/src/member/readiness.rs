@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// A member with more committed entries than this still to apply has to catch up again before it is ready.
 const UNAPPLIED_MAX: u64 = 1024;
 
-/// Tells a member that catches up from one that is busy: while clients write, some entries are always committed but not applied.
+/// Distinguishes a member that is catching up from one that is merely busy. While clients write, some entries are
+/// always committed but not yet applied.
 #[derive(Debug)]
 pub(crate) struct Readiness {
-    /// The commit index at the first look since the member has a leader and is not far behind.
+    /// The index that must be applied for readiness: the commit index when the member was first seen with a leader and
+    /// little lag.
     must_apply: AtomicU64,
 }
 

@@ -1,4 +1,4 @@
-//! The youngest log entries in words, for people who look at a member.
+//! Summarises the newest log entries for administrators.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,10 +15,10 @@ use crate::raft::state_machine::Machine;
 use crate::storage::codec;
 use crate::storage::types::Membership;
 
-/// Bytes of entries that one look reads at most, unless the last entry alone is larger.
+/// Maximum bytes of entries read for one listing, unless the last entry alone is larger.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// A log entry, for people.
+/// A summary of one log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecentEntry {
     /// The entry's index in the log.
@@ -31,7 +31,7 @@ pub struct RecentEntry {
     pub words: Words,
 }
 
-/// The youngest entries of the member's log, at most `entries_max`, the newest first.
+/// Summarises up to `entries_max` entries of the member's log, newest first.
 pub(crate) async fn recent(member: &Member, entries_max: u64) -> io::Result<Vec<RecentEntry>> {
     let Some(running) = member.running() else {
         return Ok(Vec::new());
@@ -81,7 +81,7 @@ fn read(
 }
 
 fn members(membership: &Membership) -> Words {
-    // Between two sets of voters, both have a say (Raft, 6: joint consensus).
+    // Two voter sets mean joint consensus (Raft paper, §6).
     let what = match membership.get_joint_config().len() {
         0 | 1 => "members are",
         _ => "voters change among",

@@ -13,7 +13,8 @@ use crate::transport::proto;
 
 pub(crate) type ReplyStreamOf<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Has the service answer a question. That happens on Raft's thread, so it pauses while another thread holds the state.
+/// Passes a request to the service and streams the response. This runs on Raft's thread, so it yields while another
+/// thread has the state locked.
 pub(crate) async fn answer(
     member: &Member,
     question: Bytes,
@@ -22,7 +23,7 @@ pub(crate) async fn answer(
         .answerer()
         .ok_or_else(|| Status::unavailable("the service of this member is not up yet"))?;
     let mut is_busy = member.applied.is_busy().subscribe();
-    // It cannot fail: the member has the sender.
+    // This cannot fail, because the member holds the sender.
     is_busy.wait_for(|is_busy| !is_busy).await.ok();
     let (mut parts, mut changes) = (answerer(question), WatchStream::from_changes(is_busy.clone()));
     let parts = futures::stream::poll_fn(move |context| {

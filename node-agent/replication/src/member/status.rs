@@ -16,8 +16,8 @@ use crate::storage::types::{LogId, TypeConfig};
 use crate::transport::peers::Peers;
 use crate::transport::tls::Certificates;
 
-/// After this many of the longest election time-outs without a sign of the leader, the status shows none: a
-/// group that can elect has done so by then. Raft names the old leader until there is a new one.
+/// The status reports no leader after this many maximum election timeouts without contact. A group with a quorum has
+/// elected a new one by then. Raft itself reports the old leader until there is a new one.
 const ELECTIONS_WITHOUT_LEADER: u32 = 5;
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
@@ -39,7 +39,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         ELECTIONS_WITHOUT_LEADER * Duration::from_millis(timers(member.options.timing).election_max);
     let leader = metrics.current_leader.filter(|leader| {
         let silence = if *leader == metrics.id {
-            // No quorum has answered this leader yet, so count from the last call of the previous leader.
+            // If no quorum has responded to this leader yet, count from the previous leader's last RPC.
             quorum_silent_for(&metrics).unwrap_or_else(|| running.leader_silent_for())
         } else {
             running.leader_silent_for()
@@ -53,7 +53,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     if metrics.state == ServerState::Leader {
         running.confirm_log();
     }
-    // A started member names the leader of its last run, but its disk may have been rolled back since.
+    // A restarted member reports the leader of its previous run, but its disk may have been rolled back since.
     let has_leader =
         leader.is_some() && *running.is_log_confirmed.borrow() && membership.get_node(&own_id).is_some();
     let ready = member.readiness.look(has_leader, applied_index, commit_index);
@@ -86,7 +86,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     status
 }
 
-/// What needs the administrator, apart from disk space.
+/// The member's alarms, except those about disk space.
 fn alarm(member: &Member) -> Option<String> {
     let own = member
         .alarm
@@ -121,7 +121,7 @@ fn succession(member: &Member, metrics: &Metrics) -> Option<Succession> {
     succession.filter(|_| metrics.state == ServerState::Leader)
 }
 
-/// Time since a quorum last answered this leader; none before the first answer. Zero for the only voter.
+/// Time since a quorum last responded to this leader; `None` before the first response. Zero for the only voter.
 fn quorum_silent_for(metrics: &Metrics) -> Option<Duration> {
     let membership = metrics.membership_config.membership();
     if membership.voter_ids().eq([metrics.id]) {
@@ -149,7 +149,7 @@ fn members(metrics: &Metrics, peers: &Peers) -> Vec<MemberInfo> {
             admin_address: node.admin_address.clone(),
             voter: voters.contains(id),
             matched_index: matched(id),
-            // Only the leader calls the others all the time; what followers know is old.
+            // Only the leader contacts the others continuously; a follower's information is stale.
             away: peers.away(*id).filter(|_| metrics.state == ServerState::Leader),
         })
         .collect()

@@ -1,10 +1,10 @@
-//! How a member came to lead, for people who ask why the leader changed.
+//! Records how a member became the leader, so that the status can explain a change of leader.
 
 use std::time::Duration;
 
 use crate::contract::group::{NodeId, Succession};
 
-/// What a member notes while others lead.
+/// The previous leader, and this member's last takeover.
 #[derive(Debug, Default)]
 pub(crate) struct Past {
     former: Option<NodeId>,
@@ -12,13 +12,13 @@ pub(crate) struct Past {
 }
 
 impl Past {
-    /// Notes that another member leads.
+    /// Records that another member is the leader.
     pub(crate) const fn led_by(&mut self, leader: NodeId) {
         self.former = Some(leader);
     }
 
-    /// Notes that this member serves clients in `term`, so long after it was called by a leader. Only the first call in a term
-    /// counts.
+    /// Records that this member has started to serve clients in `term`, `pause` after the previous leader's last RPC.
+    /// Only the first call in a term has an effect.
     pub(crate) fn serves(&mut self, term: u64, handed_over: bool, pause: Duration) {
         if self.of(term).is_none() {
             self.succession = Some(Succession {
@@ -30,7 +30,7 @@ impl Past {
         }
     }
 
-    /// How this member came to lead in `term`; none if it does not serve clients in it.
+    /// How this member became the leader of `term`; `None` if it has not served clients in that term.
     pub(crate) fn of(&self, term: u64) -> Option<Succession> {
         self.succession.filter(|succession| succession.term == term)
     }

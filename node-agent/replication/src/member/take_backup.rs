@@ -11,7 +11,7 @@ use crate::member::Member;
 use crate::storage::backup::{BackupHeader, TakenBackup};
 use crate::storage::envelope::STATE_BYTES_MAX;
 
-/// How long a backup waits until this member has applied what it should hold.
+/// How long a backup waits for this member to apply the requested index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Takes a backup of this member's state, once everything up to `at_least` is applied.

@@ -1,22 +1,25 @@
-//! How machines that know each other only by seed addresses found a group, and how further ones get into it.
+//! Bootstraps a group from seed addresses, and lets further members join it.
 //!
-//! A member that is in no group introduces itself to all seeds, again and again. `next.rs` decides from their answers:
-//! where a seed is in a group, the member asks its leader for a place. Where none is, and all seeds answer, the first of
-//! them founds the group in two phases:
+//! A member without a group repeatedly introduces itself to all seeds, and `next.rs` decides from their responses. If a
+//! seed is in a group, the member asks that group's leader to admit it. If none is and all seeds respond, the first
+//! seed bootstraps the group in two phases:
 //!
-//! 1. Every seed stores the [`Founding`]: the group's UUID, and each founder's node id.
-//! 2. The first seed begins as a member. The others see that, and begin, too.
+//! 1. Every seed stores the [`Founding`](crate::storage::bootstrap_plan::Founding): the group's UUID and each seed's
+//!    node id.
+//! 2. The first seed starts Raft under that plan. The others see this, and do the same.
 //!
-//! So there is one group, whoever is killed and restarted meanwhile. A seed that has stored a founding and not begun may
-//! still store another one: without it, nothing came of the former. A seed that has begun refuses. A machine that has lost
-//! its disk has no founding either. It gets a new place, since its former node id may have voted.
+//! This yields exactly one group, whichever seeds are killed and restarted meanwhile. A seed that has stored a plan but
+//! not started may accept another plan, because the first cannot have taken effect without it. A seed that has started
+//! rejects other plans. A machine that lost its disk has no plan, and joins under a new node id because its old one may
+//! have voted.
 //!
-//! Seeds that have all lost their disks look like those of a new group. `sightings.rs` tells them that theirs exists.
+//! If all seeds lose their disks, they look like those of a new group. `member/discovery.rs` lets them detect the
+//! existing one.
 //!
-//! All founders begin with the same snapshot, in which all of them vote. No write is ever acknowledged by the first seed
-//! alone.
+//! All initial members start from the same snapshot, in which all of them are voters. The first seed never acknowledges
+//! a write alone.
 //!
-//! A group that begins with a backup is founded by the first seed, which has the backup, and the others get into it.
+//! To restore a backup, the first seed, which has the backup, bootstraps the group alone, and the others join it.
 
 mod announce;
 pub(crate) mod client;
@@ -52,10 +55,11 @@ use crate::transport::proto::{self, Introduction, Place};
 
 /// The pause between two rounds of introductions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// After this much silence of its leader a member asks whether it still belongs to the group, and then as often.
+/// After this long without contact from a leader, a member checks whether it has been removed, and repeats the check at
+/// this interval.
 const PLACE_LOOK: Duration = Duration::from_secs(3);
 
-/// Founds the group with the other seeds, or gets into it. Resolves once this member is in a group, or stops.
+/// Bootstraps a group with the other seeds, or joins theirs. Resolves once this member is in a group, or shuts down.
 pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
     if let Some(running) = member.running()
         && is_cache(running.identity.group_id)
@@ -91,7 +95,7 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
     }
 }
 
-/// One round: introductions, and the step that follows from the answers. An error says what is waited for.
+/// Introduces this member to the seeds, and acts on their responses. An error says what the member is waiting for.
 async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String> {
     // Otherwise each round would have the leader admit a member that cannot join.
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
@@ -145,8 +149,8 @@ async fn introduce(
     join_all(answers).await.into_iter().collect()
 }
 
-/// Notes a Raft call that names a group which this member is not in. The caller's peer port is taken to be the same as this
-/// member's; where it is not, gossip tells the right one.
+/// Records a Raft RPC from a group that this member is not in. The sender's peer port is assumed to equal this
+/// member's; if it differs, gossip provides the right one.
 pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<SocketAddr>) {
     if let (Some(bootstrap), Ok(group), Some(from)) = (member.bootstrap.get(), Uuid::parse_str(group), from) {
         let address = SocketAddr::new(from.ip().to_canonical(), member.options.peer_listen.port());
@@ -154,7 +158,7 @@ pub(crate) fn note_foreign_call(member: &Member, group: &str, from: Option<Socke
     }
 }
 
-/// Asks the leader of `group` for a place, beginning with the member at `seed`, and takes it.
+/// Joins `group` through the member at `seed`, following one redirect to the leader.
 async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid) -> Result<(), String> {
     member.may_enter(Some(group))?;
     let ask = async |seed: &str| {
@@ -192,8 +196,8 @@ async fn take_place(member: &Arc<Member>, place: &Place, group: Uuid) -> Result<
         .map_err(|error| error.to_string())
 }
 
-/// Waits until this member learns that its group has removed it. Then it gives its identity up and fails, so that its next
-/// start makes it a new member. A member that hears a leader is not asked for.
+/// Waits until this member learns that its group has removed it. It then discards its identity and fails, so that it
+/// joins as a new member at its next start. A member that is in contact with a leader does not check.
 pub(crate) async fn end_when_removed(member: &Arc<Member>) {
     let looking = async {
         loop {
@@ -201,7 +205,7 @@ pub(crate) async fn end_when_removed(member: &Arc<Member>) {
             let Some(running) = member.running() else {
                 continue;
             };
-            // Nobody calls a leader.
+            // A leader receives no heartbeats, so check the lease, too.
             let is_alone = !member.lease.is_valid() && running.leader_silent_for() >= PLACE_LOOK;
             if is_alone && is_removed(member, running.identity).await {
                 return running.identity;
@@ -247,7 +251,7 @@ async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -
     false
 }
 
-/// Asks the leader to let this member vote.
+/// Asks the leader to promote this member to a voter.
 pub(crate) async fn ask_for_vote(member: &Arc<Member>) -> Result<(), MembershipError> {
     use openraft::async_runtime::watch::WatchReceiver as _;
     let nobody = MembershipError::NotLeader {
@@ -273,5 +277,5 @@ pub(crate) async fn ask_for_vote(member: &Arc<Member>) -> Result<(), MembershipE
     }
 }
 
-/// Longer than the leader waits until a member has caught up.
+/// Timeout of a promotion request. It exceeds the time that the leader waits for a learner to catch up.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(30);

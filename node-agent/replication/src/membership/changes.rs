@@ -1,5 +1,5 @@
-//! The membership steps of a group: found, admit, join, promote, remove, hand over, stop. They run one
-//! at a time.
+//! The membership changes that a leader makes: add a learner, promote it, update a member's addresses, and remove a
+//! member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(crate) async fn admit(member: &Member, node: MemberNode) -> Step<Identity> {
             "this is a cache, which nobody can join: ask a member of its group".to_owned(),
         ));
     }
-    // The index of a committed entry is unique for ever, so it can name the member.
+    // The index of a committed entry is never reused, so it can serve as the node id.
     let blank = committed(member, running.raft.write_blank()).await?;
     let node_id = blank.log_id.index;
     info!(node = node_id, name = node.name, "admitting a learner");
@@ -43,7 +43,7 @@ pub(crate) async fn admit(member: &Member, node: MemberNode) -> Step<Identity> {
 }
 
 pub(crate) async fn promote(member: &Arc<Member>, id: NodeId) -> Step<()> {
-    // Catching up takes long and changes nothing, so other steps need not wait for it.
+    // Catching up is slow and changes nothing, so it runs outside the lock that serialises changes.
     if catch_up(running(member)?, id).await? == Part::Voter {
         return Ok(());
     }
@@ -62,17 +62,16 @@ enum Part {
     Voter,
 }
 
-/// Waits until a member holds about as much of the log as the leader, and says whether it votes already.
+/// Waits until a member's log is close to the leader's. Returns whether the member is a voter already.
 async fn catch_up(running: &Running, id: NodeId) -> Step<Part> {
-    // The learner was called before it had joined, so replication to it may be pausing.
+    // RPCs to the learner failed before it had joined, so replication to it may be backing off.
     running
         .raft
         .trigger()
         .reset_backoff([id])
         .await
         .map_err(|_| MembershipError::Stopping)?;
-    // The metrics are a moment behind, and a learner is often promoted right after it was added:
-    // ask Raft itself.
+    // The metrics lag slightly, and a learner is often promoted right after it was added. So query Raft's own state.
     let is_known = running
         .raft
         .with_raft_state(move |state| state.membership_state.effective().get_node(&id).is_some());

@@ -1,4 +1,4 @@
-//! How a group begins, from nothing or from a backup, and how a backup is taken.
+//! Bootstraps a group with a single voter, either empty or restored from a backup.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,8 +19,8 @@ use crate::storage::backup::{Backup, BackupHeader, Fetched, Keeper, RestoreFrom}
 use crate::storage::data_dir::Stored;
 use crate::storage::snapshot::View;
 
-/// The founder's node id where there is no backup. Every other id is the index of a later log entry, and
-/// those are greater.
+/// The node id of the first member of an empty group. All other node ids are indexes of later log entries, which are
+/// greater.
 const FOUNDER: NodeId = 1;
 
 /// Makes this member the only voter of a new group.
@@ -54,7 +54,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
     Ok(stored.identity)
 }
 
-/// The backup that the group begins with, once its file is there; none if the group begins empty or exists.
+/// Fetches the backup to restore. Returns `None` if the group starts empty or exists already.
 async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, MembershipError> {
     let fetched = match member.backup_source.get() {
         _ if member.running().is_some() => Fetched::Nothing,
@@ -68,8 +68,8 @@ async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, Membershi
         .filter(|_| fetched == Fetched::Backup))
 }
 
-/// Reads a backup and prepares its state for a group that is founded at `now_ms`: numbers go on beyond those
-/// of the old group, and the new group's members can read it.
+/// Reads a backup and adapts its state to a group that is restored at `now_ms`: counters continue above the old
+/// group's, and the new group's members can read it.
 async fn read(
     machine: Arc<dyn Machine>,
     keeper: Option<Arc<dyn Keeper>>,

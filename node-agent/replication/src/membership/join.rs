@@ -15,8 +15,7 @@ use crate::storage::data_dir::Stored;
 use crate::storage::snapshot::{SnapshotFile, View};
 use crate::storage::space::no_space_to_join;
 
-/// Stores an identity durably and starts Raft under it. `snapshot`, where there is one, is the state
-/// to begin with.
+/// Stores an identity durably and starts Raft under it. `snapshot`, if given, is the initial state.
 pub(crate) async fn become_member(member: &Arc<Member>, stored: Stored, snapshot: Option<View>) -> Step<()> {
     take(member, |member| async move {
         adopt_identity(&member, stored, snapshot).await
@@ -24,7 +23,7 @@ pub(crate) async fn become_member(member: &Arc<Member>, stored: Stored, snapshot
     .await
 }
 
-/// Does the same as [`become_member`], inside a step that was taken already.
+/// Like [`become_member`], for a caller that already runs inside [`take`].
 pub(crate) async fn adopt_identity(member: &Arc<Member>, stored: Stored, snapshot: Option<View>) -> Step<()> {
     if let Some(running) = member.running() {
         return if running.identity == stored.identity {
@@ -61,8 +60,8 @@ pub(crate) async fn adopt_identity(member: &Arc<Member>, stored: Stored, snapsho
         None => {}
     }
     if let Some(snapshot) = snapshot {
-        // The snapshot goes before the identity: if this fails in between, the next start clears what
-        // has no identity.
+        // Store the snapshot before the identity. After a failure in between, the next start deletes files that have no
+        // identity.
         let file = SnapshotFile::new(member.data.path());
         blocking(move || file.replace(&snapshot))
             .await

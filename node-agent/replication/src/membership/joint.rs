@@ -1,9 +1,8 @@
-//! Finishes changes of the voters that a former leader left half done.
+//! Completes a joint consensus that a previous leader left unfinished.
 //!
-//! Raft changes the voters with two log entries. From the first one on, every decision needs a majority of
-//! the former voters and a majority of the new ones; the second entry ends that. When the leader dies in
-//! between, nobody proposes the second entry: the group shows its new voters, but can stand still when only
-//! one of the former ones is lost. So each leader finishes the change that it finds.
+//! Raft changes the voters with two log entries. Between them, every decision needs a majority of both the old and the
+//! new voters. If the leader dies in between, the second entry is never proposed: the group reports its new voters, but
+//! losing a single old voter can stall it. So each leader completes any change that it finds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,11 +18,11 @@ use crate::member::Member;
 use crate::membership::step::{Metrics, committed, take};
 use crate::raft::running::Running;
 
-/// Pause after a failed attempt: a new leader has to commit an entry of its own first, and a quorum
-/// may be lost.
+/// The delay after a failed attempt. A new leader has to commit an entry of its own term first, and the quorum may be
+/// lost.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// Finishes half-done changes of the voters whenever this member leads. Returns when Raft ends.
+/// Leaves any joint configuration whenever this member is the leader. Returns when Raft shuts down.
 pub(crate) async fn finish_changes(member: Arc<Member>, running: Running) {
     let mut metrics = running.raft.metrics();
     loop {
@@ -43,7 +42,7 @@ fn is_unfinished(metrics: &Metrics) -> bool {
 
 async fn finish(member: &Arc<Member>, running: Running) -> Result<(), MembershipError> {
     take(member, |member| async move {
-        // The change may have belonged to a step that was still running, and be finished by now.
+        // A membership change that was still running may have completed it by now.
         let left = is_unfinished(&running.raft.metrics().borrow_watched());
         if left {
             info!("finishing a change of the voters");

@@ -1,14 +1,14 @@
 //! Disaster recovery: one surviving member of a group that has lost its quorum becomes a new group with its data.
 //!
-//! 1. [`recover`] stores a [`Pending`] step and ends the member.
-//! 2. The next start takes the step before Raft runs (`disk.rs`). The member applies its whole log and becomes the only
-//!    voter of a new group. Members with empty disks join it as they join any group.
-//! 3. A member of the old group that calls a member of the new one is refused, and the refusal names the new group.
-//!    The caller ends, sets its data aside at its next start, and joins with an empty disk.
+//! 1. [`recover`] stores a [`Pending`] step and fails the member.
+//! 2. The next start runs that step before Raft (`disk.rs`). The member applies its whole log and becomes the only
+//!    voter of a new group. Members with empty disks then join it as usual.
+//! 3. When a member of the old group calls a member of the new one, the error names the new group. The caller exits,
+//!    sets its data aside at its next start, and joins with an empty disk.
 //!
-//! The new group's UUID says which members it replaces, so no member has to keep a list of former groups. It is a
-//! version 7 UUID (RFC 9562 §5.7) of the old group's lineage, whose timestamp, in microseconds, is the log index at
-//! which the new group begins. Node ids are log indexes: those of all earlier groups are below it, all later ones above.
+//! The new group's UUID encodes which members it replaces, so no member needs a list of former groups. It is a version
+//! 7 UUID (RFC 9562 §5.7) in the old group's lineage, whose timestamp in microseconds is the new group's first log
+//! index. Node ids are log indexes, so those of all earlier groups are below that timestamp and all later ones above.
 
 pub(crate) mod disk;
 
@@ -33,7 +33,7 @@ use crate::transport::dial::Lane;
 use crate::transport::peers::GROUP;
 use crate::transport::proto;
 
-/// How long a member waits for its peers to say which group they are in. A member that starts serves nobody meanwhile.
+/// How long a member waits for its peers to report their group. A starting member serves no clients meanwhile.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two probes of a member that has no leader, or of a leader that cannot reach a member.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub(crate) fn log_end(member: &Member) -> LogEnd {
     })
 }
 
-/// Ends this member of `group`, so that its next start makes it the only voter of a new group.
+/// Fails this member of `group`, so that its next start makes it the only voter of a new group.
 pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipError> {
     let refuse = |why: String| Err(MembershipError::Invalid(why));
     let status = status(member);
@@ -80,7 +80,8 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
     Ok(())
 }
 
-/// Asks all peers for their groups. If one of those has replaced this member's group, ends the member and returns true.
+/// Asks all peers for their groups. If one of those has replaced this member's group, fails the member and returns
+/// true.
 pub(crate) async fn end_if_replaced(member: &Member) -> bool {
     let Some(running) = member.running() else {
         return false;
@@ -89,7 +90,7 @@ pub(crate) async fn end_if_replaced(member: &Member) -> bool {
         return false;
     };
     let identity = running.identity;
-    // Without the note the member still ends, and learns the same at its next start.
+    // If the file cannot be written, the member still exits, and detects the replacement again at its next start.
     if let Err(error) = member.data.set_pending(&Pending::SetAside { member: identity }) {
         warn!(%error, "cannot write recovery.json");
     }
@@ -140,7 +141,7 @@ async fn find_successor(running: &Running) -> Option<Uuid> {
     None
 }
 
-/// The group of the member at `address`, if it refuses a call because it is in another one.
+/// The group of the member at `address`, if it rejects an RPC because it is in another group.
 async fn other_group(running: &Running, id: NodeId, address: String) -> Option<Uuid> {
     let mut client = running.peers.client(id, &address, Lane::Bulk).ok()?;
     let refusal = client.hello(proto::Empty {}).await.err()?;

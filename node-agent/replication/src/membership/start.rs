@@ -100,7 +100,7 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: Stored) -> Result<(
     Ok(())
 }
 
-/// Stops Raft before it stands for election or responds to a peer, if the data directory is a copy.
+/// If the data directory is a clone, shuts Raft down before it can campaign or respond to a peer.
 async fn refuse_copy(
     member: &Member,
     identity: Identity,
@@ -129,7 +129,8 @@ fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
     );
 }
 
-/// Runs a part of Raft until the member stops. Raft's own end is told by its metrics.
+/// Spawns a task on Raft's runtime that runs until the member stops. Its error is ignored, because Raft's metrics
+/// report fatal errors.
 fn keep(member: &Member, part: impl Future<Output = Result<(), Fatal<TypeConfig>>> + Send + 'static) {
     let part = member.stop.clone().run_until_cancelled_owned(part);
     member.tasks.spawn_on(part, &member.runtime);
@@ -222,8 +223,8 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
     }
 }
 
-/// Calls all peers in the background, so that they learn this member's address: its name may still lead
-/// them to its former one.
+/// Calls all peers in the background, so that they learn this member's IP address. Its DNS name may still resolve to
+/// the old one.
 fn announce(member: &Member, running: &Running) {
     let metrics = running.raft.metrics();
     let metrics = metrics.borrow_watched();

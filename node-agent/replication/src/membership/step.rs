@@ -12,16 +12,15 @@ use crate::member::Member;
 use crate::raft::running::Running;
 use crate::storage::types::TypeConfig;
 
-/// How long a membership step may take: a change that waits for a quorum longer than this is
-/// reported as unknown.
+/// Timeout of a membership change. If no quorum commits it by then, its outcome is reported as unknown.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 pub(crate) type Step<T> = Result<T, MembershipError>;
 
-/// Runs a membership step in a task of its own, so that it is finished even when the caller goes away. Steps
-/// wait for each other; a caller that goes away before its turn has started nothing.
+/// Runs a membership change in its own task, so that it completes even if the caller is cancelled. Changes run one at a
+/// time; a caller that is cancelled while it waits for the lock has started nothing.
 pub(crate) async fn take<T, F>(member: &Arc<Member>, step: impl FnOnce(Arc<Member>) -> F) -> Step<T>
 where
     T: Send + 'static,

@@ -19,10 +19,9 @@ use crate::storage::types::TypeConfig;
 
 /// How long a transfer of leadership may take before the next candidate is tried.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(300);
-/// A transfer is given up when too few members for a quorum have answered for this long. A busy member is
-/// late now and then.
+/// A transfer is abandoned when no quorum has responded for this long. A shorter time would trip over busy members.
 const ALONE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How often a transfer checks whether a quorum still answers.
+/// How often a transfer checks whether a quorum still responds.
 const ALONE_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 type MetricsReceiver = openraft::alias::WatchReceiverOf<TypeConfig, Metrics>;
@@ -66,15 +65,15 @@ pub(crate) async fn hand_over(member: &Member, to: Option<NodeId>) -> Step<()> {
         }
         warn!(to = candidate, "leadership was not taken over in time");
     }
-    // openraft cannot take a transfer back, and `elect` does nothing on a leader. But this member sends no
-    // more heartbeats, so the others elect.
+    // openraft cannot cancel a transfer, and `elect` does nothing on a leader. But this member has stopped sending
+    // heartbeats, so the others will hold an election.
     if is_over_within(STEP_TIMEOUT, running, &mut metrics, term).await? {
         return Ok(());
     }
     Err(MembershipError::Timeout("nobody took leadership over".to_owned()))
 }
 
-/// Voters that could take leadership over, the one with the furthest log first.
+/// The other voters, most up to date first.
 fn candidates(metrics: &Metrics) -> Vec<NodeId> {
     let Some(replication) = &metrics.replication else {
         return Vec::new();
@@ -90,10 +89,10 @@ fn candidates(metrics: &Metrics) -> Vec<NodeId> {
     furthest.into_values().rev().collect()
 }
 
-/// Stops serving clients and asks `to` to lead. Returns the term in which this member led.
+/// Stops serving clients and triggers the transfer to `to`. Returns the term in which this member was the leader.
 async fn give_away(member: &Member, running: &Running, to: NodeId) -> Step<u64> {
-    // Serving stops first, so that two leaders never answer clients at the same time. Raft may be in a later
-    // term than its metrics say: the lease ends for all terms until it is known which one was given away.
+    // Stop serving first, so that two leaders never serve clients at the same time. Raft may be in a later term than
+    // its metrics show, so revoke the lease for all terms until the transferred term is known.
     member.lease.give_away(u64::MAX);
     member
         .leadership
@@ -109,8 +108,7 @@ async fn give_away(member: &Member, running: &Running, to: NodeId) -> Step<u64> 
     let led = running.raft.with_raft_state(move |state| {
         let vote = codec::stored_vote(state.vote_ref());
         let leads = vote.committed && vote.node == me;
-        // This member does not lead in its present term but may still win it, and that term was
-        // not given away.
+        // If this member is not the leader of its current term, it may still win that term, which was not transferred.
         if leads {
             vote.term
         } else {
@@ -122,7 +120,7 @@ async fn give_away(member: &Member, running: &Running, to: NodeId) -> Step<u64> 
     Ok(term)
 }
 
-/// Whether [`is_over`] resolves in time. An error when too few members answer to elect a new leader.
+/// Whether [`is_over`] resolves within `time`. Fails if too few members respond to elect a new leader.
 async fn is_over_within(
     time: Duration,
     running: &Running,
@@ -138,7 +136,7 @@ async fn is_over_within(
     }
 }
 
-/// Resolves when this member and those that answer it have been no quorum for [`ALONE_TIMEOUT`].
+/// Resolves when this member has been unable to reach a quorum for [`ALONE_TIMEOUT`].
 async fn is_alone(running: &Running) {
     let mut since = None;
     loop {

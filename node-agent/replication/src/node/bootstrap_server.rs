@@ -1,5 +1,5 @@
-//! Answers members that are in no group: who this one is, whether it takes part in a founding, and a place in the
-//! group.
+//! The `Bootstrap` gRPC service, for callers outside the group: introductions, bootstrap plans, joins, and the requests
+//! of edge caches.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::storage::bootstrap_plan::Founding;
 use crate::storage::types::MemberNode;
 use crate::transport::proto::{self, Introduction, Place, Verdict, bootstrap_server};
 
-/// The most members of a group that was founded by seeds.
+/// Maximum number of members in a group that uses seeds.
 const MEMBERS_MAX: usize = 64;
 
 pub(crate) struct BootstrapServer {
@@ -41,7 +41,7 @@ impl BootstrapServer {
     }
 }
 
-/// The service's answer to a cache.
+/// The service's response to an edge cache.
 type Answer = ReplyStreamOf<proto::Message>;
 
 fn refused(error: MembershipError) -> Status {
@@ -138,7 +138,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
     type AskStream = Answer;
 
     async fn ask(&self, request: Request<proto::Question>) -> Result<Response<Answer>, Status> {
-        // TLS lets in only those whom the group's authority vouches for. Without it, whoever may ask may also join.
+        // Mandatory mTLS has authenticated the caller. Without it, serve edge caches only if any caller may also join.
         let certificates = self.member.certificates.as_ref();
         if certificates.is_none_or(|certificates| certificates.are_optional) {
             self.bootstrap()?;
@@ -147,7 +147,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
         let parts = answer(&self.member, bytes).await?;
         let visit = guest.and_then(|guest| self.member.guests.receive(guest.into()));
         let parts = parts.map(move |part| {
-            // Kept until the answer ends.
+            // Hold the guard until the response ends.
             let _ = &visit;
             part
         });
@@ -155,7 +155,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
     }
 }
 
-/// Whether the group that this member leads has removed a node for good.
+/// Whether this member is the leader and knows that the node has been removed from its group.
 fn is_removed(member: &Member, place: &Place) -> bool {
     let Some(running) = member.running() else {
         return false;
@@ -167,7 +167,7 @@ fn is_removed(member: &Member, place: &Place) -> bool {
         .membership()
         .get_node(&place.node)
         .is_some();
-    // A node id is the index of an entry. Whoever leads and has applied that entry knows the node, unless it was removed.
+    // A node id is the index of an entry. A leader that has applied that entry knows the node, unless it was removed.
     member.lease.is_valid()
         && place.group == running.identity.group_id.to_string()
         && metrics
@@ -184,7 +184,8 @@ fn other_leader(member: &Member) -> Option<String> {
     Some(running.node(leader)?.peer_address)
 }
 
-/// Removes the places that a newcomer's name or address had before: its disk is empty, so nobody can use them again.
+/// Removes the members that have the newcomer's name or address. The newcomer's disk is empty, so their node ids can
+/// never be used again.
 async fn make_room(member: &Member, newcomer: &MemberNode) -> Result<(), MembershipError> {
     let running = running(member)?;
     let own = running.identity.node_id;

@@ -13,7 +13,8 @@ use crate::edge::upstream::{Line, LocalCache};
 use crate::member::Member;
 use crate::membership::initialize::initialize;
 
-/// Makes this process a cache of the group at these seeds, if it is none yet.
+/// Makes this process an edge cache of the group at these seeds, bootstrapping its own one-member group at the first
+/// start.
 pub(crate) async fn follow(
     member: &Arc<Member>,
     seeds: &Seeds,

@@ -31,7 +31,7 @@ use crate::transport::incoming;
 use crate::transport::proto::{bootstrap_server, peer_server};
 use crate::transport::tls::Certificates;
 
-/// How long a stopping member goes on sending answers to peers. Raft has ended by then.
+/// How long a stopping member keeps sending responses to peers. Raft has shut down by then.
 const PEERS_DRAIN: Duration = Duration::from_millis(100);
 
 /// How long stopping waits for the tasks of the member.
@@ -57,7 +57,7 @@ pub(crate) async fn start(
         member.tasks.spawn_on(follow, &member.runtime);
     }
     if let Err(error) = begin(&member).await {
-        // Whoever tries again needs the port.
+        // Release the peer port, so that the caller can retry.
         stop(&member).await;
         return Err(error);
     }

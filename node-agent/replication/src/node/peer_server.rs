@@ -1,4 +1,4 @@
-//! The gRPC server of one member: checks that a call is meant for it, hands it to Raft or to the service.
+//! The `Peer` gRPC service: checks that an RPC is addressed to this member, and passes it to Raft or to the service.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl PeerServer {
         Self { member }
     }
 
-    /// The running member and the caller's id, when the call is meant for this member of this group.
+    /// Checks that an RPC is addressed to this member of this group. Returns the running Raft and the caller's node id.
     fn accept<T>(&self, request: &Request<T>) -> Result<(&Running, NodeId), Status> {
         let text = |key: &str| {
             request
@@ -65,7 +65,7 @@ impl PeerServer {
         if text(GROUP) != identity.group_id.to_string() {
             note_foreign();
             let mut refusal = Status::permission_denied("the call is for another group");
-            // From this a caller learns that disaster recovery has replaced its group.
+            // The group's UUID lets the caller detect that disaster recovery has replaced its own group.
             if let Ok(group) = identity.group_id.to_string().parse() {
                 refusal.metadata_mut().insert(GROUP, group);
             }
@@ -88,14 +88,14 @@ impl PeerServer {
     }
 }
 
-/// The leader tries again until there is space.
+/// The error for a full disk. The leader retries until there is space.
 fn disk_full() -> Status {
     Status::resource_exhausted("the disk of this member is full")
 }
 
-/// Hands entries or a heartbeat to Raft. A heartbeat is answered as soon as this member follows its leader. Raft itself would
-/// also wait until the disk has all that came before, and a disk that hangs would end the leader's lease. What the answer
-/// promises needs no disk: see [`Promise`](super::promise::Promise).
+/// Passes entries or a heartbeat to Raft. A heartbeat is acknowledged as soon as Raft has accepted its leader. Raft
+/// itself would also wait for earlier writes to reach the disk, so a stalled disk would end the leader's lease. The
+/// promise that the response implies needs no disk: see [`Promise`](crate::raft::promise::Promise).
 async fn append(
     running: &Running,
     request: AppendEntriesRequest<TypeConfig>,
@@ -105,11 +105,11 @@ async fn append(
     let answer = running.raft.append_entries(request);
     let follows = async {
         let (say, follows) = oneshot::channel();
-        // Raft looks at this after it has taken the heartbeat.
+        // Raft runs this callback after it has processed the heartbeat.
         let look = running.raft.external_request(move |state| {
             let heard = state.vote_last_modified().is_some_and(|heard| heard >= came);
             let follows = heard && *state.vote_ref() == vote && state.log_ids.last() >= last.as_ref();
-            // Nobody listens any more when Raft's own answer was as quick.
+            // The receiver is gone if Raft's own response came first.
             say.send(follows).ok();
         });
         look.await.is_ok() && follows.await.is_ok_and(|follows| follows)
@@ -127,7 +127,7 @@ fn with_capabilities<T>(running: &Running, reply: T) -> Response<T> {
     response
 }
 
-/// Stores a part of a snapshot.
+/// Writes one chunk of a snapshot.
 async fn store(mut arriving: Arriving, part: Bytes) -> Result<Arriving, Status> {
     let stored = blocking(move || arriving.take(&part).map(|()| arriving));
     stored.await.flatten().map_err(unwritten)
@@ -147,7 +147,7 @@ impl peer_server::Peer for PeerServer {
         let (running, leader) = self.accept(&request)?;
         running.hear_leader();
         running.capabilities.read_heartbeat(leader, request.metadata());
-        // Entries come in a stream: only heartbeats take this call.
+        // Only heartbeats use this RPC; entries arrive through `append_stream`.
         running.rhythm.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request.into_inner())?;
         running.hear_committed(&request);
@@ -184,9 +184,9 @@ impl peer_server::Peer for PeerServer {
     ) -> Reply<Self::AppendStreamStream> {
         let (running, _) = self.accept(&request)?;
         let checked = running.clone();
-        // One for each request until its reply. Raft bounds their number.
+        // Holds one space reservation for each request until its response. Raft bounds their number.
         let (reserve, reserved) = std::sync::mpsc::channel();
-        // A request that cannot be read, or has no space, ends the stream: the leader begins a new one.
+        // A request that is invalid or does not fit on the disk ends the stream. The leader then opens a new one.
         let requests = futures::stream::unfold(request.into_inner(), move |mut requests| {
             let (checked, reserve) = (checked.clone(), reserve.clone());
             async move {
@@ -220,7 +220,7 @@ impl peer_server::Peer for PeerServer {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
         let request = VoteRequest::try_from(request.into_inner())?;
-        // When the leader hands over, it asks for the election itself: the promise made to it does not count.
+        // In a leadership transfer the leader itself requests the election, so the promise to it does not apply.
         if !request.leadership_transfer {
             running.promise.is_over().await;
             caught_up().await;
@@ -267,7 +267,7 @@ impl peer_server::Peer for PeerServer {
             arriving = store(arriving, part.bytes).await?;
             next = parts.message().await?;
         }
-        // A snapshot that is damaged or of an unknown version is refused here, where it harms nobody.
+        // Reject a corrupt or unsupported snapshot here, before Raft sees it.
         let applied = self.member.applied.clone();
         let checked = blocking(move || {
             let snapshot = arriving.end().map_err(|error| error.to_string())?;
@@ -294,7 +294,7 @@ impl peer_server::Peer for PeerServer {
         let from = request
             .from
             .ok_or_else(|| Status::invalid_argument("the transfer lacks its vote"))?;
-        // All voters are told of a transfer; only one of them is to lead.
+        // All voters are notified of a transfer, but only one of them is its target.
         if request.to == running.identity.node_id {
             self.member.note_handed_over(from.term, sender);
         }

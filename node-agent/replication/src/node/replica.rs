@@ -30,7 +30,7 @@ use crate::storage::codec;
 use crate::storage::log_store::stored;
 use crate::transport::proto::Message;
 
-/// The largest encoded command; a larger one is a bug of the service.
+/// Maximum size of an encoded command. A larger one is a bug in the service.
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// A service's handle on its replicated state: cheap to clone, usable before the member has joined its group.
@@ -72,18 +72,18 @@ impl<S: State> Replica<S> {
             .map_or(0, |running| running.identity.group_id.as_u128())
     }
 
-    /// Orders a command and waits until it is applied here. Only the leader can.
+    /// Appends a command to the log, and waits until it is committed and applied here. Only the leader can propose.
     ///
-    /// Cancelling the future does not take the command back.
+    /// Dropping the future does not withdraw the command.
     ///
     /// # Errors
-    /// [`ProposeError::OutcomeUnknown`] is no failure: the command may have been or may yet be applied.
+    /// See [`ProposeError`]. After [`ProposeError::OutcomeUnknown`] the command may have been applied, or may still be.
     pub async fn propose(&self, command: S::Command) -> Result<S::Outcome, ProposeError> {
         self.propose_until(u64::MAX, command).await
     }
 
-    /// Like [`Replica::propose`], but stamps the entry with `latest_ms` at most (milliseconds since the Unix
-    /// epoch), or with the time of the entry before if that is later. With it a service holds time back until
+    /// Like [`Replica::propose`], but caps the entry's timestamp at `latest_ms` (milliseconds since the Unix epoch).
+    /// The timestamp is still never before the previous entry's. A service uses this to hold the log's time back until
     /// it has checked what would expire.
     ///
     /// # Errors
@@ -126,9 +126,9 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// The log's time as far as this member knows it, in milliseconds since the Unix epoch: the stamp that an
-    /// entry would get if it were proposed here now. It passes as real time does, even when this machine's
-    /// clock jumps. Compare it with deadlines that were made from [`LogTime`](crate::LogTime).
+    /// The timestamp that an entry would get if it were proposed here now, in milliseconds since the Unix epoch. It
+    /// advances with real time, even when the wall clock jumps. Compare it with deadlines derived from
+    /// [`LogTime`](crate::LogTime).
     #[must_use]
     pub fn unix_ms(&self) -> u64 {
         self.state.unix_ms(uptime(), self.member.platform.unix_ms())
@@ -145,15 +145,14 @@ impl<S: State> Replica<S> {
         Ok(self.local(read))
     }
 
-    /// The index up to which a member must have applied the log to see every command that was acknowledged
-    /// before the call. With it and [`Replica::applied_to`] any member reads linearizably.
+    /// The index up to which a member must have applied the log to see every command that was acknowledged before the
+    /// call. Together with [`Replica::applied_to`], it lets any member read linearizably.
     ///
-    /// Only the leader knows the index, once a quorum has confirmed that it leads by answering something that
-    /// it sent at most `age_max` before the call (zero: after it). It waits for that answer for at most
-    /// `wait`, or as long as a lease if `wait` is none.
+    /// Only the leader can call this. A quorum must have acknowledged an RPC that it sent at most `age_max` before the
+    /// call (zero: after the call). It waits for that for at most `wait`, or for one lease period if `wait` is `None`.
     ///
     /// # Errors
-    /// When this member does not lead, or no quorum confirms that it does.
+    /// When this member is not the leader, or no quorum confirms that it is.
     pub async fn read_index(&self, age_max: Duration, wait: Option<Duration>) -> Result<u64, ReadError> {
         let running = self
             .member
@@ -176,7 +175,7 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// Whether a quorum has answered something that this member sent as the leader at most `age_max` ago.
+    /// Whether this member is the leader, and a quorum has acknowledged an RPC that it sent at most `age_max` ago.
     /// Sends nothing and does not wait.
     #[must_use]
     pub fn is_confirmed(&self, age_max: Duration) -> bool {
@@ -190,12 +189,12 @@ impl<S: State> Replica<S> {
 
     /// Waits until this member has applied the log up to `index`.
     pub async fn applied_to(&self, index: u64) {
-        // It cannot fail: the sender lives as long as this handle.
+        // This cannot fail, because the sender lives as long as this handle.
         let _ = self.applied().wait_for(|applied| *applied >= index).await;
     }
 
-    /// Waits until this member has applied all that was acknowledged before it started, or leads. Ten seconds after the start
-    /// it waits no longer: without a quorum, nobody brings what it lacks.
+    /// Waits until this member has applied every write that was acknowledged before it started, or is the leader. Gives
+    /// up ten seconds after the start, because it cannot catch up without a quorum.
     pub async fn caught_up(&self) {
         let catch_up = &self.member.catch_up;
         let caught_up = async { self.applied_to(catch_up.index().await).await };
@@ -203,21 +202,21 @@ impl<S: State> Replica<S> {
         tokio::select! {
             biased;
             () = caught_up => {}
-            // It cannot fail: the sender lives as long as this handle.
+            // This cannot fail, because the sender lives as long as this handle.
             _ = leadership.wait_for(|leadership| matches!(leadership, Leadership::Leader { .. })) => {}
             () = catch_up.is_over() => {}
         }
     }
 
-    /// Whether this member leads, or has heard its leader lately: what it holds is as new as that of the others, but for
-    /// what is on its way.
+    /// Whether this member is the leader or was recently in contact with it. Its log then lacks only the entries in
+    /// flight.
     #[must_use]
     pub fn is_current(&self) -> bool {
         status(&self.member).leader.is_some()
     }
 
-    /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds ago.
-    /// Only such a member may tell an edge cache what the group holds.
+    /// Whether this member serves as the leader, or has applied everything that its leader had committed three seconds
+    /// ago. Only such a member may serve the group's data to an edge cache.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let follows = |running: &Running| running.freshness().is_current(tokio::time::Instant::now());
@@ -238,12 +237,12 @@ impl<S: State> Replica<S> {
         self.state.read(read)
     }
 
-    /// Waits until this member's disk holds everything that is applied here now, and the commit index for it.
-    /// After a restart the member then shows at least as much, even when it is alone. Without this call, a
-    /// member that is alone after a power cut may show what it had applied up to a fifth of a second before.
+    /// Waits until every applied entry and the commit index are on this member's disk. After a restart the member then
+    /// shows at least this state, even without a quorum. Otherwise, an isolated member can lose up to 200 ms of applied
+    /// entries from view after a power failure.
     ///
     /// # Errors
-    /// When the log has failed; the process is about to end.
+    /// When the log has failed; the process is about to exit.
     pub async fn keep_applied(&self) -> io::Result<()> {
         match self.member.running() {
             Some(running) => stored(&running.wal, wal::Wal::flush_then).await,
@@ -251,7 +250,7 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// Who leads; see [`Leadership`].
+    /// Watches who the leader is; see [`Leadership`].
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.member.leadership.subscribe()
@@ -270,7 +269,7 @@ impl<S: State> Replica<S> {
         })
     }
 
-    /// Whether members speak TLS with each other.
+    /// Whether TLS is configured between members.
     #[must_use]
     pub fn has_peer_tls(&self) -> bool {
         self.member.options.tls.is_some()
@@ -283,27 +282,27 @@ impl<S: State> Replica<S> {
         running.map_or(0, |running| running.raft.metrics().borrow_watched().current_term)
     }
 
-    /// Hands leadership to `to`. Only the leader can.
+    /// Transfers leadership to `to`. Only the leader can call this.
     ///
     /// # Errors
-    /// When this member does not lead, or the other one does not take over.
+    /// When this member is not the leader, or `to` does not take over.
     pub async fn transfer(&self, to: NodeId) -> Result<(), MembershipError> {
         transfer(&self.member, Some(to)).await
     }
 
-    /// Tells the member that the service's listener is open to clients in `term`, or closed (`None`). Whoever
-    /// routes clients to the leader waits for this: see [`Node::listening`](crate::Node::listening).
+    /// Reports that the service's listener accepts clients in `term`, or is closed (`None`). Clients are routed to the
+    /// leader only after this: see [`Node::listening`](crate::Node::listening).
     pub fn set_listening(&self, term: Option<u64>) {
         self.member.set_listening(term);
     }
 
-    /// Where the service reports what keeps it from working.
+    /// The health report in which the service records its faults.
     #[must_use]
     pub fn health(&self) -> Health {
         self.member.health.clone()
     }
 
-    /// Whether this member may answer clients; see [`Lease::is_valid`].
+    /// The leader's lease; see [`Lease::is_valid`].
     #[must_use]
     pub fn lease(&self) -> Lease {
         self.member.lease.clone()
@@ -360,8 +359,8 @@ impl<S: State> Replica<S> {
                 .all(|voters| 2 * voters.intersection(ids).count() > voters.len())
     }
 
-    /// Sends a message to every other member, outside the log. Best effort: it is dropped when the peer is
-    /// slow or away.
+    /// Broadcasts a message to all other members, outside the log. Best effort: it is dropped for a peer that is slow
+    /// or unreachable.
     pub fn tell(&self, message: Bytes) {
         let Some(running) = self.member.running() else {
             return;
@@ -396,10 +395,10 @@ impl<S: State> Replica<S> {
         self.member.take_told()
     }
 
-    /// Asks the service of one peer. The answer is a stream of chunks; an error ends it.
+    /// Sends a request to the service on one peer. The response is a stream of chunks; an error ends it.
     ///
     /// # Errors
-    /// When the peer is not a member, cannot be reached, or refuses.
+    /// When the peer is not a member, is unreachable, or rejects the request.
     pub fn ask(&self, peer: NodeId, request: Bytes) -> BoxFuture<'static, Result<ReplyStream, AskError>> {
         let running: Option<&Running> = self.member.running();
         let found = running.and_then(|running| Some((running, running.node(peer)?)));
@@ -409,13 +408,12 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// Installs the keeper of what members share outside of the state (see [`Keeper`]). Call it at most once,
-    /// and before the group is founded.
+    /// Installs the service's [`Keeper`]. Call it at most once, and before the group is bootstrapped.
     pub fn keep_with(&self, keeper: Arc<dyn Keeper>) {
         self.member.set_keeper(keeper);
     }
 
-    /// Installs the callback that answers [`Replica::ask`] of other members. Call it at most once.
+    /// Installs the handler for requests that other members send with [`Replica::ask`]. Call it at most once.
     pub fn answer_with(&self, answerer: Answerer) {
         self.member.set_answerer(answerer);
     }

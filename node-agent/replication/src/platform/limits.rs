@@ -1,12 +1,12 @@
 //! The limits of log compaction that a simulation lowers.
 
-/// The most entries in the log before a snapshot is taken: each costs memory, and time at the next start.
+/// A snapshot is taken after this many log entries: each entry costs memory, and replay time at the next start.
 pub(crate) const LOG_ENTRIES_MAX: u64 = 50_000;
-/// Bytes of entries that are kept although a snapshot covers them, for followers that lag. One that lags more
-/// gets the snapshot.
+/// Bytes of entries that stay in the log after a snapshot, for lagging followers. A follower that lags further receives
+/// the snapshot.
 pub(crate) const KEEP_BYTES: u64 = if cfg!(test) { 256 << 10 } else { 8 << 20 };
 
-/// Limits of the log. Simulated members have lower ones, so that they get there sooner.
+/// Thresholds of log compaction. Simulated members use lower ones, so that they compact sooner.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     /// See [`LOG_ENTRIES_MAX`].

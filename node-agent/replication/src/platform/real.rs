@@ -1,7 +1,4 @@
-//! What a member needs of the machine that it runs on: clocks, threads, a log on a disk, free space, and TCP.
-//!
-//! This is the real machine. With `--cfg simulation`, `simulation.rs` takes its place and has the same items
-//! (see `lib.rs`), so that the rest of this crate need not know which of them it uses.
+//! The platform of a real machine: clocks, threads, the WAL on a disk, free space, and TCP.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +12,7 @@ use wal::Wal;
 
 use crate::platform::limits::Limits;
 
-/// The machine of one member.
+/// Access to the machine on which a member runs.
 #[derive(Clone)]
 pub(crate) struct Platform;
 
@@ -50,15 +47,14 @@ impl Platform {
         })
     }
 
-    /// Bytes that unprivileged programs may still write to the disk that holds the directory `path`;
-    /// `u64::MAX` when the system does not tell.
+    /// Bytes available to unprivileged processes on the file system that contains `path`; `u64::MAX` if unknown.
     pub(crate) fn free_bytes(&self, path: &Path) -> u64 {
         rustix::fs::statvfs(path)
             .map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize))
             .unwrap_or(u64::MAX)
     }
 
-    /// How long the log may get.
+    /// The thresholds of log compaction.
     pub(crate) fn log_limits(&self) -> Limits {
         Limits::default()
     }
@@ -70,12 +66,11 @@ pub(crate) fn uptime() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
-/// Raft is a chain of tasks that wait for each other: with more threads, each step wakes another
-/// one, which costs a commit a sixth of its processor time and of its latency. What takes long
-/// runs elsewhere ([`blocking`]).
+/// Raft is a chain of tasks that wait for each other. With more threads each step wakes another thread, which costs a
+/// commit a sixth of its CPU time and latency. Slow work runs elsewhere ([`blocking`]).
 const RAFT_THREADS: usize = 1;
 
-/// Raft's own threads: a busy service must not delay a heartbeat. Dropping it in another runtime's context
+/// A dedicated runtime for Raft, so that a busy service cannot delay heartbeats. Dropping it inside another runtime
 /// does not block.
 pub(crate) struct RaftRuntime(Option<Runtime>, Handle);
 
@@ -90,7 +85,7 @@ impl RaftRuntime {
         Ok(Self(Some(runtime), handle))
     }
 
-    /// Starts tasks on Raft's threads.
+    /// A handle for spawning tasks on this runtime.
     pub(crate) fn handle(&self) -> Handle {
         self.1.clone()
     }

@@ -1,10 +1,8 @@
-//! The simulated machine of a member: a disk in memory, a network in memory, clocks, and random numbers from
-//! a seed. Compiled with `--cfg simulation` only; then it takes the place of `platform.rs`, whose items it has.
-//! Below them are what else a simulation needs, and the bugs of this crate that can be planted.
+//! The platform of a simulated machine: an in-memory disk and network, virtual clocks, and seeded randomness. With
+//! `--cfg simulation` it replaces `real.rs`. It also has the hooks that higher layers call only in a simulation.
 //!
-//! The disk is our own, because a power cut in turmoil's file system cannot fall between a write and its
-//! sync. openraft has a simulated runtime of its own, which can take the place of `AsyncRuntime` once it is
-//! released.
+//! The disk is our own, because turmoil's file system cannot lose power between a write and its fsync. openraft's own
+//! simulated runtime can replace `AsyncRuntime` once it is released.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,11 +39,11 @@ tokio::task_local! {
     static CURRENT: Platform;
 }
 
-/// A commit index that moved is written by itself once nothing else was written for this long.
+/// A changed commit index is written on its own after the WAL has been idle for this long.
 const COMMIT_IDLE: Duration = Duration::from_millis(200);
-/// Segments are small, so that a simulation goes through many.
+/// Segments are small, so that a simulation rotates through many.
 const SEGMENT_BYTES: u64 = 64 << 10;
-/// Next to nothing, since a simulation's logs are short.
+/// Bytes of log kept after a snapshot. Very few, because simulated logs are short.
 const KEEP_BYTES: u64 = 4 << 10;
 
 impl Platform {
@@ -67,7 +65,7 @@ impl Platform {
         path: PathBuf,
         options: wal::Options,
     ) -> Result<(Wal, wal::Recovered), wal::OpenError> {
-        // The directory stays empty. That it exists says that the member has a log.
+        // The directory stays empty. Its existence shows that the member has a log.
         std::fs::create_dir_all(path).map_err(|source| wal::OpenError::Io {
             doing: "create the directory".to_owned(),
             source,
@@ -84,7 +82,7 @@ impl Platform {
         let (sender, mut stored) = mpsc::unbounded_channel::<Completion>();
         tokio::spawn(async move {
             while let Some(Completion { at, done }) = stored.recv().await {
-                // The disk's clock counts: the member's own may jump.
+                // Use the disk's clock, because the member's own may jump.
                 while let Some(left) = at.checked_sub(disk.now()).filter(|left| *left > 0) {
                     tokio::time::sleep(Duration::from_nanos(left)).await;
                 }
@@ -120,7 +118,7 @@ pub(crate) fn uptime() -> Duration {
     Duration::from_millis(unix_ms(0))
 }
 
-/// A simulation has only one thread, and everything runs in it.
+/// Stands in for Raft's runtime: a simulation runs everything on one thread.
 pub(crate) struct RaftRuntime;
 
 impl RaftRuntime {
@@ -142,32 +140,31 @@ pub fn unix_ms(skew_ms: i64) -> u64 {
         .saturating_add_signed(skew_ms)
 }
 
-/// Calls `run`, for which openraft draws its random numbers from this seed.
+/// Calls `run` with openraft's random number generator seeded by `seed`.
 pub fn with_seed<T>(seed: u64, run: impl FnOnce() -> T) -> T {
     futures::executor::block_on(AsyncRuntime::scope(seed, async { run() }))
 }
 
 /// Adapts the connections to peers to the simulated network.
 pub(crate) fn adapted(endpoint: Endpoint) -> Endpoint {
-    // Lost packets are not sent again, so connections break more often.
+    // The simulated network does not retransmit lost packets, so connections break more often.
     endpoint.http2_keep_alive_interval(Duration::from_secs(1))
 }
 
-/// Questions and answers that candidates and voters have sent each other.
+/// Counts the vote and pre-vote requests and responses in this process.
 static VOTING: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) fn count_voting() {
     VOTING.fetch_add(1, Ordering::Relaxed);
 }
 
-/// How many messages members have sent each other to elect, in this process: each question and each answer, also of
-/// the round in which a member asks whether it would be elected.
+/// The number of election messages sent in this process. Each vote or pre-vote request and each response counts as one.
 #[must_use]
 pub fn voting_messages() -> u64 {
     VOTING.load(Ordering::Relaxed)
 }
 
-/// How long a restarted voter keeps the promise of its last run.
+/// How long a restarted voter withholds its vote: `promise`, unless the bug `promise-forgotten` is planted.
 pub(crate) fn remembered(promise: Duration) -> Duration {
     if is_planted("promise-forgotten") {
         Duration::ZERO

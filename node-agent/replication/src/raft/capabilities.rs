@@ -1,7 +1,7 @@
-//! What members tell each other about their build and their timing, in the metadata of appends.
+//! The log format and timing that members advertise in the metadata of appends.
 //!
-//! Members of one group differ during a rolling upgrade, and while `timing` is changed. A follower states its
-//! capabilities in each response to its leader. The leader passes the log formats on with each heartbeat, so that the
+//! Members of one group differ during a rolling upgrade, and while `timing` is being changed. A follower states its
+//! capabilities in each response to its leader. The leader forwards the log formats with each heartbeat, so that the
 //! next leader also knows those of members that are down.
 
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl Capabilities {
         metadata.insert(FORMATS, list);
     }
 
-    /// Takes over the leader's knowledge of formats.
+    /// Replaces the known formats with those in the leader's heartbeat.
     pub(crate) fn read_heartbeat(&self, leader: NodeId, metadata: &MetadataMap) {
         let pairs = text(metadata, FORMATS).split(',').filter_map(|pair| {
             let (id, format) = pair.split_once('=')?;

@@ -1,4 +1,4 @@
-//! Tells a started member when it knows again what its group has acknowledged.
+//! Determines how far a restarted member must apply the log to see every write that was acknowledged before it started.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::storage::types::{TypeConfig, Vote};
 
-/// How long after its start a member may wait for what it lacks: without a quorum nobody brings it.
+/// How long after its start a member waits to catch up. Without a quorum it would wait for ever.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
-/// The heartbeat of a leader that says, like none before, how far the log goes since this member started. A leader makes one
-/// after the other. One may have been on its way before, and the next one may have waited behind it.
+/// The number of heartbeats from one leader after which the commit index is known to be newer than this member's start.
+/// A leader sends them one at a time: the first may have been in flight before the start, and the second queued behind
+/// it.
 const TELLING: u8 = 3;
 
 #[derive(Clone)]
@@ -21,13 +22,13 @@ pub(crate) struct CatchUp {
     heard: watch::Sender<Heard>,
 }
 
-/// What the heartbeats of a leader have said in this run.
+/// What this process has learned from the current leader's heartbeats.
 #[derive(Default)]
 struct Heard {
     leader: Option<Vote>,
-    /// How many have come, up to [`TELLING`].
+    /// The number of heartbeats received, up to [`TELLING`].
     times: u8,
-    /// Up to where the log is committed.
+    /// The highest commit index in those heartbeats.
     committed: u64,
 }
 
@@ -40,10 +41,11 @@ impl CatchUp {
         }
     }
 
-    /// Notes a heartbeat. `term` is the newest one that this member knows: a leader of an older one was replaced, and knows too
-    /// little.
+    /// Records a heartbeat. `term` returns the newest term that this member knows; a leader of an older term has been
+    /// deposed, and its commit index is stale.
     pub(crate) fn hear(&self, heartbeat: &AppendEntriesRequest<TypeConfig>, term: impl FnOnce() -> u64) {
-        // Only with an entry of its own does a leader commit all that earlier ones acknowledged.
+        // A leader's commit index covers the writes of earlier leaders only once it has committed an entry of its own
+        // term.
         if self.heard.borrow().times < TELLING
             && let Some(committed) = heartbeat.leader_commit
             && committed.leader_id == heartbeat.vote.leader_id
@@ -60,15 +62,15 @@ impl CatchUp {
         }
     }
 
-    /// The index up to which this member has to apply the log, once a leader has told it.
+    /// Waits until the heartbeats have revealed the index up to which this member must apply the log.
     pub(crate) async fn index(&self) -> u64 {
         let mut heard = self.heard.subscribe();
-        // It cannot fail: this holds the sender.
+        // This cannot fail, because `self` holds the sender.
         let heard = heard.wait_for(|heard| heard.times >= TELLING).await;
         heard.map_or(0, |heard| heard.committed)
     }
 
-    /// Resolves when the time for catching up is over.
+    /// Resolves when [`CATCH_UP_MAX`] has passed since the start.
     pub(crate) async fn is_over(&self) {
         sleep_until(self.started + CATCH_UP_MAX).await;
     }
@@ -100,7 +102,7 @@ mod tests {
             assert_eq!(told(), None, "this leader was replaced");
         }
         hear(2, 7);
-        // They are dealt with side by side: the newest one is not always the last.
+        // Heartbeats are handled concurrently, so the newest is not always handled last.
         hear(2, 9);
         assert_eq!(told(), None);
         hear(2, 8);

@@ -1,18 +1,17 @@
-//! The time of the log: what the leader stamps entries with.
+//! The log's clock, with which the leader timestamps entries.
 //!
-//! Leases and lifetimes end by this time, so it has to pass as fast as real time does, whatever wall clocks
-//! say: they jump, and those of two members differ. A member therefore reads its wall clock once, when it
-//! starts, and counts on from there by the time since its machine was booted, which never jumps.
+//! Leases and TTLs expire by this clock, so it must advance at the rate of real time. Wall clocks jump, and differ
+//! between members. A member therefore reads its wall clock once at startup, and then advances with the machine's
+//! monotonic uptime.
 //!
-//! - The member's time follows the wall clock, but is corrected by at most 1 % of the time that passes.
-//!   Whoever holds a lease has to allow for that much anyway.
-//! - A wall clock that is off by more than [`FAR_OFF`] for [`FAR_OFF_FOR`] is believed: it was set right
-//!   after the member had started without a date, or with that of another time zone. At 1 % the date would be
-//!   wrong for weeks, or for ever.
-//! - Where the log is ahead of this member's time (another leader's was), it goes on from there, a little
-//!   slower than real time, until both meet. It never stands still.
-//! - An outage is real time, too. A service whose clients renew what they hold gives them time to do so
-//!   before it lets the time go on ([`Replica::propose_until`](crate::Replica::propose_until)).
+//! - The member's time is slewed towards the wall clock by at most 1 % of the elapsed time. A lease holder has to allow
+//!   for that much drift anyway.
+//! - If the wall clock is off by more than [`FAR_OFF`] for [`FAR_OFF_FOR`], the member's time is stepped to it. This
+//!   happens when the member started with an unset clock or in the wrong time zone; slewing would take weeks or longer.
+//! - If the log's timestamps are ahead of this member's time, because an earlier leader's clock was, the clock
+//!   continues from them slightly slower than real time until both meet. It never stops.
+//! - Time also passes during an outage. A service whose clients renew leases gives them a grace period before it lets
+//!   the log's time advance ([`Replica::propose_until`](crate::Replica::propose_until)).
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -21,31 +20,30 @@ use std::time::Duration;
 const CORRECTION: u32 = 100;
 /// The wall clock is compared with the member's time at most this often.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// After a longer pause, the correction is reckoned as if only this much time had passed.
+/// The correction is computed for at most this much elapsed time, even after a longer gap.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(10);
-/// A wall clock that differs by more than this has not drifted: it is set wrong, or was at the start.
+/// A larger offset of the wall clock is not drift: the clock is set wrong, or was at startup.
 const FAR_OFF: Duration = Duration::from_secs(600);
-/// How long the wall clock must stay that far off before it is believed.
+/// How long the offset must exceed [`FAR_OFF`] before the member's time is stepped to the wall clock.
 const FAR_OFF_FOR: Duration = Duration::from_secs(600);
 
-/// A member's reckoning of the log's time.
+/// A member's estimate of the log's time.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// This member's time since the Unix epoch, and the uptime of that moment.
+    /// This member's time since the Unix epoch, and the uptime at which it was sampled.
     own: Option<(Duration, Duration)>,
     /// The last time stamp of the log that was ahead of this member's time, and the uptime when it was seen.
     log: Option<(Duration, Duration)>,
-    /// The uptime at which the wall clock was first seen to be far off; none while it is not.
+    /// The uptime since which the wall clock's offset has exceeded [`FAR_OFF`]; `None` while it does not.
     far_off: Option<Duration>,
 }
 
 impl Clock {
-    /// The time of an entry that is ordered now, in milliseconds since the Unix epoch. `now` is the time
-    /// since the machine was booted, `wall_ms` what its wall clock says, `log_ms` the time of the last entry
-    /// that is applied.
+    /// The timestamp for an entry that is proposed now, in milliseconds since the Unix epoch. `now` is the machine's
+    /// uptime, `wall_ms` its wall clock, and `log_ms` the timestamp of the last applied entry.
     pub(crate) fn unix_ms(&self, now: Duration, wall_ms: u64, log_ms: u64) -> u64 {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let own = known.own(now, Duration::from_millis(wall_ms));
@@ -98,8 +96,8 @@ mod tests {
     const HOUR: u64 = 3_600_000;
     const DAY: u64 = 24 * HOUR;
 
-    /// What the clock says after each step, in milliseconds since the test began. A step is how many
-    /// milliseconds pass, and how many the wall clock is ahead then.
+    /// The clock's reading after each step, in milliseconds since the start of the test. A step is the elapsed time and
+    /// the wall clock's offset after it, both in milliseconds.
     fn times(steps: &[(u64, i64)], log_ms: u64) -> Vec<u64> {
         let (clock, begin) = (Clock::default(), 100 * DAY);
         let mut passed = 0;

@@ -1,12 +1,13 @@
-//! When a member stands for election, and the heartbeats that keep the others from it.
+//! Election timeouts and heartbeats.
 //!
-//! openraft has timers for both, which stay off. On busy processors they moved leadership although nobody had
-//! died:
+//! openraft's own timers for both are disabled. On busy CPUs they changed the leader although no member had failed:
 //!
-//! - A follower that had not run for a while stood before it read the heartbeats that waited in its sockets.
-//! - An answer to a heartbeat counted only if it came before the next heartbeat was due.
-//! - A leader without answers fell silent as soon as its lease was over, and so made sure that it was replaced.
-//! - A silence was judged by the clock alone, however irregularly the heartbeats had come before it.
+//! - A follower that had not been scheduled for a while campaigned before it read the heartbeats waiting in its
+//!   sockets.
+//! - A heartbeat response counted only if it arrived before the next heartbeat was due.
+//! - A leader without responses stopped sending heartbeats as soon as its lease expired, which guaranteed its
+//!   replacement.
+//! - The election timeout was fixed, however irregularly the heartbeats had arrived.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,41 +26,42 @@ use crate::storage::types::TypeConfig;
 type Core = Raft<TypeConfig, StateMachine>;
 type Ended = Result<(), Fatal<TypeConfig>>;
 
-/// How often a member lets everything run that is ready before it judges a silence. A heartbeat goes from the
-/// socket to Raft through four tasks, each of which wakes the next one.
+/// How many times a member yields to other tasks before it acts on an election timeout. A heartbeat passes four tasks
+/// between the socket and Raft, and each wakes the next.
 const TURNS: usize = 8;
 
-/// A leader without a quorum falls silent after this many promises, for as long, and so on in turn. If it never
-/// did, a leader that is heard but hears nobody would keep the others from electing.
+/// A leader without a quorum stops sending heartbeats after this many lease periods, pauses equally long, and then
+/// alternates. Otherwise a leader that can send but not receive would prevent elections for ever.
 const UNHEARD_MAX: u32 = 5;
 
-/// Resolves once this member has read what came while it did not run.
+/// Yields until this member has processed the messages that arrived while it was not scheduled.
 pub(crate) async fn caught_up() {
     for _ in 0..TURNS {
-        // tokio looks at the sockets before it goes on with a task that has yielded.
+        // Tokio polls the sockets before it resumes a task that has yielded.
         tokio::task::yield_now().await;
     }
 }
 
-/// How regularly this member hears its leader: what a silence is judged by (phi accrual).
+/// A phi accrual failure detector: it extends the election timeout when the leader's heartbeats arrive irregularly.
 #[derive(Debug, Clone)]
 pub(crate) struct Rhythm(Arc<Mutex<Gaps>>);
 
-/// The gaps between heartbeats, in seconds. Each new one counts for [`Gaps::SHARE`] of both means.
+/// Exponential moving averages of the intervals between heartbeats, in seconds. Each new interval has the weight
+/// [`Gaps::SHARE`].
 #[derive(Debug)]
 struct Gaps {
     last: Option<Instant>,
     mean: f64,
     mean_square: f64,
-    /// Longer ones count as this long: an outage is over, and says nothing about the next silence.
+    /// Intervals are capped at this length, because a past outage does not predict the next interval.
     longest: f64,
 }
 
 impl Gaps {
-    /// Some 15 seconds of heartbeats shape the judgement. It changes within a second when processors get busy.
+    /// The averages cover about 15 seconds of heartbeats, yet react within a second when the CPUs get busy.
     const SHARE: f64 = 1.0 / 500.0;
-    /// A silence this many standard deviations above the mean is suspicious: phi is 8 then, so one in 10^8
-    /// would be longer if gaps were distributed normally.
+    /// The leader is suspected after an interval this many standard deviations above the mean. That is phi = 8: one
+    /// interval in 10^8 would be longer if they were normally distributed.
     const DEVIATIONS: f64 = 5.6;
 
     fn add(&mut self, now: Instant) {
@@ -77,7 +79,7 @@ impl Gaps {
 }
 
 impl Rhythm {
-    /// Assumes regular heartbeats until others are heard.
+    /// Creates a detector that initially assumes regular heartbeats.
     pub(crate) fn new(timers: &Timers) -> Self {
         let regular = timers.heartbeat().as_secs_f64();
         Self(Arc::new(Mutex::new(Gaps {
@@ -92,32 +94,33 @@ impl Rhythm {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a heartbeat came.
+    /// Records the arrival of a heartbeat.
     pub(crate) fn heard(&self, now: Instant) {
         self.gaps().add(now);
     }
 
-    /// Notes that this member leads from now on. The time until it hears another leader is no silence.
+    /// Records that this member has become the leader. The time until it next receives a heartbeat does not count as an
+    /// interval.
     pub(crate) fn leads(&self) {
         self.gaps().last = None;
     }
 
-    /// The length from which a silence is suspicious.
+    /// The time without heartbeats after which the leader is suspected.
     fn suspicious(&self) -> Duration {
         Duration::from_secs_f64(self.gaps().suspicious())
     }
 
-    /// The silence of its leader after which a member stands for election, if `pause` is its random part.
+    /// The time without heartbeats after which this member campaigns. `pause` is the randomised part of the timeout.
     pub(crate) fn bearable(&self, pause: Duration, timers: &Timers) -> Duration {
         let apart = pause.saturating_sub(timers.pause_min());
         (timers.promise() + pause).max(self.suspicious() + apart)
     }
 }
 
-/// Stands for election whenever the leader's silence is suspicious. Ends with Raft.
+/// Campaigns whenever the election timeout expires. Returns when Raft shuts down.
 ///
-/// The first time is when the promise of the last run is over, and a random pause later: members that were started
-/// together would else stand at the same moment, and each would vote for itself.
+/// A restarted member first waits out its [`Promise`], plus a random delay. Members that started together would
+/// otherwise campaign at the same moment and split the vote.
 pub(crate) async fn stand(raft: Core, promise: Promise, rhythm: Rhythm, timers: Timers) -> Ended {
     if promise.is_binding() {
         promise.is_over().await;
@@ -152,15 +155,15 @@ pub(crate) async fn stand(raft: Core, promise: Promise, rhythm: Rhythm, timers: 
     }
 }
 
-/// The next time that a member stands for election.
+/// The timer for a member's next campaign.
 struct Attempt {
-    /// How long it waits once its promise is over, and after its last attempt.
+    /// The randomised wait after the leader's lease has expired, and after the last campaign.
     pause: Duration,
     last: Option<Instant>,
 }
 
 impl Attempt {
-    /// How much longer the member has to wait, as far as it knows now.
+    /// The time left until the member campaigns, unless a heartbeat arrives first.
     async fn left(
         &self,
         raft: &Core,
@@ -176,7 +179,7 @@ impl Attempt {
             .map_or(Duration::ZERO, |last| self.pause.saturating_sub(last.elapsed()));
         let since_heard = match heard.await? {
             None => Duration::ZERO,
-            // It has voted. The candidate needs time to become leader, and more of it where all is slow.
+            // This member has voted. The candidate needs time to become the leader, and more on a slow system.
             Some((silence, false)) => self.pause.max(rhythm.suspicious()).saturating_sub(silence),
             Some((silence, true)) => rhythm.bearable(self.pause, timers).saturating_sub(silence),
         };
@@ -184,7 +187,7 @@ impl Attempt {
     }
 }
 
-/// Sends heartbeats while this member leads. Ends with Raft.
+/// Sends heartbeats while this member is the leader. Returns when Raft shuts down.
 pub(crate) async fn lead(
     raft: Core,
     rhythm: Rhythm,
@@ -217,7 +220,7 @@ pub(crate) async fn lead(
     }
 }
 
-/// Time since a quorum last answered this leader; none before the first answer.
+/// Time since a quorum last responded to this leader; `None` before the first response.
 fn unheard_for(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     let membership = metrics.membership_config.membership();
     if membership.voter_ids().eq([metrics.id]) {
@@ -226,7 +229,7 @@ fn unheard_for(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     metrics.last_quorum_acked.as_ref().map(|at| at.elapsed())
 }
 
-/// Whether a leader sends heartbeats when no quorum has answered it for this long.
+/// Whether a leader sends heartbeats when no quorum has responded for `unheard`; see [`UNHEARD_MAX`].
 fn speaks(unheard: Duration, promise: Duration) -> bool {
     let phase = promise * UNHEARD_MAX;
     (unheard.as_nanos() / phase.as_nanos()).is_multiple_of(2)
@@ -260,9 +263,9 @@ mod tests {
         };
         let free_to_vote = timers.promise();
         assert!(hear(&[30; 1000]) < free_to_vote);
-        // One long silence, such as that of an election or an outage, changes nothing.
+        // One long gap, as in an election or an outage, does not change the timeout.
         assert!(hear(&[30, 60_000, 30]) < timers.promise() + timers.pause_min());
-        // Busy processors.
+        // Busy CPUs delay the heartbeats.
         let busy = hear(&[30, 20, 250, 10, 40, 150, 30, 10].repeat(50));
         assert!(
             busy > Duration::from_millis(400) && busy <= timers.patience_max(),

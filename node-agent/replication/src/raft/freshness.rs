@@ -1,5 +1,5 @@
-//! Tells whether a follower's state is as new as its leader's. Hearing the leader is not enough: the follower may be a new
-//! member that has nothing yet, or have a full disk.
+//! Tracks whether a follower's state is up to date. Receiving heartbeats is not enough: the follower may be a new
+//! member that has no data yet, or have a full disk.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use tokio::time::Instant;
 /// A follower is current while it has applied everything that was committed this long ago. It outlasts an election.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
-/// Compares the applied index with the commit indexes that heartbeats bring.
+/// Compares the applied index with the commit indexes in the leader's heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
-    /// A commit index that is not applied yet, and when it came.
+    /// A commit index that has not been applied yet, and when it was received.
     awaited: Option<(u64, Instant)>,
     /// Everything that was committed at this time is applied.
     complete_at: Option<Instant>,
 }
 
 impl Freshness {
-    /// Notes the commit index of a heartbeat.
+    /// Records the commit index of a heartbeat.
     pub(crate) fn hear(&mut self, committed: u64, applied: u64, now: Instant) {
         match self.awaited {
             Some((index, _)) if applied < index => return,

@@ -1,4 +1,4 @@
-//! Says who may serve clients: turns Raft's metrics into [`Leadership`] and the [`Lease`] that fences a
+//! Decides which member may serve clients. Derives [`Leadership`] from Raft's metrics, and the [`Lease`] that fences a
 //! deposed leader.
 
 use std::collections::BTreeSet;
@@ -18,12 +18,12 @@ use crate::storage::types::TypeConfig;
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// The fraction of a voter's promise that the leader uses as its lease. The rest covers clocks that run
-/// at different speeds.
+/// The leader's lease is this fraction of the time for which voters promise to elect no other leader. The rest allows
+/// for clock drift.
 const LEASE_MARGIN: f64 = 0.9;
 
-/// Says whether this member may answer clients now. Asking is cheap, and necessary before each answer: a
-/// process that was paused still believes that it leads.
+/// The leader's lease: whether this member may serve clients right now. Checking it is cheap, and necessary before each
+/// response, because a process that was paused still believes that it is the leader.
 #[derive(Clone)]
 pub struct Lease {
     epoch: Instant,
@@ -31,8 +31,8 @@ pub struct Lease {
     until_us: Arc<AtomicU64>,
     /// The term that this member leads, or led last.
     term: Arc<AtomicU64>,
-    /// The last term in which this member was asked to hand leadership over. It serves no more clients in
-    /// that term, whatever became of the transfer, because Raft cannot take one back.
+    /// The last term in which this member started a leadership transfer. It serves no more clients in that term, even
+    /// if the transfer fails, because Raft cannot cancel one.
     given_away: Arc<AtomicU64>,
 }
 
@@ -52,7 +52,7 @@ impl Lease {
         }
     }
 
-    /// Whether this member leads, is heard by a quorum, and was not asked to hand leadership over.
+    /// Whether this member is the leader, is in contact with a quorum, and has not started a leadership transfer.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let until = self.until_us.load(Ordering::Acquire);
@@ -61,13 +61,13 @@ impl Lease {
             && micros(self.epoch.elapsed()) < until
     }
 
-    /// Ends the lease in every term up to this one. Later terms are served as usual, so it need
-    /// not be undone.
+    /// Revokes the lease for all terms up to and including `term`. Later terms are not affected, so this need not be
+    /// undone.
     pub(crate) fn give_away(&self, term: u64) {
         self.given_away.store(term, Ordering::Release);
     }
 
-    /// Sets until when this member may serve as the leader of `term`; none when it may not.
+    /// Sets when the lease for `term` expires; `None` if this member may not serve.
     fn set_until(&self, until: Option<Instant>, term: u64) {
         let until = until.map_or(0, |until| {
             micros(until.saturating_duration_since(self.epoch)).max(1)
@@ -84,10 +84,10 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Until when `metrics` let this member serve; none when it does not lead.
+/// When this member's lease expires; `None` if it is not the leader.
 ///
-/// Raft's state `Leader` alone is no proof. An entry of the member's own term must be applied, because then
-/// everything that earlier leaders acknowledged is, too. And a quorum must be bound by its promises.
+/// Raft's `Leader` state is not enough. An entry of the member's own term must be applied, which implies that all
+/// writes acknowledged by earlier leaders are applied. And a quorum must have promised to elect no other leader.
 fn serves_until(metrics: &Metrics, capabilities: &Capabilities, now: Instant) -> Option<Instant> {
     let own_term = metrics
         .last_applied
@@ -101,7 +101,7 @@ fn serves_until(metrics: &Metrics, capabilities: &Capabilities, now: Instant) ->
         .voter_ids()
         .eq([metrics.id]);
     if alone {
-        // A group of one hears nobody and needs nobody.
+        // The only voter is a quorum by itself.
         return Some(now + Duration::from_secs(24 * 3600));
     }
     let acked = metrics.heartbeat.as_ref()?;
@@ -113,7 +113,8 @@ fn serves_until(metrics: &Metrics, capabilities: &Capabilities, now: Instant) ->
     quorum_bound_until(voter_sets, bound_until)
 }
 
-/// Until when a majority of each set of voters is bound. There are two sets while the membership changes.
+/// The time until which a majority of each voter set is bound by its promise. There are two sets during a membership
+/// change.
 fn quorum_bound_until<T: Ord>(
     voter_sets: &[BTreeSet<NodeId>],
     bound_until: impl Fn(NodeId) -> Option<T>,
@@ -126,7 +127,7 @@ fn quorum_bound_until<T: Ord>(
     voter_sets.iter().map(majority).min()?
 }
 
-/// Follows `metrics` and publishes who serves, until `stop`.
+/// Updates `lease` and `leadership` from Raft's metrics, until `stop` is cancelled.
 pub(crate) async fn follow(
     mut metrics: openraft::alias::WatchReceiverOf<TypeConfig, Metrics>,
     capabilities: Arc<Capabilities>,
@@ -144,8 +145,8 @@ pub(crate) async fn follow(
             (until, metrics.current_term, leader)
         };
         leadership.send_if_modified(|current| {
-            // The lease is asked inside this closure: a transfer first ends the lease and then publishes that
-            // this member does not lead, and it must have the last word.
+            // Check the lease inside this closure. A transfer revokes the lease and then publishes `Follower`, which
+            // must not be overwritten here.
             let state = match until {
                 Some(_) if lease.is_valid() => Leadership::Leader { term },
                 _ => Leadership::Follower { leader },
@@ -193,7 +194,7 @@ mod tests {
         assert!(lease.is_valid());
         lease.give_away(5);
         assert!(!lease.is_valid());
-        // Late answers of a quorum must not renew the lease.
+        // Late responses from a quorum must not renew the lease.
         lease.set_until(soon, 5);
         assert!(!lease.is_valid());
         lease.set_until(None, 6);

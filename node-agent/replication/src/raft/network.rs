@@ -29,13 +29,13 @@ use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
 use crate::transport::peers::{Client, Peers};
 use crate::transport::proto::{self, Appended};
 
-/// Bytes that the slowest link and disk take in a second. Once the last part is sent, the peer still receives
-/// what is on its way, checks the snapshot and stores it, and says nothing meanwhile.
+/// The lowest assumed throughput of link and disk, in bytes per second. After the last chunk is sent, the peer still
+/// has to receive, verify and store the snapshot, and reports no progress meanwhile.
 const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 type RpcError = RPCError<TypeConfig>;
 
-/// Makes the connections that openraft asks for.
+/// Creates the connections that openraft requests.
 #[derive(Clone)]
 pub(crate) struct Network {
     peers: Arc<Peers>,
@@ -124,7 +124,7 @@ impl Link {
         self.call(RPCTypes::AppendEntries, deadline, call).await
     }
 
-    /// Notes whether the peer answered, and converts the error. `outcome` is none when the call timed out.
+    /// Records whether the peer responded, and converts the error. `outcome` is `None` if the RPC timed out.
     fn judge<T>(
         &self,
         outcome: Option<Result<tonic::Response<T>, Status>>,
@@ -161,7 +161,8 @@ impl Link {
     }
 }
 
-/// A snapshot as messages, after one with the sender's vote. They are small, so that a slow link shows that it makes progress.
+/// Streams a snapshot: first the sender's vote, then the chunks. Chunks are small, so that progress is visible on a
+/// slow link.
 fn parts(
     vote: Vote,
     data: SnapshotData,
@@ -172,7 +173,7 @@ fn parts(
         ..proto::SnapshotPart::default()
     };
     let rest = stream::unfold((data, 0, moves), |(data, at, moves)| async move {
-        // The connection asks for a part when it has room for it: that is progress.
+        // The connection polls for a chunk when it has room for one, which counts as progress.
         moves.send_replace(());
         let read = data.clone();
         let bytes = match blocking(move || read.part(at)).await.flatten() {
@@ -189,8 +190,8 @@ fn parts(
     stream::iter([first]).chain(rest)
 }
 
-/// Waits for a call while `moved` shows progress; none when it stalls. `patience` makes a future that ends
-/// after too long a stall; it is told whether `moved` has closed, so that no more progress can be seen.
+/// Awaits `call` as long as `moved` signals progress; returns `None` if it stalls. `patience` creates the stall timer.
+/// Its argument is true once `moved` has closed, so that no further progress can be observed.
 async fn while_it_moves<T, P: Future<Output = ()>>(
     call: impl Future<Output = T>,
     mut moved: watch::Receiver<()>,
@@ -207,7 +208,7 @@ async fn while_it_moves<T, P: Future<Output = ()>>(
     }
 }
 
-/// Converts an error for openraft, which pauses after `Unreachable` and tries again at once after any other.
+/// Converts an RPC error for openraft, which backs off after `Unreachable` and retries at once after any other error.
 fn sort(status: &Status) -> RpcError {
     match status.code() {
         Code::Unavailable | Code::FailedPrecondition | Code::ResourceExhausted | Code::PermissionDenied => {
@@ -254,8 +255,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let wal = self.wal.clone();
             let mut requests = Requests::new(input, move || wal.purged());
             let answers = requests.answers();
-            // openraft waits out its back-off while it makes the first request. If the call began without
-            // that, a peer that cannot be reached would be called again at once, for ever.
+            // openraft applies its backoff while it produces the first request. Starting the RPC before that would
+            // retry an unreachable peer in a tight loop.
             let first = requests.next().await;
             if first.is_none() && !answers.are_lacking() {
                 let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
@@ -372,14 +373,14 @@ mod tests {
 
     use super::*;
 
-    /// A call that moves three times, and only ends after that. `patience` ends when nothing moves.
+    /// A call that signals progress three times and then completes. `patience` expires when there is no progress.
     #[tokio::test]
     async fn a_call_has_as_long_as_it_makes_progress() {
         let (moves, moved) = watch::channel(());
         let waits = AtomicU64::new(0);
         let patience = |is_last: bool| {
             let wait = waits.fetch_add(1, Ordering::Relaxed);
-            // A wait ends only if no progress begins a new one before.
+            // The stall timer expires only if no progress restarts it.
             async move {
                 if is_last {
                     return std::future::pending().await;

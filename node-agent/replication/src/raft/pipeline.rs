@@ -1,10 +1,12 @@
-//! Pipelined appends: many requests are under way, and answered in their order.
+//! Pipelined appends: many requests are in flight, and the responses arrive in order.
 //!
-//! openraft finds the requests that an answer is for by the last log id of each. A request without entries ends where the
-//! one before it does, and so was taken as answered along with that one. A leader that had been paused then counted
-//! followers as its own that had long had another leader, and served outdated values. Two rules prevent that. An answer is
-//! left out if a later request ends at the same log id: the answer to that one says the same. And openraft makes no request
-//! while it deals with an answer. Since version 0.10.2 it needs neither.
+//! openraft matches a response to requests by their last log id. An empty request has the same last log id as its
+//! predecessor, so openraft took the predecessor's response as an acknowledgement of both. A leader that had been
+//! paused then counted followers that had long followed another leader, and served stale values.
+//!
+//! Two rules prevent that. A response is dropped if a later request has the same last log id, because that request's
+//! response says the same. And openraft may not produce a request while it is handling a response. From version 0.10.2
+//! on, openraft needs neither rule.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -19,23 +21,23 @@ use tonic::Status;
 use crate::storage::types::{LogId, TypeConfig};
 use crate::transport::proto::{self, Appended};
 
-/// How long a pipelined append may stay without an answer before the stream is opened anew. A follower
-/// answers after its disk has synced, so this is generous; heartbeats have their own connection and deadline.
+/// The stream is reopened when an append gets no response for this long. It is generous, because a follower responds
+/// only after its fsync. Heartbeats have their own connection and timeout.
 pub(super) const APPEND_STALL: Duration = Duration::from_secs(1);
-/// Large entries have more time to arrive: even a slow link carries at least this many bytes a second.
+/// The lowest assumed throughput of a link, in bytes per second. It extends the timeout for large entries.
 const APPEND_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
-/// What both directions of a pipeline know.
+/// The state that the request stream and the response stream share.
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<UnderWay>>);
 
 #[derive(Default)]
 struct UnderWay {
-    /// The requests that were sent and not answered, in order. Raft bounds their number.
+    /// The requests in flight, oldest first. Raft bounds their number.
     unanswered: VecDeque<Sent>,
-    /// Whether openraft deals with an answer.
+    /// Whether openraft is handling a response.
     is_dealing: bool,
-    /// Whoever waits for the next request meanwhile.
+    /// Wakes the request stream when openraft has handled the response.
     waiting: Option<Waker>,
     /// Whether the requests have ended.
     has_ended: bool,
@@ -43,7 +45,7 @@ struct UnderWay {
     is_lacking: bool,
 }
 
-/// A request that was sent.
+/// A request in flight.
 struct Sent {
     /// Bytes of its entries.
     bytes: u64,
@@ -56,7 +58,7 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets openraft make requests again.
+    /// Lets openraft produce requests again.
     fn go_on(&self) {
         let mut held = self.held();
         held.is_dealing = false;
@@ -67,13 +69,13 @@ impl Shared {
 }
 
 impl UnderWay {
-    /// How long the next answer may take.
+    /// The timeout for the next response.
     fn patience(&self) -> Duration {
         let bytes: u64 = self.unanswered.iter().map(|sent| sent.bytes).sum();
         APPEND_STALL + Duration::from_millis(bytes * 1000 / APPEND_BYTES_PER_SECOND_MIN)
     }
 
-    /// Notes the answer to the oldest request. Returns whether openraft gets it.
+    /// Records the response to the oldest request. Returns whether to pass it to openraft.
     fn answered(&mut self, answer: &Appended) -> bool {
         self.unanswered.pop_front();
         let says_the_same = |stored| self.unanswered.front().is_some_and(|next| next.last <= stored);
@@ -82,14 +84,14 @@ impl UnderWay {
     }
 }
 
-/// Whether a request is empty because its target's next entries were purged. During a stream openraft sends
-/// such requests for ever: only when the stream fails does it see that the target needs a snapshot.
+/// Whether a request is empty because the follower's next entries were purged. openraft keeps sending such requests on
+/// an open stream, and switches to a snapshot only when the stream fails.
 fn lacks_what_follows(request: &AppendEntriesRequest<TypeConfig>, purged: Option<wal::Position>) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && purged.is_some_and(|purged| next <= purged.index)
 }
 
-/// openraft's requests on their way to a follower.
+/// The stream of openraft's append requests to one follower.
 pub(super) struct Requests<S, P> {
     input: S,
     purged: P,
@@ -97,7 +99,7 @@ pub(super) struct Requests<S, P> {
 }
 
 impl<S, P: Fn() -> Option<wal::Position>> Requests<S, P> {
-    /// `purged` says up to where this member's log was purged.
+    /// `purged` returns the last entry that was purged from this member's log.
     pub(super) fn new(input: S, purged: P) -> Self {
         Self {
             input,
@@ -106,7 +108,7 @@ impl<S, P: Fn() -> Option<wal::Position>> Requests<S, P> {
         }
     }
 
-    /// The other direction.
+    /// Returns the response side of this pipeline.
     pub(super) fn answers(&self) -> Answers {
         Answers(self.shared.clone())
     }
@@ -121,8 +123,8 @@ where
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        // openraft takes down a request while it makes one. Under the lock, that cannot fall between the look at what is
-        // under way and the answer that depends on it.
+        // openraft records a request as in flight when it produces it. Holding the lock keeps that from happening
+        // between the check in `UnderWay::answered` and the handling of that response.
         let mut held = this.shared.held();
         if held.has_ended {
             return Poll::Ready(None);
@@ -151,10 +153,10 @@ where
     }
 }
 
-/// What a follower says about [`Requests`].
+/// The follower's responses to [`Requests`].
 pub(super) struct Answers(Shared);
 
-/// Why no answer came.
+/// Why no response was received.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoAnswer {
     #[error("the follower closed the stream")]
@@ -173,7 +175,7 @@ impl Answers {
         self.0.held().is_lacking
     }
 
-    /// The next answer for openraft, which has dealt with the one before when it asks for this.
+    /// Returns the next response for openraft. Calling this implies that openraft has handled the previous one.
     pub(super) async fn next(
         &mut self,
         replies: &mut (impl Stream<Item = Result<proto::AppendReply, Status>> + Unpin),
@@ -193,7 +195,7 @@ impl Answers {
                 Ok(None) if held.is_lacking => return Err(NoAnswer::Purged),
                 Ok(None) => return Err(NoAnswer::Closed),
                 Ok(Some(Err(status))) => return Err(NoAnswer::Failed(status)),
-                // Wait on if every request is answered, or if more were sent since the waiting began.
+                // Keep waiting if no request is in flight, or if more were sent since the timeout started.
                 Err(_) if held.unanswered.is_empty() || held.patience() > patience => {}
                 Err(_) => return Err(NoAnswer::Stalled),
             }
@@ -238,7 +240,7 @@ mod tests {
         }
     }
 
-    /// The answers up to these log indexes.
+    /// Responses that acknowledge these log indexes.
     fn stored(up_to: &[u64]) -> impl Stream<Item = Result<proto::AppendReply, Status>> + Unpin {
         let replies = up_to.iter().map(|index| Ok(Ok(Some(id(*index))).into()));
         stream::iter(replies.collect::<Vec<_>>())
@@ -250,7 +252,7 @@ mod tests {
         let mut requests = Requests::new(UnboundedReceiverStream::new(requests), || None);
         let mut answers = requests.answers();
         input.send(request(Some(8), &[9])).unwrap();
-        // This one only says what is committed.
+        // This request carries only the commit index.
         input.send(request(Some(9), &[])).unwrap();
         assert!(requests.next().await.is_some());
         assert!(requests.next().await.is_some());
@@ -258,7 +260,7 @@ mod tests {
         assert!(matches!(answers.next(&mut replies).await, Err(NoAnswer::Closed)));
         let mut replies = stored(&[9, 10]);
         assert_eq!(answers.next(&mut replies).await.unwrap().unwrap(), Some(id(9)));
-        // openraft deals with the answer: a request that it made now would count as answered, too.
+        // openraft is handling the response: a request produced now would count as acknowledged, too.
         input.send(request(Some(9), &[])).unwrap();
         assert!(requests.next().now_or_never().is_none());
         assert!(answers.next(&mut replies).now_or_never().is_some());
@@ -288,7 +290,7 @@ mod tests {
         };
         assert!(lacks(Some(399), &[], Some(400)));
         assert!(lacks(None, &[], Some(0)));
-        // What follows is there, or was read before it was purged, or nothing was purged.
+        // The next entries are present, or were read before the purge, or nothing was purged.
         assert!(!lacks(Some(400), &[], Some(400)));
         assert!(!lacks(Some(399), &[400], Some(400)));
         assert!(!lacks(Some(399), &[], None));

@@ -1,10 +1,11 @@
-//! Makes a restarted voter keep the promise of its last run.
+//! Keeps a restarted voter from breaking its leader's lease.
 //!
-//! With each answer a voter promises its leader to elect nobody else for a while. The leader serves clients
-//! as long as a quorum is bound by that ([`Lease`](super::leadership::Lease)). openraft forgets the promise
-//! at a restart: it would vote, and stand for election, at once, and a second leader could serve beside the
-//! first. Nobody knows when the last answer was sent, but it was before this start. So a started member first
-//! waits as long as the longest promise lasts: its last run may have had another `timing`.
+//! With each response, a voter promises not to elect another leader for a while. The leader serves clients as long as a
+//! quorum is bound by that promise ([`Lease`](super::leadership::Lease)). openraft forgets the promise at a restart:
+//! the member would vote or campaign at once, and two leaders could serve at the same time.
+//!
+//! The time of the last response is unknown, but it was before this start. So a restarted member first waits for the
+//! longest possible promise, because its previous run may have used another `timing`.
 
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -15,7 +16,7 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::timers::Timers;
 use crate::storage::types::TypeConfig;
 
-/// How long a started member is bound by the promise of its last run.
+/// The time until which a restarted member must neither vote nor campaign.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Promise {
     until: Instant,
@@ -57,7 +58,7 @@ impl Promise {
         Instant::now() < self.until
     }
 
-    /// Resolves when the promise is over and this member may vote for anybody.
+    /// Resolves when the promise has expired, so that this member may vote again.
     pub(crate) async fn is_over(&self) {
         sleep_until(self.until).await;
     }

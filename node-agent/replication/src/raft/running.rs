@@ -23,7 +23,7 @@ use crate::storage::space::DiskSpace;
 use crate::storage::types::{LogId, MemberNode, TypeConfig};
 use crate::transport::peers::Peers;
 
-/// A member that has joined its group.
+/// The Raft instance and related state of a member that has joined a group.
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) identity: Identity,
@@ -35,24 +35,25 @@ pub(crate) struct Running {
     pub(crate) committed_at_start: u64,
     pub(crate) catch_up: CatchUp,
     pub(crate) freshness: Arc<Mutex<Freshness>>,
-    /// Whether this member has led in this run, or a heartbeat has shown that its log has what it acknowledged.
+    /// Whether the log is known not to have been rolled back: this process has been the leader, or a heartbeat has
+    /// confirmed the entries that it acknowledged.
     pub(crate) is_log_confirmed: watch::Sender<bool>,
-    /// When a leader last called this member.
+    /// When the last RPC from a leader arrived.
     pub(crate) heard_leader: Arc<Mutex<Instant>>,
-    /// How regularly heartbeats come.
+    /// Adapts the election timeout to the regularity of heartbeats.
     pub(crate) rhythm: Rhythm,
-    /// The promise that this member made in its last run and that may still bind it.
+    /// Keeps this member from voting while the leader's lease from before its restart may be valid.
     pub(crate) promise: Promise,
     pub(crate) space: DiskSpace,
 }
 
 impl Running {
-    /// Notes that a leader called this member just now.
+    /// Records that an RPC from a leader has just arrived.
     pub(crate) fn hear_leader(&self) {
         *self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Notes up to where a leader has committed the log, as a heartbeat says it.
+    /// Records the commit index in a heartbeat.
     pub(crate) fn hear_committed(&self, heartbeat: &AppendEntriesRequest<TypeConfig>) {
         let (term, applied) = {
             let metrics = self.raft.metrics();
@@ -72,24 +73,24 @@ impl Running {
         }
     }
 
-    /// Whether this member, as a follower, has applied what was committed a moment ago.
+    /// Tracks whether this follower has applied the recent commits.
     pub(crate) fn freshness(&self) -> MutexGuard<'_, Freshness> {
         self.freshness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets [`Running::is_log_confirmed`]. Returns whether that is new.
+    /// Sets [`Running::is_log_confirmed`]. Returns true if it was not set before.
     pub(crate) fn confirm_log(&self) -> bool {
         let confirm = |is_confirmed: &mut bool| !std::mem::replace(is_confirmed, true);
         self.is_log_confirmed.send_if_modified(confirm)
     }
 
-    /// For how long no leader has called this member.
+    /// Time since the last RPC from a leader.
     pub(crate) fn leader_silent_for(&self) -> Duration {
         let heard = self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
         heard.elapsed()
     }
 
-    /// How many members vote.
+    /// The number of voters.
     pub(crate) fn voters(&self) -> usize {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -125,7 +126,7 @@ impl Running {
         }
     }
 
-    /// Asks Raft to carry a step out.
+    /// Triggers a snapshot or a purge in Raft.
     pub(crate) async fn compact(&self, step: Step) {
         let trigger = self.raft.trigger();
         let asked = match step {

@@ -23,13 +23,13 @@ use crate::storage::types::{EntryPayload, LogId, Reply, SnapshotMeta, StoredMemb
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(16);
 
-/// How often an entry tries to get the state without a pause. A reader that holds it for longer than that,
-/// such as a backup, may hold it for long.
+/// How many times `apply` retries the write lock without sleeping. A reader that holds the lock longer, such as a
+/// backup, probably holds it for a long time.
 const SHORT_READS: u32 = 200;
-/// The pause between further tries, while a long reader holds the state.
+/// The delay between further attempts to get the write lock.
 const LONG_READ_PAUSE: Duration = Duration::from_millis(1);
-/// After this many further tries the entry waits in line for the state, before new readers. Otherwise many
-/// short readers could hold the state without a gap.
+/// After this many further attempts, `apply` blocks on the write lock, which also blocks new readers. Otherwise
+/// overlapping short reads could starve it.
 const LONG_READS: u32 = 1000;
 
 /// Why an entry cannot be applied on Raft's thread now.
@@ -40,29 +40,28 @@ pub(crate) enum Deferred {
     Long,
 }
 
-/// What Raft does with the state of any service. openraft sees only this trait, so its code exists once for
-/// all services.
+/// The type-erased state of a service. openraft sees only this trait, so its code is compiled once for all services.
 pub(crate) trait Machine: Send + Sync {
     /// The last applied log id, and the membership as of then.
     fn position(&self) -> (Option<LogId>, StoredMembership);
-    /// Applies the next entry, if that is done at once.
+    /// Applies the next entry, unless that would block or take long.
     fn try_apply(&self, id: LogId, payload: &EntryPayload) -> Result<io::Result<Reply>, Deferred>;
-    /// Applies the next entry. Waits for the present readers, and makes new ones wait.
+    /// Applies the next entry. Waits for current readers, and blocks new ones.
     fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply>;
     /// True while another thread changes the state. Tasks on Raft's thread must not read the state then: they would
     /// block that thread. Only Raft's thread sets the flag, so a task that saw false may read until it next awaits.
     fn is_busy(&self) -> &watch::Sender<bool>;
     /// The last applied index; changes after each batch.
     fn index(&self) -> watch::Receiver<u64>;
-    /// Tells the readers how far the log is applied.
+    /// Publishes the applied index to the receivers of [`Machine::index`].
     fn publish(&self);
-    /// The present state, to be written while others go on.
+    /// Captures the current state, so that it can be written while further entries are applied.
     fn view(&self) -> View;
-    /// Converts a backup's state into that of a new group, whose counters go on from `number`.
+    /// Converts a backup's state into that of a new group, whose counters continue from `number`.
     fn renumber(&self, state: &StateBytes, number: u64) -> Result<Frozen, RestoreError>;
-    /// Decodes a snapshot. The returned function makes it the present state.
+    /// Decodes a snapshot. The returned callback installs it as the current state.
     fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<TakeOver, RestoreError>;
-    /// Says what an encoded command does, for people.
+    /// Summarises an encoded command for administrators.
     fn describe(&self, command: &[u8]) -> Words;
 }
 
@@ -121,7 +120,7 @@ impl<S: State> Applied<S> {
         self.write_held().state.count_from(number);
     }
 
-    /// The time of an entry that is ordered now; see [`Clock::unix_ms`].
+    /// The timestamp for an entry that is proposed now; see [`Clock::unix_ms`].
     pub(crate) fn unix_ms(&self, uptime: Duration, wall_ms: u64) -> u64 {
         let log_ms = self.read_held().clock_ms;
         self.clock.unix_ms(uptime, wall_ms, log_ms)
@@ -225,14 +224,14 @@ impl<S: State> Held<S> {
             codec::decode_command(proposal.payload()).map_err(|error| unreadable(error.to_string()))?;
         let command = postcard::from_bytes(&command).map_err(|error| unreadable(error.to_string()))?;
         let at = LogTime {
-            // Two leaders' times may differ a little; the log's never goes back.
+            // Successive leaders' clocks may differ slightly, but the log's time never goes backwards.
             unix_ms: self.clock_ms.max(stamp),
             index: id.index,
         };
         Ok(Some((at, command)))
     }
 
-    /// `command` is what [`Held::decode`] made of the payload.
+    /// Applies an entry. `command` is the result of [`Held::decode`] for its payload.
     fn apply(&mut self, id: LogId, payload: &EntryPayload, command: Option<(LogTime, S::Command)>) -> Reply {
         self.last = Some(id);
         if let EntryPayload::Membership(membership) = payload {
@@ -257,8 +256,8 @@ impl StateMachine {
         Self { applied, file }
     }
 
-    /// Applies one entry. Raft has one thread, and heartbeats need it: this never blocks it while a reader
-    /// holds the state for long (a backup), or for an entry that takes long (a million keys are deleted).
+    /// Applies one entry without blocking Raft's only thread, which heartbeats need. A reader may hold the state for
+    /// long (a backup), and so may an entry (deleting a million keys).
     async fn apply_one(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
         for tries in 0..SHORT_READS + LONG_READS {
             match self.applied.try_apply(id, &payload) {
@@ -308,7 +307,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                         snapshot,
                     });
                 }
-                // A full disk is no reason to stop a member: the log is still whole, and space may come back.
+                // A full disk is not fatal: the log is still complete, and space may be freed.
                 Err(error) if is_disk_full(&error) => {
                     warn!(%error, "no space for a snapshot; trying again");
                     tokio::time::sleep(pause).await;

@@ -12,25 +12,25 @@ use crate::platform::AsyncRuntime;
 /// The most entries in one message to a peer. Even with the largest commands the message stays
 /// below its limit.
 const APPEND_ENTRIES_MAX: u64 = 64;
-/// Commits that may wait while a member's state is held, by a backup or a long entry. With more, the member
-/// stops answering heartbeats. A busy leader makes some thousands a second.
+/// Maximum number of commits that may queue while a backup or a slow entry locks the state. Beyond that, the member
+/// stops responding to heartbeats. A busy leader commits a few thousand times a second.
 const UNAPPLIED_COMMITS_MAX: u64 = 65_536;
 
 /// The timers of a [`Timing`] profile, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timers {
-    /// From one heartbeat to the next.
+    /// The interval between heartbeats.
     heartbeat: u64,
-    /// For how long voters promise their leader not to elect another, counted from each of their answers.
+    /// How long after each response a voter promises not to elect another leader.
     promise: u64,
-    /// How long a member waits beyond that before it stands for election: a random time between these two.
+    /// After the promise has expired, a member waits a random time between these two values before it campaigns.
     pub(crate) election_min: u64,
     pub(crate) election_max: u64,
 }
 
-/// The environment variable with the time-outs that the benchmark `elections` measures: `lan`, `edge`, or the shortest
-/// and the longest silence in milliseconds after which members stand for election, such as `150-300`. Only simulations
-/// look at it, and programs that were built while it was set.
+/// The environment variable that overrides the timeouts for the benchmark `elections`: `lan`, `edge`, or a range of
+/// election timeouts in milliseconds, such as `150-300`. It is read only by simulations, and by binaries that were
+/// built while it was set.
 const MEASURED: &str = "QUORATE_TIME_OUTS";
 
 #[expect(
@@ -74,8 +74,8 @@ fn profile(timing: Timing) -> Timers {
 }
 
 impl Timers {
-    /// Timers of members that stand after a silence between `min` and `max`, with two heartbeats in the shortest one, as
-    /// in the Raft paper. Promises are shorter, since members hear the last heartbeat at different times.
+    /// Timers for an election timeout between `min` and `max`, with two heartbeats in the shortest timeout, as in the
+    /// Raft paper. The promise is shorter than `min`, because members receive the last heartbeat at different times.
     fn after_silence(min: u64, max: u64) -> Self {
         let promise = min * 4 / 5;
         Self {
@@ -104,7 +104,7 @@ impl Timers {
         timers(Timing::Edge).promise()
     }
 
-    /// The time from one heartbeat to the next, if the leader can rely on a voter for only `promise`.
+    /// The heartbeat interval to use when the shortest promise of any voter is `promise`.
     pub(crate) fn heartbeat_within(&self, promise: Duration) -> Duration {
         if promise < self.promise() {
             timers(Timing::Lan).heartbeat()
@@ -115,7 +115,7 @@ impl Timers {
 
     /// A random pause before an election.
     pub(crate) fn pause(&self) -> Duration {
-        // openraft's chance comes from the seed in a simulation. It is asked for microseconds here.
+        // Use openraft's random numbers, which a simulation seeds. The range is scaled to microseconds.
         let range = Config {
             election_timeout_min: self.election_min * 1000,
             election_timeout_max: self.election_max * 1000 + 1,
@@ -124,8 +124,8 @@ impl Timers {
         Duration::from_micros(range.new_rand_election_timeout::<AsyncRuntime>())
     }
 
-    /// The longest silence that irregular heartbeats can make a member bear. Within five promises a group that
-    /// can elect must have done so: until then the status names the old leader.
+    /// The upper limit of the adaptive election timeout. It must stay below five promises, after which the status
+    /// reports that the group has no leader.
     pub(crate) fn patience_max(&self) -> Duration {
         4 * self.promise()
     }
@@ -147,8 +147,8 @@ pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError>
     };
     let config = Config {
         cluster_name: group.to_string(),
-        // `raft/elections.rs` sends the heartbeats and starts the elections. What remains of these three is how long an
-        // answer to a heartbeat may take, how long one to a candidate may take, and the promise.
+        // `raft/elections.rs` sends the heartbeats and starts the elections. So these three values only set the timeout
+        // of a heartbeat, the timeout of a vote request, and the length of the promise.
         heartbeat_interval: answer_within,
         election_timeout_min: promise / 2,
         election_timeout_max: promise,
@@ -156,14 +156,14 @@ pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError>
         enable_elect: false,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),
-        // A restarted leader is elected again like any other: safe whatever its commit index says.
+        // A restarted leader must be elected again, which is safe whatever its commit index is.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
         // `compaction.rs` decides when a snapshot is taken and how much of the log is kept.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: APPEND_ENTRIES_MAX,
         state_machine_channel_size: Some(UNAPPLIED_COMMITS_MAX),
-        // The first pauses are short, so that a restarted member is found again soon.
+        // The first retries are quick, so that a restarted member is reached again soon.
         backoff: "20ms 40ms 80ms ...500ms".to_owned(),
         ..Config::default()
     };

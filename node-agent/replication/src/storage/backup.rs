@@ -1,4 +1,4 @@
-//! A backup: a group's whole state at one log index, in one file that is checked when it is read.
+//! A backup: a group's whole state at one log index, in one checksummed file.
 //!
 //! ```text
 //!  8 bytes      4 bytes   4 bytes
@@ -6,11 +6,13 @@
 //!                         |<------------------- the crc covers this -------------------------------->|
 //! ```
 //!
-//! Numbers are little-endian. A group that is founded from a backup never uses a number again that the old
-//! group used, also after the backup was taken: log indexes, and with them node ids and versions, begin at
-//! the time of the restore in microseconds since the Unix epoch. No group orders a million entries a second,
-//! so that this is beyond all that groups gave out before, however many of them began with the same backup.
-//! Programs that read numbers as IEEE 754 doubles read these exactly, until the year 2255.
+//! Numbers are little-endian.
+//!
+//! A group that is restored from a backup never reuses a number of the old group, even one issued after the backup was
+//! taken. Its log indexes, and thus its node ids and versions, start at the time of the restore in microseconds since
+//! the Unix epoch. No group commits a million entries a second, so this exceeds the indexes of all earlier groups,
+//! including other restores of the same backup. Clients that parse numbers as IEEE 754 doubles read these exactly
+//! until the year 2255.
 
 use std::fs::File;
 use std::io;
@@ -42,27 +44,26 @@ pub struct BackupHeader {
     pub index: u64,
     /// The newest time stamp that was applied, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
-    /// The secret that members need to read the state, from [`Keeper::secret`]; none if the service has none.
+    /// The secret that members need to read the state, from [`Keeper::secret`]; `None` if the service has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
 
-/// Looks after the secret that a service's members share outside of the replicated state, and without which a
-/// part of the state cannot be read.
+/// Lets a service add to backups and restores what its members share outside the replicated state, such as a secret
+/// without which a part of the state is unreadable.
 pub trait Keeper: Send + Sync {
-    /// The secret that goes into a backup beside the state; none when there is none.
+    /// The secret to store in a backup beside the state, if there is one.
     fn secret(&self) -> Option<String>;
 
-    /// Converts the state of a backup so that the members of this group can read it. `secret` comes
-    /// from the backup.
+    /// Converts the state of a backup so that the members of this group can read it. `secret` comes from the backup.
     ///
     /// # Errors
-    /// When they could not read it; the sentence says what is missing.
+    /// When they could not read it. The message says what is missing.
     fn adopt(&self, state: Bytes, secret: Option<&str>) -> Result<Bytes, String>;
 }
 
 impl BackupHeader {
-    /// The version of the backup format that this program writes and reads.
+    /// The version of the backup format that this build writes and reads.
     pub const FORMAT: u32 = 1;
 
     /// Refuses a backup of another service.
@@ -79,21 +80,21 @@ impl BackupHeader {
         })
     }
 
-    /// The log index at which a group begins that is founded from this backup at `unix_ms`: that time in
-    /// microseconds. Where the clock is behind that of the old group, it is at least beyond the backup.
+    /// The first log index of a group that is restored from this backup at `unix_ms`: that time in microseconds. If the
+    /// clock is behind the old group's, the result is still greater than the backup's index.
     pub(crate) fn next_index(&self, unix_ms: u64) -> u64 {
         let micros = unix_ms.max(self.unix_ms).saturating_mul(1000);
         micros.max(self.index + 1)
     }
 
-    /// The node id of the member that founds a group from this backup: the index after the backup's last one.
-    /// Later members get the indexes of later entries, which are greater.
+    /// The node id of the member that restores a group from this backup: the backup's last index plus one. Later
+    /// members get the indexes of later entries, which are greater.
     pub(crate) const fn founder(&self) -> NodeId {
         self.index + 1
     }
 }
 
-/// A backup that was found to be whole.
+/// A backup whose checksum has been verified.
 #[derive(Debug, Clone)]
 pub struct Backup {
     /// What the backup holds and where it comes from.
@@ -102,7 +103,7 @@ pub struct Backup {
     pub state: StateBytes,
 }
 
-/// A backup that was just taken and is not written yet. It shares its large parts with the state, which goes on.
+/// A backup that has been captured but not written yet. It shares its large parts with the live state.
 pub struct TakenBackup {
     header: Vec<u8>,
     state: Frozen,
@@ -111,10 +112,10 @@ pub struct TakenBackup {
 }
 
 impl TakenBackup {
-    /// Makes a backup of a state. This takes a while: all of its bytes are looked at.
+    /// Creates a backup of a state. This is slow, because it computes the checksum of the whole state.
     ///
     /// # Errors
-    /// When `state` fails.
+    /// When serialising `state` fails.
     pub fn new(header: &BackupHeader, state: Frozen) -> io::Result<Self> {
         let header = serde_json::to_vec(header)?;
         let mut taken = Self {
@@ -150,33 +151,33 @@ impl TakenBackup {
     }
 }
 
-/// Checks the bytes of a backup's file while they pass, in parts of any length.
+/// Verifies a backup file incrementally, from chunks of any length.
 #[derive(Debug, Default)]
 pub struct BackupCheck(Check);
 
 impl BackupCheck {
-    /// Takes the next bytes.
+    /// Feeds the next chunk.
     pub fn take(&mut self, part: &[u8]) {
         self.0.take(part);
     }
 
-    /// What the backup holds, once all bytes have passed.
+    /// Verifies the checksum and returns the header. Call it after the last chunk.
     ///
     /// # Errors
-    /// When anything in the bytes is not as it was written.
+    /// When the backup is corrupt, truncated, or in an unsupported format.
     pub fn end(&self) -> Result<BackupHeader, BackupError> {
         self.read().map(|(header, _)| header)
     }
 
-    /// What the backup says it holds, once its first bytes have passed. The checksum is not verified.
+    /// Returns the header without verifying the checksum. The first chunks are enough for this.
     ///
     /// # Errors
-    /// When the bytes so far do not begin with a whole header of this format.
+    /// When the bytes so far do not start with a complete header in a supported format.
     pub fn unverified_header(&self) -> Result<BackupHeader, BackupError> {
         self.header().map(|(header, _)| header)
     }
 
-    /// The header of a whole backup, and where the state begins.
+    /// Verifies the checksum, and returns the header and the offset of the state.
     fn read(&self) -> Result<(BackupHeader, u64), BackupError> {
         if self.0.begins_with(&Backup::MARK) && !self.0.is_whole() {
             let what = "its checksum differs, so it was changed or cut since it was written";
@@ -194,7 +195,7 @@ impl BackupCheck {
             .0
             .header()
             .ok_or_else(|| damaged("its header has no sensible length"))?;
-        // The version first: a newer header has fields that are not known here.
+        // Check the version first: a newer header may have unknown fields.
         let Format { format } =
             serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
         if format != BackupHeader::FORMAT {
@@ -205,10 +206,10 @@ impl BackupCheck {
     }
 }
 
-/// The backup that a new group is founded from.
+/// The backup from which a new group is restored.
 #[derive(Debug, Clone)]
 pub struct RestoreFrom {
-    /// Path of a file that `read` takes.
+    /// Path of the file to pass to `read`.
     pub file: PathBuf,
     /// Name of the service that the backup must belong to.
     pub service: String,
@@ -216,19 +217,20 @@ pub struct RestoreFrom {
     pub read: ReadBackup,
 }
 
-/// Reads the file that a new group begins with, at a time in milliseconds since the Unix epoch: [`Backup::read`], or a function
-/// that also makes backups of other programs' files.
+/// Reads the file from which a new group is restored. The second argument is the current time in milliseconds since the
+/// Unix epoch. An implementation calls [`Backup::read`], and may also convert foreign formats such as etcd snapshots.
 pub type ReadBackup = fn(&Path, u64) -> Result<Backup, BackupError>;
 
 /// Fetches the file of [`RestoreFrom`], for the one member that bootstraps the group.
 pub trait BackupSource: Send + Sync {
-    /// Fetches the file unless it is there. Returns within seconds; a longer download goes on in the background.
+    /// Fetches the file unless it exists already. Returns within seconds; a longer download continues in the
+    /// background.
     ///
     /// # Errors
-    /// When the download is still running or has failed; the sentence says which. The caller retries.
+    /// When the download is still running or has failed; the message says which. The caller retries.
     fn fetch(&self) -> BoxFuture<'_, Result<Fetched, String>>;
 
-    /// Removes what was fetched, because the group exists.
+    /// Removes the fetched files. Called once the group exists.
     fn discard(&self);
 }
 
@@ -241,7 +243,7 @@ pub enum Fetched {
     Nothing,
 }
 
-/// Why a backup file is not used.
+/// Why a backup file is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// The file cannot be read, or is too large for a backup.
@@ -252,10 +254,10 @@ pub enum BackupError {
         /// The system's error message, or the file's size.
         reason: String,
     },
-    /// The file is no backup, or was changed or cut since it was written.
+    /// The file is not a backup, or is corrupt or truncated.
     #[error("the backup is damaged: {0}")]
     Damaged(String),
-    /// The backup has this format version, which this program cannot read.
+    /// The backup has this format version, which this build cannot read.
     #[error("the backup has format {0}: this program reads format {expected}", expected = BackupHeader::FORMAT)]
     Format(u32),
     /// The backup belongs to another service than the group.
@@ -263,19 +265,19 @@ pub enum BackupError {
     OfAnother {
         /// The service in the header.
         found: String,
-        /// The service of the group that is to be founded.
+        /// The service of the group that is being restored.
         wanted: String,
     },
 }
 
 impl Backup {
-    /// The first bytes of every backup's file.
+    /// The magic number at the start of every backup file.
     pub const MARK: [u8; 8] = *b"QRBACK01";
 
-    /// Reads the bytes of a backup's file.
+    /// Verifies and decodes a backup in memory.
     ///
     /// # Errors
-    /// When anything in the bytes is not as it was written.
+    /// When the backup is corrupt, truncated, or in an unsupported format.
     pub fn decode(bytes: &Bytes) -> Result<Self, BackupError> {
         let mut check = BackupCheck::default();
         check.take(bytes);
@@ -287,10 +289,10 @@ impl Backup {
         })
     }
 
-    /// Reads a backup file. Its state stays there: the file must not be changed before that was read, too.
+    /// Opens and verifies a backup file. The state is read later, so the file must not change until then.
     ///
     /// # Errors
-    /// When it cannot be read, or is not whole.
+    /// When the file cannot be read, or is corrupt or truncated.
     pub fn read(file: &Path) -> Result<Self, BackupError> {
         let unreadable = |reason: String| BackupError::Unreadable {
             file: file.display().to_string(),
@@ -343,7 +345,7 @@ mod tests {
         bytes.into()
     }
 
-    /// What a backup of these bytes holds.
+    /// Verifies a backup and returns its contents.
     fn read(bytes: &Bytes) -> (BackupHeader, String) {
         let Backup { header, state } = Backup::decode(bytes).unwrap();
         (header, io::read_to_string(state.open()).unwrap())

@@ -9,11 +9,11 @@ use crate::contract::group::NodeId;
 use crate::contract::options::Seeds;
 use crate::storage::types::MemberNode;
 
-/// The index of the last log entry that a group lacks when seeds found it. Founders have the node ids up to here; each
-/// later member gets the index of a later entry.
+/// The log index of the initial snapshot in a group that seeds bootstrap. The initial members have node ids up to this
+/// value; each later member gets the index of a later entry.
 pub(crate) const FIRST_INDEX: u64 = Seeds::MAX as u64;
 
-/// What all seeds store before the group exists (`founding.json`).
+/// The UUID and initial voters of a new group. Every seed stores this in `founding.json` before the group exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Founding {
@@ -21,7 +21,7 @@ pub(crate) struct Founding {
     pub(crate) founders: Vec<Founder>,
 }
 
-/// One of the members that a group begins with.
+/// One of the initial voters of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Founder {
@@ -32,7 +32,7 @@ pub(crate) struct Founder {
 }
 
 impl Founding {
-    /// The node id of the founder with this name and address; none if there is no such founder.
+    /// The node id of the initial member with this name and address, if there is one.
     pub(crate) fn node_id(&self, own: &MemberNode) -> Option<NodeId> {
         let mut founders = self.founders.iter();
         let founder =
@@ -40,12 +40,12 @@ impl Founding {
         founder.map(|founder| founder.node_id)
     }
 
-    /// How many members found the group.
+    /// The number of initial members.
     pub(crate) fn founders(&self) -> usize {
         self.founders.len()
     }
 
-    /// Whether each founder has a node id of its own that no later member can get.
+    /// Whether the initial members have distinct node ids that no later member can get.
     pub(crate) fn is_sound(&self) -> bool {
         let ids = self.founders.iter().map(|founder| founder.node_id);
         self.founders.len() <= Seeds::MAX && ids.eq(1..=self.founders.len() as u64)

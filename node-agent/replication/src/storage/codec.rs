@@ -7,7 +7,7 @@
 //! | 0x01 | stamp u64 LE (ms since the epoch) | command  the service's command (postcard)
 //! | 0x02 | membership (postcard, MembershipV1)          voters and addresses
 //! ```
-//! A kind is never given a second meaning; a new format gets a new kind. The golden bytes are in the tests.
+//! The first byte is the kind. A kind is never reused; a new format gets a new one. The golden bytes are in the tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ const COMMAND_HEADER_BYTES: usize = 9;
 
 pub(crate) type Payload = EntryPayload<Proposal, NodeId, MemberNode>;
 
-/// Bytes that are no entry payload of a known kind.
+/// An entry payload that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("entry payload unreadable: {0}")]
 pub(crate) struct PayloadUnreadable(pub(crate) String);
@@ -58,7 +58,7 @@ pub(crate) fn proposal(unix_ms: u64, command: &[u8]) -> Proposal {
     Proposal::from_payload(encode_command(unix_ms, command))
 }
 
-/// The time stamp and the command's bytes of a payload of the command kind.
+/// Splits a command payload into its timestamp and the serialised command.
 pub(crate) fn decode_command(payload: &Bytes) -> Result<(u64, Bytes), PayloadUnreadable> {
     if payload.first() != Some(&KIND_COMMAND) || payload.len() < COMMAND_HEADER_BYTES {
         return Err(PayloadUnreadable(format!(
@@ -140,7 +140,7 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadUnrea
     Membership::new(value.configs, nodes).map_err(|error| PayloadUnreadable(format!("membership: {error}")))
 }
 
-/// openraft's log id as the log stores it.
+/// Converts openraft's log id to the WAL's type.
 pub(crate) fn position(id: &LogId) -> wal::Position {
     wal::Position {
         term: id.leader_id.term,
@@ -160,7 +160,7 @@ pub(crate) fn log_id(position: wal::Position) -> LogId {
     )
 }
 
-/// openraft's vote as the log stores it.
+/// Converts openraft's vote to the WAL's type.
 pub(crate) fn stored_vote(vote: &Vote) -> wal::Vote {
     wal::Vote {
         term: vote.leader_id.term,

@@ -1,26 +1,28 @@
-//! Decides when a snapshot takes the place of the log, and how much of the log is kept all the same. It goes
-//! by bytes, since entries differ: one of a busy service holds a thousand requests, one of an idle service a
-//! single one. Counting entries would either let the log fill the disk, or write a snapshot for every few
+//! Log compaction: decides when to take a snapshot, and how much of the log to keep afterwards.
+//!
+//! The thresholds are mainly in bytes, because an entry of a busy service holds a thousand requests and that of an idle
+//! service a single one. Counting entries would either let the log fill the disk, or write a snapshot every few
 //! kilobytes.
 
 use crate::platform::limits::Limits;
 
-/// The log may grow to this many bytes before a snapshot is taken, however small the state is. Tests use
-/// less, so that they get there sooner.
+/// The log may grow to this many bytes before a snapshot is taken, however small the state is. Tests use less, so that
+/// they compact sooner.
 const LOG_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 16 << 20 };
 /// The log may also grow to this many times the size of the last snapshot, so that writing snapshots costs a
 /// fraction of writing the log.
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// There may be more behind a large snapshot: one for so many of its bytes. Otherwise a store of some gigabytes would be written
-/// anew every minute. A member that gets it meanwhile would come too late for the log, and get the next one, for ever.
+/// A large snapshot raises the limit on log entries, to one entry per this many snapshot bytes. Otherwise a store of
+/// several gigabytes would be rewritten every minute, and a follower that receives it would always find the following
+/// entries purged and need the next snapshot.
 const SNAPSHOT_BYTES_PER_LOG_ENTRY: u64 = 16 << 10;
-/// When the disk has no room for another segment, a snapshot is taken as soon as the log has this many bytes,
-/// so that a segment becomes free and the log can go on.
+/// When the disk has no room for another segment, a snapshot is taken as soon as the log has this many bytes. That
+/// frees a segment for reuse.
 const TIGHT_LOG_BYTES: u64 = 1 << 20;
-/// Takes the place of [`KEEP_BYTES`] when the disk has no room for another segment.
+/// Replaces [`Limits::keep_bytes`] when the disk has no room for another segment.
 const TIGHT_KEEP_BYTES: u64 = 256 << 10;
 
-/// What the member should do with its log.
+/// The next compaction action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Take a snapshot.
@@ -29,12 +31,12 @@ pub(crate) enum Step {
     Purge {
         /// The last entry of the snapshot.
         upto: u64,
-        /// Bytes of the youngest entries up to `upto` that stay in the log.
+        /// Bytes of the newest entries up to `upto` that stay in the log.
         keep: u64,
     },
 }
 
-/// The present state of a member's log and snapshot, by which [`Compaction`] decides.
+/// The current positions of a member's log and snapshot: the input of [`Compaction`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seen {
     /// The last entry that the snapshot covers; 0 without one.
@@ -52,17 +54,17 @@ pub(crate) struct Seen {
 pub(crate) struct Compaction {
     snapshot: u64,
     snapshot_bytes: u64,
-    /// The last entry that was applied when a snapshot was asked for, or that an installed one covers.
+    /// The applied index when the last snapshot was requested, or the last index of an installed snapshot.
     folded: u64,
-    /// [`Seen::written`] as of `folded`. It begins below zero, so that the bytes that the log held when it
-    /// was opened count.
+    /// The value of [`Seen::written`] at `folded`. It starts negative, so that the bytes already in the log at startup
+    /// count.
     written: i128,
     limits: Limits,
 }
 
 impl Compaction {
-    /// `snapshot` is the last entry that the member's snapshot covers, `snapshot_bytes` the snapshot's size,
-    /// and `found` the bytes that the log holds behind it.
+    /// `snapshot` is the last index in the member's snapshot, `snapshot_bytes` the snapshot's size, and `found` the
+    /// bytes of log entries after it.
     pub(crate) fn new(snapshot: u64, snapshot_bytes: u64, found: u64) -> Self {
         Self {
             snapshot,
@@ -73,12 +75,12 @@ impl Compaction {
         }
     }
 
-    /// Sets other limits than the usual ones.
+    /// Overrides the default limits.
     pub(crate) fn with_limits(self, limits: Limits) -> Self {
         Self { limits, ..self }
     }
 
-    /// The next step, if there is one; `snapshot_bytes` tells the size of the present snapshot.
+    /// Returns the next action, if any. `snapshot_bytes` returns the size of the current snapshot.
     pub(crate) fn step(&mut self, seen: Seen, snapshot_bytes: impl FnOnce() -> u64) -> Option<Step> {
         let written = i128::from(seen.written);
         if seen.snapshot != self.snapshot {
@@ -148,7 +150,7 @@ mod tests {
         assert_eq!(step(&mut log, seen(0, 11, 17 * PART)), Some(Step::Fold));
         assert_eq!(step(&mut log, seen(0, 12, 18 * PART)), None);
         assert_eq!(step(&mut log, seen(11, 12, 18 * PART)), Some(purge(11)));
-        // The snapshot has 20 parts, so that the log may have 40 behind entry 11.
+        // The snapshot's size is 20 parts, so the log may grow to 40 parts after entry 11.
         assert_eq!(step(&mut log, seen(11, 13, 57 * PART)), None);
         assert_eq!(step(&mut log, seen(11, 14, 58 * PART)), Some(Step::Fold));
     }

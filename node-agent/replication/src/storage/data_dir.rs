@@ -1,5 +1,5 @@
-//! A member's identity: its group's UUID and its node id. It is kept beside the member's log and given up
-//! together with it.
+//! A member's data directory and the small JSON files in it. The member's identity is stored beside its log, and is
+//! discarded together with it.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,9 +20,9 @@ use crate::storage::bootstrap_plan::Founding;
 pub(crate) struct Stored {
     #[serde(flatten)]
     pub(crate) identity: Identity,
-    /// True while this member founds the group and has not yet written its first log entry; a restart
-    /// then finishes that. It is false ever after, so that a founder that lost its log can never found
-    /// the group again.
+    /// True while this member is bootstrapping the group and has not written the first log entry; a restart then
+    /// completes that. Afterwards it stays false, so that a member that lost its log can never bootstrap the group
+    /// again.
     #[serde(default)]
     pub(crate) founding: bool,
 }
@@ -36,11 +36,11 @@ struct Boot {
     clean: bool,
 }
 
-/// The content of `recovery.json`: a step that needs Raft stopped, so that the next start takes it.
+/// The content of `recovery.json`: a disaster recovery step that needs Raft stopped, and so runs at the next start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "camelCase")]
 pub(crate) enum Pending {
-    /// The member with this identity becomes a new group.
+    /// The member with this identity becomes the only voter of a new group.
     Recover { member: Identity },
     /// A recovered group has replaced the group of the member with this identity.
     SetAside { member: Identity },
@@ -54,11 +54,11 @@ pub(crate) const QUARANTINE: &str = "quarantine.";
 /// ```text
 /// identity.json   group UUID and node id        log/       the write-ahead log
 /// boot.json       machine boot, clean or not    snapshot   the newest snapshot
-/// service.json    whose state it is
-/// quarantine.*    the identity must not be used; see `quarantine.rs`
+/// service.json    name of the service
+/// quarantine.*    the identity must not be used; see `member/quarantine.rs`
 /// followed.json   the group that an edge cache follows
-/// founding.json   a group that this member is about to found with others; gone once it exists
-/// recovery.json   a step of disaster recovery that the next start takes
+/// founding.json   the bootstrap plan; removed once the group exists
+/// recovery.json   a disaster recovery step to run at the next start
 /// ```
 #[derive(Debug, Clone)]
 pub(crate) struct DataDir {
@@ -98,12 +98,12 @@ impl DataDir {
         self.write("identity.json", stored)
     }
 
-    /// Removes the identity. The next start clears what belonged to it.
+    /// Removes the identity. The next start deletes the log and the snapshot.
     pub(crate) fn forget_identity(&self) -> io::Result<()> {
         self.forget("identity.json")
     }
 
-    /// The service whose state is kept here; none where no member has run, or where the last one noted none.
+    /// The service whose state is stored here; `None` if no member has run here, or the last one recorded no name.
     pub(crate) fn service(&self) -> io::Result<Option<String>> {
         self.read("service.json")
     }
@@ -112,7 +112,7 @@ impl DataDir {
         self.write("service.json", &service)
     }
 
-    /// The group that an edge cache follows; none before a member has named it.
+    /// The group that an edge cache follows; `None` until a member has reported it.
     pub(crate) fn followed_group(&self) -> io::Result<Option<Uuid>> {
         self.read("followed.json")
     }
@@ -121,18 +121,19 @@ impl DataDir {
         self.write("followed.json", &group)
     }
 
-    /// The founding that this member has agreed to; none if it did not, or has begun.
+    /// The bootstrap plan that this member has accepted; `None` if there is none, or the member has joined a group
+    /// since.
     pub(crate) fn founding(&self) -> io::Result<Option<Founding>> {
         self.read("founding.json")
     }
 
-    /// Stores the founding and syncs it.
+    /// Stores the bootstrap plan durably.
     pub(crate) fn set_founding(&self, founding: &Founding) -> io::Result<()> {
         self.write("founding.json", founding)
     }
 
-    /// Removes the founding. This must be done before its group's identity is ever given up: a member that has voted
-    /// must not begin a second time.
+    /// Removes the bootstrap plan. This must happen before the identity from that plan is ever discarded: a member that
+    /// has voted must not start from the plan a second time.
     pub(crate) fn forget_founding(&self) -> io::Result<()> {
         self.forget("founding.json")
     }
@@ -148,7 +149,7 @@ impl DataDir {
         File::open(&self.path)?.sync_all()
     }
 
-    /// The step of disaster recovery that the next start takes, if any.
+    /// The disaster recovery step to run at the next start, if any.
     pub(crate) fn pending(&self) -> io::Result<Option<Pending>> {
         self.read("recovery.json")
     }
@@ -170,9 +171,9 @@ impl DataDir {
         }
     }
 
-    /// Gives up the identity and all that belongs to it. What remains is like an empty disk, except for files
-    /// of the service's own, and a founding that was agreed to since. The identity goes first: a crash in between must
-    /// not leave an identity without its log.
+    /// Deletes the identity, the log and the snapshot. Only the service's own files remain, and a bootstrap plan that
+    /// was accepted since. The identity is deleted first: a crash in between must not leave an identity without its
+    /// log.
     pub(crate) fn give_up(&self) -> io::Result<()> {
         for file in ["identity.json", "boot.json", "service.json", "snapshot"] {
             self.forget(file)?;
@@ -192,7 +193,7 @@ impl DataDir {
         }
     }
 
-    /// Whether the log may have lost its end: it was not synced, and the machine has gone down since.
+    /// Whether the log may have lost its tail: it was not fsynced, and the machine has rebooted since.
     pub(crate) fn log_may_be_short(&self) -> io::Result<bool> {
         let boot: Option<Boot> = self.read("boot.json")?;
         Ok(boot.is_some_and(|boot| {
@@ -200,9 +201,9 @@ impl DataDir {
         }))
     }
 
-    /// Records in `boot.json` that a run begins (`clean` is false), or has ended with everything synced (true).
+    /// Records in `boot.json` that a run starts (`clean` is false), or has ended with everything fsynced (true).
     ///
-    /// On a full disk, only the beginning of a run with relaxed durability fails.
+    /// On a full disk, this fails only for the start of a run with relaxed durability.
     pub(crate) fn mark(&self, durability: Durability, clean: bool) -> io::Result<()> {
         let is_strict = durability == Durability::Strict;
         let boot = Boot {
@@ -215,7 +216,8 @@ impl DataDir {
             return Ok(());
         }
         match self.write("boot.json", &boot) {
-            // Without the file the log is trusted, too. An outdated one would cost the member its data after a reboot.
+            // A missing file also means that the log is trusted. A stale one would cost the member its data after a
+            // reboot.
             Err(error) if is_disk_full(&error) && (is_strict || clean) => self.forget("boot.json"),
             written => written,
         }

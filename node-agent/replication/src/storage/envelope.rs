@@ -1,4 +1,4 @@
-//! What snapshots and backups have in common: a header and a state behind a checksum.
+//! The file format that snapshots and backups share: a magic number, a checksum, a header and a state.
 //!
 //! ```text
 //!  8 bytes  4 bytes   4 bytes
@@ -6,8 +6,7 @@
 //!                     |<--- the crc covers this ---->|
 //! ```
 //!
-//! Numbers are little-endian. A state may have gigabytes, so it is written and read in small parts, and never in memory as a
-//! whole.
+//! Numbers are little-endian. A state may have gigabytes, so it is streamed in chunks and never buffered as a whole.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -19,21 +18,21 @@ use bytes::Bytes;
 use crate::contract::state::Frozen;
 
 const PREFIX_BYTES: usize = 16;
-/// The checksum covers everything behind it.
+/// Offset of the checksum, which covers all bytes after it.
 const CRC_AT: usize = 8;
 const CRC_END: usize = 12;
 /// The largest header that is read, in bytes; ours have a few hundred.
 const HEADER_BYTES_MAX: usize = 64 << 10;
 /// How much of a file is read or written at once.
 pub(crate) const PART_BYTES: usize = 256 << 10;
-/// A file is synced each time it has grown by so many bytes. Gigabytes that are synced at the end would hold up the log, which is
-/// on the same disk.
+/// A file is fsynced each time it has grown by this many bytes. Syncing gigabytes at the end would stall the WAL, which
+/// is on the same disk.
 const SYNC_BYTES: usize = 32 << 20;
-/// The largest state that members send to each other and take from a backup, in bytes. A key-value store counts most of its state
-/// in a quota of up to 8 GiB, and keeps old revisions in a quarter more.
+/// Maximum size of a state in a snapshot transfer or a backup, in bytes. A key-value store has a quota of up to 8 GiB,
+/// and uses a quarter more for its MVCC history.
 pub const STATE_BYTES_MAX: u64 = 12 << 30;
 
-/// The bytes of a state, in memory or at the end of a file that nobody changes. Clones share them.
+/// A serialised state, in memory or at the end of an immutable file. Clones share the bytes.
 #[derive(Debug, Clone)]
 pub struct StateBytes(Place);
 
@@ -44,12 +43,12 @@ enum Place {
 }
 
 impl StateBytes {
-    /// What follows `from` in a file.
+    /// The bytes of `file` from the offset `from` to its end.
     pub(crate) const fn in_file(file: Arc<File>, from: u64) -> Self {
         Self(Place::File { file, from })
     }
 
-    /// Reads them from the first one on.
+    /// Returns a reader that starts at the first byte.
     #[must_use]
     pub fn open(&self) -> Box<dyn Read + Send + '_> {
         match &self.0 {
@@ -68,7 +67,7 @@ impl<T: Into<Bytes>> From<T> for StateBytes {
     }
 }
 
-/// Reads a file from some place on. It has its own place in the file, so that others can read the same one.
+/// Reads a file from an offset. It keeps its own position, so several readers can share one file.
 struct Rest<'a> {
     file: &'a File,
     at: u64,
@@ -82,17 +81,17 @@ impl Read for Rest<'_> {
     }
 }
 
-/// Looks at the bytes of such a file while they pass, in parts of any length.
+/// Verifies a snapshot or backup file incrementally, and captures its header.
 #[derive(Debug, Default)]
 pub(crate) struct Check {
-    /// What stands before the state, as far as it has come.
+    /// The prefix and the header, as far as they have been received.
     head: Vec<u8>,
     crc: u32,
     length: u64,
 }
 
 impl Check {
-    /// Takes the next bytes.
+    /// Feeds the next chunk.
     pub(crate) fn take(&mut self, part: &[u8]) {
         let before = usize::try_from(self.length).unwrap_or(usize::MAX);
         let covered = CRC_END.saturating_sub(before).min(part.len());
@@ -111,7 +110,7 @@ impl Check {
         }
     }
 
-    /// Takes all bytes of a file.
+    /// Feeds a whole file.
     pub(crate) fn take_file(&mut self, file: &File) -> io::Result<()> {
         let (mut part, mut file) = (vec![0; PART_BYTES], Rest { file, at: 0 });
         loop {
@@ -122,7 +121,7 @@ impl Check {
         }
     }
 
-    /// How many bytes have come.
+    /// The number of bytes fed so far.
     pub(crate) const fn length(&self) -> u64 {
         self.length
     }
@@ -132,14 +131,14 @@ impl Check {
         bytes.try_into().ok().map(u32::from_le_bytes)
     }
 
-    /// How long the part before the state is, as far as that is known.
+    /// The length of prefix and header; only that of the prefix until the prefix is complete.
     fn head_bytes(&self) -> usize {
         self.number(CRC_END).map_or(PREFIX_BYTES, |header| {
             PREFIX_BYTES + HEADER_BYTES_MAX.min(header as usize)
         })
     }
 
-    /// Whether the bytes begin so.
+    /// Whether the prefix is complete and starts with the magic number `mark`.
     pub(crate) fn begins_with(&self, mark: &[u8]) -> bool {
         self.head.len() >= PREFIX_BYTES && self.head.starts_with(mark)
     }
@@ -149,12 +148,12 @@ impl Check {
         &self.head
     }
 
-    /// Whether the bytes are as they were written.
+    /// Whether the stored checksum matches the bytes fed so far.
     pub(crate) fn is_whole(&self) -> bool {
         self.number(CRC_AT) == Some(self.crc)
     }
 
-    /// The header, and where the state begins. None if the header is cut off, or is too long for one.
+    /// The header and the offset of the state. `None` if the header is truncated or too long.
     pub(crate) fn header(&self) -> Option<(&[u8], u64)> {
         let length = self.number(CRC_END)? as usize;
         let header = self.head.get(PREFIX_BYTES..)?;
@@ -162,7 +161,7 @@ impl Check {
     }
 }
 
-/// A writer that looks at what passes.
+/// A writer that computes the checksum of everything written.
 struct Watched<W> {
     to: W,
     check: Check,
@@ -204,7 +203,7 @@ impl Write for KeepsError<'_> {
     }
 }
 
-/// A file that is synced again and again while it grows: see [`SYNC_BYTES`].
+/// A file that is fsynced periodically while it grows: see [`SYNC_BYTES`].
 #[derive(Debug)]
 pub(crate) struct Steady {
     file: File,
@@ -216,7 +215,7 @@ impl Steady {
         Self { file, unsynced: 0 }
     }
 
-    /// Syncs the rest.
+    /// Fsyncs the remaining bytes and returns the file.
     pub(crate) fn end(self) -> io::Result<File> {
         self.file.sync_all()?;
         Ok(self.file)
@@ -258,7 +257,7 @@ impl Content<'_> {
         (self.state)(&mut to).map_err(|error| to.error.unwrap_or(error))
     }
 
-    /// The checksum, and the length of the whole in bytes.
+    /// Computes the checksum and the total length in bytes, without writing anything.
     pub(crate) fn measure(&self) -> io::Result<(u32, u64)> {
         let (_, check) = self.write_watched(io::sink())?;
         Ok((check.crc, check.length))
@@ -271,7 +270,7 @@ impl Content<'_> {
         Ok((file.end()?, check.length))
     }
 
-    /// Writes everything with a checksum of 0, and returns what passed.
+    /// Writes everything with 0 in the checksum field. Returns the writer and the computed checksum.
     fn write_watched<W: Write>(&self, to: W) -> io::Result<(W, Check)> {
         let check = Check::default();
         let mut to = BufWriter::with_capacity(PART_BYTES, Watched { to, check });

@@ -13,7 +13,7 @@ use wal::Wal;
 use crate::storage::codec;
 use crate::storage::types::{Entry, LogId, TypeConfig, Vote};
 
-/// Bytes of entries that one read for a peer returns at most; at least one entry is returned.
+/// Maximum bytes of entries in one read for replication. A read always returns at least one entry.
 const READ_BYTES_MAX: usize = 2 << 20;
 
 /// One member's log, shared by the Raft core and the tasks that replicate it.

@@ -38,7 +38,7 @@ struct HeaderV1 {
     last: Option<(u64, NodeId, u64)>,
     membership_at: Option<(u64, NodeId, u64)>,
     membership: Vec<u8>,
-    /// The newest stamp that was applied, so that time never goes back after a restore.
+    /// The newest applied timestamp, so that the log's time never goes backwards after a restore.
     clock_ms: u64,
 }
 
@@ -51,20 +51,20 @@ pub(crate) struct View {
 
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// Makes a decoded snapshot the present state.
+/// A callback that replaces the live state with a decoded snapshot.
 pub(crate) type TakeOver = Box<dyn FnOnce() + Send>;
 
-/// A snapshot in a file, found to be whole. Its bytes stay as long as somebody has it, also when a newer one takes its place.
-/// Clones share them.
+/// An open, verified snapshot file. It stays readable while a clone exists, even after a newer snapshot has replaced
+/// it.
 #[derive(Clone)]
 pub(crate) struct SnapshotData {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
     pub(crate) state: StateBytes,
     file: Arc<File>,
-    /// The file's name until the snapshot is in its place.
+    /// The temporary file, until it is renamed to `snapshot`.
     staged: Arc<Mutex<Option<StagedFile>>>,
-    /// Its decoded state, if somebody has decoded it before it is installed.
+    /// The decoded state, if it was decoded before installation.
     ready: Arc<Mutex<Option<TakeOver>>>,
 }
 
@@ -77,8 +77,8 @@ fn to_log_id((term, node_id, index): (u64, NodeId, u64)) -> LogId {
 }
 
 impl View {
-    /// The snapshot with which a new group begins: a state as of the log index `last`, and its voters. Term 0 is below that
-    /// of any leader to come.
+    /// The initial snapshot of a new group: a state as of the log index `last`, and the initial voters. Its term is 0,
+    /// which is below that of any future leader.
     pub(crate) fn of_new_group(
         last: u64,
         clock_ms: u64,
@@ -111,7 +111,7 @@ impl View {
 }
 
 impl SnapshotData {
-    /// Takes a file whose bytes have all passed `check`. An error says what is wrong with them.
+    /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
     fn new(file: File, check: &Check, staged: Option<StagedFile>) -> io::Result<Self> {
         if !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
@@ -147,7 +147,7 @@ impl SnapshotData {
         self.file.metadata().map(|metadata| metadata.len())
     }
 
-    /// Up to [`PART_BYTES`] of the file, from a place on. They are empty at its end.
+    /// Reads up to [`PART_BYTES`] at the offset `at`. The result is empty at the end of the file.
     pub(crate) fn part(&self, at: u64) -> io::Result<Bytes> {
         let mut part = vec![0; PART_BYTES];
         let read = std::os::unix::fs::FileExt::read_at(&*self.file, &mut part, at)?;
@@ -155,12 +155,12 @@ impl SnapshotData {
         Ok(part.into())
     }
 
-    /// Keeps its decoded state until it is installed.
+    /// Stores the decoded state for the installation.
     pub(crate) fn prepare(&self, take_over: TakeOver) {
         *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some(take_over);
     }
 
-    /// What [`SnapshotData::prepare`] has kept.
+    /// Takes the decoded state that [`SnapshotData::prepare`] stored.
     pub(crate) fn prepared(&self) -> Option<TakeOver> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -174,8 +174,8 @@ fn bad(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("snapshot unreadable: {what}"))
 }
 
-/// Says what is wrong with bytes that do not begin with [`MAGIC`]. The snapshot of another version counts as
-/// unsupported, not as damaged: a member gives damaged data up, and would lose a good state.
+/// The error for a file that does not start with [`MAGIC`]. A snapshot of another format version is unsupported, not
+/// corrupt: a member discards corrupt data, and would lose a good state.
 fn unknown(bytes: &[u8]) -> io::Error {
     let (name, version) = MAGIC.split_at(6);
     let is_other = bytes.starts_with(name) && bytes.len() >= PREFIX_BYTES;
@@ -188,7 +188,7 @@ fn unknown(bytes: &[u8]) -> io::Error {
     }
 }
 
-/// The last log index of the snapshot that begins with `head`; none when `head` does not tell.
+/// The last log index in the snapshot whose first bytes are `head`; `None` if they cannot be parsed.
 fn last_index(head: &[u8]) -> Option<u64> {
     let header = head.starts_with(MAGIC).then(|| head.get(PREFIX_BYTES..))??;
     // The index is in the header's first field, whatever follows.
@@ -196,7 +196,7 @@ fn last_index(head: &[u8]) -> Option<u64> {
     Some(last.map_or(0, |(_, _, index)| index))
 }
 
-/// A snapshot that another member sends.
+/// A snapshot that is being received from the leader.
 pub(crate) struct Arriving {
     file: Steady,
     staged: StagedFile,
@@ -204,28 +204,28 @@ pub(crate) struct Arriving {
 }
 
 impl Arriving {
-    /// Whether it may have so many more bytes.
+    /// Whether this many more bytes keep the snapshot within the size limit.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         self.check.length() + bytes as u64 <= STATE_BYTES_MAX
     }
 
-    /// Stores the next part.
+    /// Appends the next chunk.
     pub(crate) fn take(&mut self, part: &[u8]) -> io::Result<()> {
         self.check.take(part);
         self.file.write_all(part)
     }
 
-    /// Syncs the file. An error says what is wrong with the snapshot.
+    /// Fsyncs the file and verifies the snapshot.
     pub(crate) fn end(self) -> io::Result<SnapshotData> {
         SnapshotData::new(self.file.end()?, &self.check, Some(self.staged))
     }
 }
 
-/// Where a member keeps its snapshot.
+/// Reads and atomically replaces the snapshot in a data directory.
 #[derive(Clone)]
 pub(crate) struct SnapshotFile {
     directory: Arc<Path>,
-    /// Held by whoever replaces the file.
+    /// Locked while the file is being replaced.
     turn: Arc<Mutex<()>>,
     lacks_space: Arc<AtomicBool>,
 }
@@ -252,7 +252,7 @@ impl SnapshotFile {
         StagedFile::create(path, FileMode::Default)
     }
 
-    /// Removes what a former run has left unfinished. Nobody may write a snapshot meanwhile.
+    /// Removes the temporary files of an earlier run. No snapshot may be written concurrently.
     pub(crate) fn clear(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
@@ -279,7 +279,7 @@ impl SnapshotFile {
         SnapshotData::new(file, &check, None).map(Some)
     }
 
-    /// Begins to receive a snapshot.
+    /// Starts to receive a snapshot.
     pub(crate) fn receive(&self) -> io::Result<Arriving> {
         let (staged, file) = self.create()?;
         Ok(Arriving {
@@ -289,7 +289,7 @@ impl SnapshotFile {
         })
     }
 
-    /// Stores a snapshot, unless the present one is newer.
+    /// Stores a snapshot, unless the current one is newer.
     pub(crate) fn write(&self, view: &View) -> io::Result<SnapshotData> {
         let written = self
             .write_staged(view)
@@ -323,8 +323,8 @@ impl SnapshotFile {
         })
     }
 
-    /// Gives a snapshot its place, unless the present one is newer: this member may still write its own while the
-    /// leader sends one, and the log begins after the newest.
+    /// Makes `data` the current snapshot, unless the current one is newer. This member may be writing its own snapshot
+    /// while the leader sends one, and the log starts after the newer of the two.
     pub(crate) fn place(&self, data: &SnapshotData) -> io::Result<()> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let present = self.last_index()?;
@@ -345,7 +345,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Stores a snapshot in the place of any other. A failure leaves the old one.
+    /// Stores a snapshot, even if the current one is newer. On failure the current one remains.
     pub(crate) fn replace(&self, view: &View) -> io::Result<()> {
         let data = self.write_staged(view)?;
         data.take_staged()
@@ -364,7 +364,7 @@ impl SnapshotFile {
     }
 }
 
-/// How the names of files begin that are to become snapshots. Former versions wrote `snapshot.tmp`.
+/// Name prefix of temporary snapshot files. It also matches `snapshot.tmp`, which older versions wrote.
 const STAGED_PREFIX: &str = "snapshot.";
 
 #[cfg(test)]
@@ -387,7 +387,7 @@ mod tests {
         fs::read(directory.join("snapshot")).unwrap()
     }
 
-    /// Sends bytes to a member, in parts.
+    /// Delivers the bytes of a snapshot in chunks, as a leader does.
     fn send(bytes: &[u8], file: &SnapshotFile) -> io::Result<SnapshotData> {
         let mut arriving = file.receive().unwrap();
         for part in bytes.chunks(7) {
@@ -453,7 +453,7 @@ mod tests {
             file.write(&view(index)).unwrap();
             assert_eq!(file.last_index().unwrap(), Some(kept));
         }
-        // A group that is founded from a backup begins with that snapshot, even if it is older.
+        // A group that is restored from a backup starts with that snapshot, even if it is older.
         file.replace(&view(1)).unwrap();
         assert_eq!(file.last_index().unwrap(), Some(1));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);

@@ -1,7 +1,7 @@
-//! Decides what a member takes on while its disk is nearly full.
+//! Admission control for a nearly full disk.
 //!
-//! Raft ends when its log refuses an entry, and a restarted member would be sent the same entry again. So entries are
-//! admitted here, by their size, before Raft sees them.
+//! Raft shuts down when its log rejects an entry, and a restarted member would receive the same entry again. So entries
+//! are admitted here, by their size, before Raft sees them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::storage::data_dir::DataDir;
 use crate::storage::snapshot::SnapshotFile;
 use crate::storage::types::{Entry, EntryPayload};
 
-/// Bytes that must stay free beside anything that a member takes on: two log segments.
+/// Bytes that must remain free after any admitted write: two log segments.
 const MARGIN_BYTES: u64 = 16 << 20;
 /// With less free space the disk counts as full: neither another log segment nor a useful snapshot fits.
 const ALARM_BYTES: u64 = 8 << 20;
@@ -25,8 +25,9 @@ const ENTRY_OVERHEAD_BYTES: u64 = 256;
 /// Upper bound for one member in a membership entry: a name and two DNS names with ports.
 const NODE_BYTES: u64 = 640;
 
-/// Says why a member cannot start for the first time in `data_dir`, which need not exist yet. Returns `None` if there is
-/// enough space, or if the directory has a member's data, which opens on a full disk.
+/// Checks the free space for a first start in `data_dir`, which need not exist yet, and returns the error message.
+/// Returns `None` if there is enough space, or if the directory has a member's data, which can be opened on a full
+/// disk.
 ///
 /// An edge cache (`is_cache`) needs more space than a member, because it creates its log during the start.
 #[must_use]
@@ -39,7 +40,7 @@ pub fn no_space_for_first_start(data_dir: &Path, is_cache: bool) -> Option<Strin
     (Platform::current().free_bytes(existing) < needed).then(|| full(data_dir))
 }
 
-/// Says why a member cannot join a group: its log would not fit into `data_dir`.
+/// Returns an error message if `data_dir` has no room for the log that joining a group creates.
 pub(crate) fn no_space_to_join(platform: &Platform, data_dir: &Path) -> Option<String> {
     (platform.free_bytes(data_dir) < MARGIN_BYTES).then(|| full(data_dir))
 }
@@ -59,7 +60,7 @@ pub(crate) struct DiskSpace {
     reserved: Arc<AtomicU64>,
 }
 
-/// Log space for entries that are on their way through Raft. Dropping it releases the space.
+/// Log space reserved for entries that Raft has not stored yet. Dropping it releases the space.
 pub(crate) struct Reservation {
     bytes: u64,
     reserved: Arc<AtomicU64>,
@@ -123,7 +124,7 @@ impl DiskSpace {
         self.free_bytes() >= bytes + MARGIN_BYTES
     }
 
-    /// Asks the administrator for space, if the member lacks it. The log may still have room in its prepared segments.
+    /// The alarm to raise when the disk is full. The log may still have room in its preallocated segments.
     pub(crate) fn alarm(&self) -> Option<String> {
         let is_full = self.wal.space() != wal::Space::Ok || self.free_bytes() < ALARM_BYTES;
         if is_full {

@@ -38,7 +38,7 @@ pub(crate) struct MemberNode {
     pub(crate) admin_address: String,
 }
 
-/// A command on its way through the log: the encoded entry payload, shared by log, wire and apply.
+/// An encoded command entry. The log, the network and `apply` share the same buffer.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Proposal {
     payload: Bytes,

@@ -30,7 +30,7 @@ mod reading;
 mod snapshots;
 mod upstream;
 
-/// Long enough for any machine; reaching it is a failure, not a measurement.
+/// A timeout that is long enough for any machine. Reaching it fails the test.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Member {
@@ -56,8 +56,8 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// A free port on a loopback address of its own: no client's socket takes it while the member is down. Tests of other crates have
-/// other networks, as they may run at the same time.
+/// Returns a free port on a dedicated loopback address, so that no client socket takes it while the member is down.
+/// Tests of other crates use other networks, because they may run at the same time.
 fn free_port() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0x7f01_0001);
     let host = Ipv4Addr::from(NEXT.fetch_add(1, Ordering::Relaxed));
@@ -86,7 +86,7 @@ impl Group {
             peer_listen: peer,
             peer_advertise: peer.to_string(),
             admin_advertise: format!("admin-{number}"),
-            // The slower timers, because a busy machine delays heartbeats.
+            // Use the slower timers, because a busy machine delays heartbeats.
             timing: Timing::Edge,
             durability: self.durability,
             tls: self.tls.clone(),
@@ -155,8 +155,8 @@ impl Group {
         identity
     }
 
-    /// Takes a step at the leader, and again at the next one if it does not lead any more: on a busy machine
-    /// a leader loses its quorum for a moment.
+    /// Runs an operation on the leader, and retries on the next leader if leadership changes. On a busy machine a
+    /// leader can briefly lose its quorum.
     async fn step<T>(&self, take: impl AsyncFn(&Node) -> Result<T, MembershipError>) -> T {
         within("a membership step", async {
             loop {
@@ -207,7 +207,7 @@ impl Group {
         self.has(line, |_| true).await;
     }
 
-    /// Waits until all of these members show the line.
+    /// Waits until all of these members have applied the line.
     async fn has(&self, line: &str, which: impl Fn(&Member) -> bool) {
         for member in self.members.values().filter(|member| which(member)) {
             let mut applied = member.replica.applied();
@@ -428,8 +428,7 @@ async fn members_of_another_group_are_refused() {
         .initialize(stranger.group_id)
         .await
         .unwrap();
-    // The stranger is told that a member of the other group is its learner: its entries must
-    // not arrive there.
+    // The unrelated leader adds a member of the other group as its learner. That member must reject its entries.
     let victim = group.members.values().next().unwrap();
     let before = victim.replica.local(Clone::clone);
     let added = stranger.leader().await.node.add_learner(

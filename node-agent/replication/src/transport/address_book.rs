@@ -1,9 +1,11 @@
-//! Remembers where each peer was last. After a member came back at another address, its name leads to the former one
-//! for a while (5 to 30 s in Kubernetes). Its own calls show the new one at once, so a started member calls every peer
-//! (`Hello`). Without that, the peers and an upgrade by the operator would wait until the name leads to the new address.
+//! Caches the last known IP address of each peer.
 //!
-//! A member that is recorded by an address has no name that follows it. It is found where the members tell each other that
-//! it is (gossip); its calls do not count, since they may come from an address that leaves with the leadership.
+//! When a member restarts at a new IP address, its DNS name resolves to the old one for a while (5 to 30 s in
+//! Kubernetes). Its own RPCs reveal the new address at once, so a starting member calls `Hello` on every peer. Without
+//! this, the peers and a rolling upgrade would have to wait for DNS.
+//!
+//! A member that is recorded by IP address has no DNS name, and is located through gossip only. The source address of
+//! its RPCs is ignored, because it may be a virtual IP that moves with the leadership.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,35 +19,32 @@ use tonic::transport::Uri;
 use crate::contract::group::NodeId;
 use crate::platform::TcpStream;
 
-/// How long an address is used after the peer was there. By then names lead to the right address, and the
-/// remembered one may belong to somebody else.
+/// How long a cached address is used. After that DNS is up to date, and the address may belong to another host.
 const RECENT: Duration = Duration::from_secs(30);
-/// How long connecting to a remembered address may take. It leaves time to try the name within the time that
-/// a connection may take as a whole.
+/// Timeout for connecting to a cached address. It leaves time to try the DNS name within the overall connect timeout.
 const RECENT_CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The most peers that are remembered: more than a group and its former members have. Further ones are found
-/// by their names alone.
+/// Maximum number of cached peers: more than a group's current and former members. Further peers are found by DNS only.
 const PEERS_MAX: usize = 64;
 
 /// How a peer's address became known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
-    /// The peer called from there.
+    /// The source address of an RPC from the peer.
     Call,
-    /// The members told each other.
+    /// Gossip between the members.
     Gossip,
 }
 
-/// The last address of each peer by each source.
+/// The last known address of each peer, for each source.
 #[derive(Debug, Default)]
 pub(crate) struct Whereabouts(Mutex<BTreeMap<NodeId, Sightings>>);
 
-/// Where a peer was last, and when.
+/// A peer's last address from each source, and when it was seen.
 type Sightings = BTreeMap<Source, (IpAddr, Instant)>;
 
 impl Whereabouts {
-    /// Notes that a peer is at this address just now.
+    /// Records a peer's current address.
     pub(crate) fn heard(&self, peer: NodeId, source: Source, address: IpAddr) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() < PEERS_MAX || all.contains_key(&peer) {
@@ -54,7 +53,8 @@ impl Whereabouts {
         }
     }
 
-    /// Where a peer was last, if that was within [`RECENT`]. `has_name` says whether it is recorded by a name.
+    /// The peer's last address, if it was seen within [`RECENT`]. `has_name` is true if the membership records the peer
+    /// by DNS name.
     fn recent(&self, peer: NodeId, has_name: bool, now: Instant) -> Option<IpAddr> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.get(&peer)?.iter();
@@ -69,10 +69,10 @@ impl Whereabouts {
         all.retain(|peer, _| keep(*peer));
     }
 
-    /// Connects to a peer: where it was a moment ago, else where it is recorded.
+    /// Connects to a peer, trying its cached address first and then the recorded one.
     ///
     /// # Errors
-    /// When the recorded name cannot be looked up, or the connection fails.
+    /// When the recorded name cannot be resolved, or the connection fails.
     pub(crate) async fn connect(&self, peer: NodeId, to: &Uri) -> io::Result<TcpStream> {
         // In a URI, an IPv6 address is in brackets.
         let host = to
@@ -145,7 +145,7 @@ mod tests {
         whereabouts.heard(PEER, Source::Call, "127.0.0.3".parse().unwrap());
         let address = named.local_addr().unwrap().ip();
         assert_eq!(connects(&whereabouts, "localhost", &named).await, Some(address));
-        // Long after the call, the address counts no more.
+        // The cached address expires.
         whereabouts.heard(PEER, Source::Call, address);
         let now = Instant::now();
         assert_eq!(whereabouts.recent(PEER, true, now), Some(address));

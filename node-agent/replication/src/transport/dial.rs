@@ -15,33 +15,34 @@ use crate::transport::tls::Certificates;
 
 /// The largest message between peers: one read of the log plus one large entry fits.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 << 20;
-/// Bytes that another member may send on one stream before this one has read them.
+/// The HTTP/2 flow control window of each stream between members, in bytes.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 /// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How much longer a connection with TLS may take to open: both sides have to sign.
+/// Extra time for the TLS handshake, in which both sides have to sign.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a connection from a cache may take to open, handshake included: time for two lost packets.
+/// Connect timeout over a WAN link, including the TLS handshake. It allows for two lost packets.
 const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// After this much silence an answer that a cache waits for is probed with an HTTP/2 ping, whose answer may take as long.
+/// An edge cache that waits for a response sends an HTTP/2 ping after this much idle time, and waits as long for its
+/// acknowledgement.
 const FAR_KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How often an open connection is probed with an HTTP/2 ping, and how long the answer may take.
+/// The interval and the timeout of HTTP/2 pings between members.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a snapshot may make no progress. There is no limit for the whole snapshot.
+/// A snapshot transfer is aborted after this long without progress. The transfer as a whole has no timeout.
 pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 
-/// No member has this id, and nobody calls from an address under it.
+/// Stands for a peer whose node id is unknown. No member has this id, so no address is ever cached for it.
 pub(crate) const NOBODY: NodeId = 0;
 
-/// Which of a peer's connections a call takes.
+/// Selects one of the connections to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Log entries and votes.
     Log,
     Heartbeat,
-    /// Messages and questions of services.
+    /// Messages and requests of services.
     Bulk,
     Snapshot,
 }
@@ -49,8 +50,8 @@ pub(crate) enum Lane {
 impl Lane {
     pub(crate) const ALL: [Self; 4] = [Self::Log, Self::Heartbeat, Self::Bulk, Self::Snapshot];
 
-    /// How long a keep-alive probe of the connection may take. On a slow link, the probe waits behind the
-    /// part of a snapshot that was sent before it.
+    /// The timeout of a keep-alive ping on this connection. On a slow link the ping queues behind the snapshot chunks
+    /// that were sent before it.
     const fn keep_alive_timeout(self) -> Duration {
         match self {
             Self::Snapshot => SNAPSHOT_STALL,
@@ -66,13 +67,13 @@ pub(crate) fn connection_window(stream_window: u32) -> u32 {
     stream_window.saturating_mul(512).min(i32::MAX.cast_unsigned())
 }
 
-/// A connection to a member that is known by its address only. It opens with the first call.
+/// Creates a channel to a member whose node id is unknown. It connects on the first RPC.
 pub(crate) fn dial(address: &str, tls: Option<Certificates>) -> Result<Channel, tonic::transport::Error> {
     channel(address, Lane::Bulk, NOBODY, Arc::default(), tls)
 }
 
-/// A connection from a cache to a member, over a line that may be slow, lose packets, and break. It opens with the first
-/// call. The windows are how many bytes may be under way to the caller.
+/// Creates a channel from an edge cache to a member, over a WAN link that may be slow, lossy or down. It connects on
+/// the first RPC. The HTTP/2 windows limit the bytes in flight to the caller.
 pub(crate) fn dial_far(
     address: &str,
     tls: Option<Certificates>,
@@ -110,7 +111,7 @@ pub(crate) fn channel(
     Ok(lazily(&endpoint, to, whereabouts, tls))
 }
 
-/// A connection that opens with the first call.
+/// Creates a channel that connects on the first RPC.
 fn lazily(
     endpoint: &Endpoint,
     to: NodeId,
@@ -136,12 +137,13 @@ fn lazily(
     endpoint.connect_with_connector_lazy(connector)
 }
 
-/// What went wrong with a call, with all causes: tonic's own message for a connection that failed names none.
+/// Formats an RPC error with its causes. tonic's own message for a failed connection includes none of them.
 pub(crate) fn reason(status: &Status) -> String {
     base::append_causes(status.message().to_owned(), status)
 }
 
-/// TLS knows only that a certificate is not trusted. Here that has one cause.
+/// Adds a hint to TLS errors. Members with seeds derive their certificates from the group's secret, so an untrusted
+/// certificate means that the secrets differ.
 pub(crate) fn plain(why: String) -> String {
     if why.contains("certificate") || why.contains("fatal alert") {
         return format!("its secret is another one than here ({why})");

@@ -1,6 +1,5 @@
-//! The peer port's connections: bounded in number, and closed when nothing is heard from them.
-//! Members answer HTTP/2 pings, so only strangers and the dead are silent; they must not use up the
-//! process's file descriptors.
+//! Accepts connections on the peer port, limits their number, and closes idle ones. Members acknowledge HTTP/2 pings,
+//! so only dead peers and unrelated clients are idle. They must not exhaust the process's file descriptors.
 
 use std::io;
 use std::pin::Pin;
@@ -19,17 +18,17 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 use crate::platform::{TcpListener, TcpStream};
 use crate::transport::tls::Certificates;
 
-/// A member holds a handful of connections to each other one; further ones wait in the listener's backlog.
+/// Maximum number of open connections; further ones wait in the listen backlog. Each peer needs only a handful.
 const CONNECTIONS_MAX: usize = 256;
-/// A connection is closed after this much silence: three of the server's pings ([`PING_EVERY`]) were not
-/// answered, or the caller said nothing after it had connected.
+/// A connection is closed after this long without incoming data: the client has missed three pings ([`PING_EVERY`]), or
+/// has sent nothing since it connected.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How often a quiet connection is pinged.
 pub(crate) const PING_EVERY: Duration = Duration::from_secs(5);
-/// The pause after a failed accept, for example one for want of file descriptors.
+/// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// How long a caller may take to show its certificate.
+/// Timeout of the TLS handshake.
 const HELLO_MAX: Duration = Duration::from_secs(5);
 
 /// One accepted connection.
@@ -40,7 +39,7 @@ pub(crate) struct Connection {
     _slot: OwnedSemaphorePermit,
 }
 
-/// Accepts connections for ever. TLS handshakes run side by side, so no caller waits for another one's.
+/// Returns an endless stream of connections. TLS handshakes run concurrently, so a slow client delays no other.
 pub(crate) fn accept(
     listener: TcpListener,
     certificates: Option<Certificates>,
@@ -74,7 +73,7 @@ pub(crate) fn accept(
         })
 }
 
-/// Makes the TLS handshake on an accepted stream, unless the group does without TLS.
+/// Performs the TLS handshake on an accepted stream, if the group uses TLS.
 async fn open(
     mut stream: TcpStream,
     slot: OwnedSemaphorePermit,

@@ -1,5 +1,5 @@
-//! Connections to the other members. Each peer has four, so that bulk data never delays a heartbeat, nor a
-//! snapshot a question.
+//! Connections to the other members. Each peer has four, so that bulk data never delays a heartbeat, and a snapshot
+//! never delays a service's request.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -29,38 +29,37 @@ use crate::transport::proto::peer_client::PeerClient;
 use crate::transport::proto::{self, Message};
 use crate::transport::tls::Certificates;
 
-/// Names of the metadata that every call carries: the group, the caller's node id, and the id of the member
-/// that is called.
+/// The metadata keys of every RPC: the group's UUID, the sender's node id, and the receiver's node id.
 pub(crate) const GROUP: &str = "quorate-group";
 pub(crate) const FROM: &str = "quorate-from";
 pub(crate) const TO: &str = "quorate-to";
-/// Connections that turn out to lead to another member are kept for at least this long.
+/// A connection is not replaced until it is this old, which limits the rate of reconnects.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
-/// When calls to a peer have failed for this long, it is named in the log, once.
+/// A warning is logged once when RPCs to a peer have failed for this long.
 const LOG_TROUBLE_AFTER: Duration = Duration::from_secs(3);
-/// When calls to a peer have failed for this long, TCP has begun to wait (RFC 6298 §5.5): it repeats what was under way only
-/// when as much time has gone by again, however early the line works again.
+/// After RPCs to a peer have failed for this long, TCP is in retransmission backoff (RFC 6298 §5.5). It may then wait
+/// as long again before it retransmits, even if the link is already back.
 const STALLED_AFTER: Duration = Duration::from_millis(200);
-/// Messages outside the log that wait for one slow peer; further ones are dropped.
+/// Maximum number of queued service messages for each peer; further ones are dropped.
 const TELL_QUEUE_MAX: usize = 256;
-/// How many times a started member tries to tell a peer its address, and the pause in between.
+/// How often a starting member tries to announce its address to a peer, and the delay between attempts.
 const ANNOUNCEMENTS_MAX: u32 = 60;
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(500);
-/// The pause before a broken call for messages outside the log is opened again.
+/// The delay before a broken stream of service messages is reopened.
 const TELL_RETRY: Duration = Duration::from_millis(100);
 
 pub(crate) type Client = PeerClient<InterceptedService<Channel, Stamp>>;
 
-/// A peer whose last call failed.
+/// The failure state of a peer whose last RPC failed.
 struct Trouble {
     since: Instant,
     why: String,
-    /// Whether the peer could not be reached at all, rather than answered with an error.
+    /// True if the peer was unreachable, false if it responded with an error.
     is_away: bool,
     is_logged: bool,
 }
 
-/// Marks each call with its group, caller and target.
+/// Adds the group's UUID and both node ids to the metadata of each RPC.
 #[derive(Clone)]
 pub(crate) struct Stamp {
     group: AsciiMetadataValue,
@@ -78,7 +77,7 @@ impl Interceptor for Stamp {
     }
 }
 
-/// The connections of one member to its peers: opened when first used, and again when broken.
+/// A member's connections to its peers. They are opened on first use, and reopened when they break.
 pub(crate) struct Peers {
     identity: Identity,
     tls: Option<Certificates>,
@@ -94,7 +93,7 @@ struct Link {
     address: String,
     opened: Instant,
     lanes: [Channel; Lane::ALL.len()],
-    /// Where messages outside the log go in, what ends their delivery, and when it began.
+    /// The queue of service messages, the token that cancels their delivery, and the time at which delivery started.
     teller: mpsc::Sender<Message>,
     telling: CancellationToken,
     told_since: Instant,
@@ -118,7 +117,7 @@ impl Peers {
         })
     }
 
-    /// Notes that a peer is at this address now.
+    /// Records a peer's current IP address.
     pub(crate) fn heard(&self, peer: NodeId, source: Source, address: IpAddr) {
         self.whereabouts.heard(peer, source, address);
     }
@@ -127,7 +126,7 @@ impl Peers {
         self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a call to this peer was answered.
+    /// Records that an RPC to this peer succeeded.
     pub(crate) fn note_answer(&self, peer: NodeId) {
         let Some(ended) = self.troubles().remove(&peer) else {
             return;
@@ -140,8 +139,8 @@ impl Peers {
         }
     }
 
-    /// Opens another connection for messages outside the log. Those that wait in the old one are old by now, and new ones
-    /// would wait behind them. Young connections are kept, so that a busy machine does not open them all the time.
+    /// Replaces the connection for service messages. The messages stuck in the old one are stale, and would delay new
+    /// ones. A recently opened connection is kept, so that a busy machine does not reconnect all the time.
     fn tell_anew(&self, to: NodeId) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(link) = links.get_mut(&to) else {
@@ -161,7 +160,7 @@ impl Peers {
         channel(address, lane, to, self.whereabouts.clone(), self.tls.clone())
     }
 
-    /// Begins to send messages outside the log on this connection, until the token is cancelled.
+    /// Starts a task that sends service messages on this connection. Returns its queue and the token that cancels it.
     fn teller(&self, bulk: Channel, to: NodeId) -> (mpsc::Sender<Message>, CancellationToken) {
         let (teller, queue) = mpsc::channel(TELL_QUEUE_MAX);
         let telling = self.stop.child_token();
@@ -170,7 +169,7 @@ impl Peers {
         (teller, telling)
     }
 
-    /// Notes that a call to this peer failed. `is_away` says that it could not be reached.
+    /// Records that an RPC to this peer failed. `is_away` is true if the peer was unreachable.
     pub(crate) fn note_failure(&self, peer: NodeId, is_away: bool, why: &str) {
         let mut troubles = self.troubles();
         let trouble = troubles.entry(peer).or_insert_with(|| Trouble {
@@ -183,19 +182,19 @@ impl Peers {
         if trouble.why != why {
             why.clone_into(&mut trouble.why);
         }
-        // Short failures are not logged: a restarted member is back before that.
+        // Brief failures, such as a restart of the peer, are not logged.
         if !trouble.is_logged && trouble.since.elapsed() >= LOG_TROUBLE_AFTER {
             trouble.is_logged = true;
             warn!(peer, why, "a member cannot be reached");
         }
     }
 
-    /// Whether this peer could not be reached when it was last called.
+    /// Whether this peer was unreachable at the last RPC.
     pub(crate) fn is_away(&self, peer: NodeId) -> bool {
         self.troubles().get(&peer).is_some_and(|trouble| trouble.is_away)
     }
 
-    /// For how long all calls to this peer have failed, and why the last one did; none when it answers.
+    /// How long RPCs to this peer have been failing, and the last error; `None` if the last RPC succeeded.
     pub(crate) fn away(&self, peer: NodeId) -> Option<Away> {
         self.troubles().get(&peer).map(|trouble| Away {
             lasts: trouble.since.elapsed(),
@@ -245,9 +244,9 @@ impl Peers {
         Ok(with(&links[&to]))
     }
 
-    /// Drops the connections to `to`, because another member answered there: the address was given to
-    /// somebody else. The next call looks the address up again. Young connections are kept, so that not every
-    /// heartbeat to a member that lost its disk and its id opens new ones.
+    /// Drops the connections to `to` after a different member has responded at its address. The next RPC resolves the
+    /// address again. Recently opened connections are kept: otherwise each heartbeat to a member that lost its disk and
+    /// its node id would reconnect.
     pub(crate) fn reconnect(&self, to: NodeId) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let is_old = |link: &Link| link.opened.elapsed() >= RECONNECT_AFTER;
@@ -257,8 +256,8 @@ impl Peers {
         }
     }
 
-    /// A client for calls to `to` on one of its connections. It does not wait: a broken connection shows in
-    /// the call.
+    /// Returns a gRPC client on one of the connections to `to`. It does not wait for the connection: a failure shows in
+    /// the RPC.
     pub(crate) fn client(&self, to: NodeId, address: &str, lane: Lane) -> Result<Client, AskError> {
         let channel = self.with_link(to, address, |link| link.lanes[lane as usize].clone())?;
         Ok(self.client_on(channel, to))
@@ -286,7 +285,7 @@ impl Peers {
                 Err(status) if status.code() != Code::Unimplemented => {
                     debug!(to, %status, "a peer has not heard where this member is");
                 }
-                // The peer has heard it, or runs an older version that does not know this call.
+                // The peer has learned the address, or runs an older version without this RPC.
                 Ok(_) | Err(_) => return,
             }
             tokio::select! {
@@ -296,7 +295,7 @@ impl Peers {
         }
     }
 
-    /// Sends a question to the service of `to`.
+    /// Sends a request to the service on the member `to`.
     pub(crate) fn ask(
         &self,
         to: NodeId,
@@ -335,8 +334,8 @@ impl Peers {
     }
 }
 
-/// Sends the queued messages in one long call, and opens it again after a pause when it breaks. Ends when the
-/// link is dropped.
+/// Sends the queued messages in one streaming RPC, and reopens it after a delay when it breaks. Ends when the link is
+/// dropped.
 async fn deliver(mut client: Client, mut queue: mpsc::Receiver<Message>, stop: CancellationToken) {
     while !queue.is_closed() || !queue.is_empty() {
         let (forward, outgoing) = mpsc::channel(1);
@@ -370,16 +369,16 @@ mod simulated {
     use crate::transport::peers::Client;
     use crate::transport::proto::Message;
 
-    /// One question in this many is held up, and its caller hears that the connection broke.
+    /// One request in this many is delayed, while its caller sees a broken connection.
     const HELD_UP: u64 = 8;
-    /// Such a question arrives up to this many milliseconds later.
+    /// Maximum delay of such a request, in milliseconds.
     const LATER_MAX: u64 = 400;
 
-    /// Holds some questions to a peer up: they arrive although their callers have been told that nobody answers, and perhaps
-    /// after the same request on a second try.
+    /// Delays some requests to a peer. They arrive although their callers got an error, possibly after a retry of the
+    /// same request.
     pub(super) fn hold_up(client: Result<Client, AskError>, request: &Bytes) -> Result<Client, AskError> {
         static ASKED: AtomicU64 = AtomicU64::new(0);
-        // Random bits from the question's number alone, so that a run can be repeated.
+        // Derive the randomness from the request counter alone, so that runs are reproducible.
         let mut chance = ASKED.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         chance = (chance ^ (chance >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         chance = (chance ^ (chance >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -395,7 +394,7 @@ mod simulated {
         };
         tokio::spawn(async move {
             tokio::time::sleep(later).await;
-            // Nobody waits for this answer; it is read to its end all the same.
+            // The caller is gone, but the response is still read to its end.
             if let Ok(answer) = client.ask(message).await {
                 let mut parts = answer.into_inner();
                 while let Ok(Some(_)) = parts.message().await {}

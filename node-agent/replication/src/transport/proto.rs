@@ -1,5 +1,5 @@
-//! The protocol between peers, which `e2e/run protocols` makes from `proto/peer.proto`, and its conversions to and
-//! from openraft's types.
+//! The peer protocol, which `e2e/run protocols` generates from `proto/peer.proto`, and its conversions to and from
+//! openraft's types.
 
 #![expect(
     private_interfaces,
@@ -30,7 +30,7 @@ mod generated {
 
 pub(crate) use generated::*;
 
-/// openraft's answer to appended entries: all are stored, those up to some entry are, or why none is.
+/// The result of an append: all entries were stored, a prefix of them was stored, or the reason why none was.
 pub(crate) type Appended = openraft::raft::StreamAppendResult<TypeConfig>;
 
 fn missing(field: &str) -> Status {

@@ -1,6 +1,8 @@
-//! Mutual TLS between members, from PEM files. Certificates and authorities are replaced while a group runs,
-//! so changed files are read again. New connections use the new ones; open connections go on. This is why TLS
-//! is done here, below tonic: tonic's own TLS reads its files once.
+//! Mutual TLS between members, from PEM files.
+//!
+//! Certificates and CAs are rotated while a group runs, so the files are reloaded when they change. New connections use
+//! the new files; open connections are not affected. TLS is implemented below tonic, because tonic reads its TLS files
+//! only once.
 
 use std::io;
 use std::sync::Arc;
@@ -19,15 +21,16 @@ use crate::contract::errors::StartError;
 use crate::contract::options::PeerTls;
 use crate::platform::TcpStream;
 
-/// A member's certificate and the authorities that it trusts. They follow their files.
+/// A member's certificate and its trusted CAs, reloaded when their files change.
 #[derive(Clone)]
 pub(crate) struct Certificates {
     followed: Reloadable<Arc<Usable>>,
-    /// Whether peers without certificates are let in and called, too.
+    /// Whether to also accept and open plaintext connections.
     pub(crate) are_optional: bool,
 }
 
-/// What TLS begins with: the type of a record with a handshake (RFC 8446 §5.1). HTTP/2 begins with a `P`.
+/// The first byte of a TLS connection: the record type of a handshake (RFC 8446 §5.1). Plaintext HTTP/2 starts with
+/// `P`.
 const HANDSHAKE: u8 = 22;
 
 struct Usable {
@@ -38,8 +41,7 @@ struct Usable {
 }
 
 impl Certificates {
-    /// Reads the files. Whoever calls this polls the returned future for ever: it follows changes
-    /// of the files.
+    /// Reads the files. The caller must keep polling the returned future, which reloads them when they change.
     pub(crate) fn open(files: &PeerTls) -> Result<(Self, impl Future<Output = ()> + use<>), StartError> {
         let failed = |error: String| StartError(format!("peer TLS: {error}"));
         let name = ServerName::try_from(files.server_name.clone())
@@ -62,21 +64,21 @@ impl Certificates {
         Ok((certificates, follow))
     }
 
-    /// Makes the TLS handshake with a peer that this member called.
+    /// Performs the TLS handshake on an outgoing connection.
     pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let usable = self.followed.read(Arc::clone);
         let hello = usable.connector.connect(usable.name.clone(), stream);
         hello.await.map(TlsStream::from)
     }
 
-    /// Makes the TLS handshake with a peer that called this member.
+    /// Performs the TLS handshake on an incoming connection.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let usable = self.followed.read(Arc::clone);
         usable.acceptor.accept(stream).await.map(TlsStream::from)
     }
 
-    /// Whether a peer that called this member may go on without a certificate, since it begins without TLS. Waits for its
-    /// first byte.
+    /// Whether an incoming connection is plaintext and TLS is optional. If TLS is optional, this waits for the first
+    /// byte.
     pub(crate) async fn may_pass(&self, stream: &mut TcpStream) -> io::Result<bool> {
         let mut first = [HANDSHAKE];
         if self.are_optional {
@@ -85,19 +87,18 @@ impl Certificates {
         Ok(first != [HANDSHAKE])
     }
 
-    /// Identifies the certificates that new connections show and trust: SHA-256 in
-    /// hexadecimal, see [`digest`].
+    /// The [`digest`] of the CA and certificate files that new connections use, in hexadecimal.
     pub(crate) fn digest(&self) -> String {
         self.followed.read(|usable| usable.digest.clone())
     }
 
-    /// Why the present content of the files cannot be used; none when it is used.
+    /// Why the last reload failed; `None` if the current files are in use.
     pub(crate) fn alarm(&self) -> Option<String> {
         self.followed.alarm()
     }
 }
 
-/// `contents` are those of the authorities, the certificate chain and the key.
+/// Builds the TLS configuration. `contents` holds the CA file, the certificate chain and the key, in this order.
 fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, String> {
     let (authorities, chain, key) = (&contents[0], &contents[1], &contents[2]);
     let digest = digest(authorities, chain);
@@ -130,7 +131,7 @@ fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, St
         .with_client_cert_verifier(of_clients)
         .with_single_cert(chain, key)
         .map_err(|error| certificate_refused(&error))?;
-    // Sessions are not resumed: every connection shows its certificate, because trust can end.
+    // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
     client.resumption = Resumption::disabled();
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
@@ -144,7 +145,7 @@ fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, St
     })
 }
 
-/// SHA-256 over both files, each behind its length (64 bits, little-endian).
+/// SHA-256 over both files, each prefixed with its length (64 bits, little-endian).
 fn digest(authorities: &[u8], chain: &[u8]) -> String {
     let mut hash = Sha256::new();
     for file in [authorities, chain] {

@@ -1,5 +1,5 @@
-//! The few file operations that the log needs, behind two traits, so that tests can make them fail and can
-//! cut the power between any two of them ([`crate::tests`]).
+//! The file operations that the log needs, behind two traits. Tests can thus inject errors, and simulate a power
+//! failure between any two operations.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -41,8 +41,8 @@ pub(crate) trait File: Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
     /// Drops cached pages, so that the next read comes from the disk.
     ///
-    /// After a failed sync Linux keeps pages that never reached the disk and calls them clean; a restarted
-    /// process would read, and acknowledge, bytes that the next power cut takes away.
+    /// After a failed fsync, Linux marks pages as clean although they never reached the disk. A restarted process would
+    /// read and acknowledge bytes that the next power failure loses.
     fn forget_cached(&self);
 }
 
@@ -90,9 +90,8 @@ impl Directory {
 /// Locked with flock(2) by the process that uses the directory; it stays empty.
 const LOCK: &str = "LOCK";
 
-/// Asks btrfs to write to the blocks that an empty file is going to have, not to new ones each time: a full
-/// disk then still takes what fits into a segment. The log has checksums of its own, which btrfs leaves out
-/// for such a file.
+/// Disables copy-on-write for an empty file on btrfs, so that a preallocated segment stays writable on a full disk.
+/// This also disables btrfs's checksums for the file, but the log has its own.
 fn write_in_place(file: &fs::File) {
     // Other file systems do not know the flag, and do not need it.
     let flags = ioctl_getflags(file);
@@ -103,7 +102,7 @@ impl Disk for Directory {
     fn names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for found in fs::read_dir(&self.path)? {
-            // A name that is not UTF-8 is none of ours.
+            // A name that is not UTF-8 cannot be one of our files.
             names.extend(found?.file_name().into_string().ok());
         }
         Ok(names)
@@ -165,7 +164,7 @@ impl File for fs::File {
     }
 
     fn forget_cached(&self) {
-        // Only advice: where it is not understood (tmpfs), nothing is lost.
+        // This is only advice. Where it is unsupported (tmpfs), it is not needed either.
         let _ = rustix::fs::fadvise(self, 0, None, Advice::DontNeed);
     }
 }

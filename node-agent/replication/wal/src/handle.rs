@@ -1,4 +1,4 @@
-//! The shared part of a log's handles, and the end of the log with the last of them.
+//! The part that all clones of a `Wal` share. Dropping the last clone closes the log.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -15,7 +15,7 @@ impl Drop for Handle {
     fn drop(&mut self) {
         self.shared.lock().stopping = true;
         self.shared.work.notify_all();
-        // A callback may hold the last handle: then this is the writer, which cannot wait for itself.
+        // A callback may hold the last handle. Then this runs on the writer thread, which cannot join itself.
         if self
             .threads
             .iter()
@@ -24,7 +24,7 @@ impl Drop for Handle {
             return;
         }
         for thread in self.threads.drain(..) {
-            // A panic has been noted by the thread's guard.
+            // The thread's guard has already recorded any panic.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! Where every entry of the log is: on disk, and, for the youngest, in memory too.
+//! The in-memory index of the log: the disk location of every entry, and a cache of the newest payloads.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -7,13 +7,12 @@ use bytes::Bytes;
 
 use crate::{Entry, Position};
 
-/// Added to a payload's length when the window's size is reckoned: its handle and its share of the deque.
+/// The memory overhead of each cached payload, in bytes: its handle and its slot in the deque.
 const CACHED_OVERHEAD: usize = 64;
-/// Flag in `Slot::home` of an entry that is not stored yet; the other bits are the number of the call that
-/// brought it.
+/// The flag in `Slot::home` for an entry that is not stored yet. The other bits are the number of its `append` call.
 const PENDING: u64 = 1 << 63;
 
-/// One entry. 32 bytes.
+/// The index record of one entry; 32 bytes.
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     term: u64,
@@ -24,7 +23,7 @@ struct Slot {
     length: u32,
 }
 
-/// A place on disk.
+/// The location of an entry on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) position: Position,
@@ -40,7 +39,7 @@ pub(crate) enum Source {
     Disk(Place),
 }
 
-/// All entries, without gaps; the youngest with their payload.
+/// Indexes all entries, without gaps, and caches the payloads of the newest.
 #[derive(Debug)]
 pub(crate) struct Index {
     /// The index of `slots[0]`.
@@ -85,7 +84,8 @@ impl Index {
             .get(usize::try_from(index.checked_sub(self.first)?).ok()?)
     }
 
-    /// Adds an entry that call number `ticket` brought and that is not stored yet; it must follow the last.
+    /// Adds an entry that is not stored yet. `ticket` is the number of its `append` call. It must follow the last
+    /// entry.
     pub(crate) fn push(&mut self, entry: &Entry, ticket: u64) {
         self.push_slot(entry, PENDING | ticket, 0);
     }
@@ -114,7 +114,7 @@ impl Index {
         self.window.push_back(entry.payload.clone());
     }
 
-    /// Notes where an entry of call `ticket` was stored, if it has not been truncated or purged meanwhile.
+    /// Records where an entry of the call `ticket` was stored, unless it has been truncated or purged meanwhile.
     pub(crate) fn store(&mut self, index: u64, ticket: u64, segment: u64, offset: u32) {
         let Some(at) = index
             .checked_sub(self.first)
@@ -132,7 +132,7 @@ impl Index {
         }
     }
 
-    /// Drops the oldest payloads above the window's bound. What is not stored yet stays.
+    /// Evicts the oldest payloads until the cache is within its limit. Entries that are not stored yet stay.
     pub(crate) fn shrink_window(&mut self) {
         while self.window_bytes > self.window_bytes_max && !self.window.is_empty() {
             let oldest = self.slots.len() - self.window.len();
@@ -170,7 +170,7 @@ impl Index {
         }
     }
 
-    /// Removes all entries up to and with `upto`.
+    /// Removes all entries up to and including `upto`.
     pub(crate) fn purge_upto(&mut self, upto: u64) {
         while !self.slots.is_empty() && self.first <= upto {
             if self.window.len() == self.slots.len() {
@@ -234,8 +234,8 @@ impl Index {
             .sum()
     }
 
-    /// The last index before the youngest entries up to `upto` that have at most `bytes_max` bytes
-    /// of payload together.
+    /// The highest index that can be purged while keeping the newest entries up to `upto` whose payloads fit in
+    /// `bytes_max`.
     pub(crate) fn before_youngest(&self, upto: u64, bytes_max: u64) -> u64 {
         let (mut index, mut bytes) = (upto, 0);
         while let Some(slot) = self.slot(index) {
@@ -248,7 +248,7 @@ impl Index {
         index
     }
 
-    /// Whether the entry is still at this place.
+    /// Whether the entry is still at this location.
     pub(crate) fn is_at(&self, expected: &Place) -> bool {
         self.slot(expected.position.index)
             .is_some_and(|slot| place(slot, expected.position) == *expected)

@@ -3,13 +3,13 @@
 //!
 //! # Few writes
 //!
-//! A commit of 300 bytes costs about one 4 KiB page: segments are filled with zeros in advance, so that
-//! appending changes no metadata; all callers that wait share one write and one sync; the commit index rides
-//! along. Segments no longer needed become the next ones by renaming. `writer` is the one thread that writes,
-//! `preparer` the one that has the next segment ready.
+//! A commit of 300 bytes costs about one 4 KiB page. Segments are preallocated with zeros, so an append changes no
+//! metadata. All waiting callers share one write and one fsync (group commit), which also carries the commit index.
+//! Obsolete segments are recycled by renaming. `writer` is the only thread that writes batches, and `preparer` is the
+//! thread that has the next segment ready.
 //!
-//! Writes go through the page cache. With `O_DIRECT`, a put by a single client cost three members 23 to 25
-//! KiB on the disk instead of 15 to 17, and more processor time, and was no faster.
+//! Writes go through the page cache. With `O_DIRECT`, a put by a single client cost three members 23 to 25 KiB of disk
+//! writes instead of 15 to 17, used more CPU time, and was no faster.
 //!
 //! # What is on the disk
 //!
@@ -20,56 +20,53 @@
 //! batch:  | batch header: number, oldest segment needed, synced mark, commit index | record | record | ...
 //! ```
 //!
-//! Bytes: `record` (records and batch headers) and `segment` (file names and headers). A batch is what one
-//! write stores; it counts as a whole or not at all. Batches are numbered without gaps across segments. A
-//! segment is written only when the one before it is synced to its end, and its first batch repeats the vote
-//! and the purge mark, so that older segments can go.
+//! The modules `record` and `segment` define the bytes. A batch is the data of one write, and is recovered either
+//! completely or not at all. Batches are numbered without gaps across segments. A segment is written only after its
+//! predecessor is completely fsynced. Its first batch repeats the vote and the purge mark, so that older segments can
+//! be deleted.
 //!
 //! # Torn or corrupt
 //!
-//! Recovery reads batch after batch until one does not check out, at offset `bad` of segment `s`. What stood
-//! there is either *torn* (the power failed while it was being written; nobody was told that it is stored) or
-//! *corrupt* (it was stored, and somebody may rely on it). Cutting is right for the first and loses votes and
-//! entries for the second. A disk may write the sectors of one unsynced write in any order, so valid records
-//! after `bad` prove nothing by themselves. What proves it is that something was written *after a sync that
-//! covered `bad`*:
+//! Recovery reads batches until one fails its checks, at offset `bad`. That batch is either *torn* (the power failed
+//! during the write, so it was never acknowledged) or *corrupt* (it was stored, and other members may rely on it).
+//! Discarding a torn batch is correct; discarding a corrupt one loses votes and entries. A disk may persist the
+//! sectors of an unsynced write in any order, so valid records after `bad` prove nothing by themselves. Only data
+//! written *after an fsync that covered `bad`* proves corruption:
 //!
-//! 1. Every batch header says up to which offset its segment was synced when the batch was written (the
-//!    *synced mark*). A valid batch header anywhere after `bad` (each multiple of 8 is tried) with a mark
-//!    beyond `bad`: corrupt.
-//! 2. A valid batch in a later segment whose number is not the next one, or that follows a segment without
-//!    batches: corrupt.
-//! 3. A segment is missing, be it in the middle or one that the last batch's *oldest segment needed* asks
-//!    for: corrupt.
-//! 4. A segment's header does not check out: corrupt, for a file gets its name after its header is synced.
-//! 5. Otherwise: torn. The whole batch is cut.
+//! 1. Every batch header records up to which offset its segment was fsynced when the batch was written: the *synced
+//!    mark*. If a valid batch header after `bad` (each multiple of 8 is tried) has a mark beyond `bad`, the log is
+//!    corrupt.
+//! 2. If a later segment has a valid batch whose number is not the next one, or that follows a segment without
+//!    batches, the log is corrupt.
+//! 3. If a segment is missing, in the middle or from the last batch's *oldest segment needed* on, the log is corrupt.
+//! 4. If a segment header is invalid, the log is corrupt, because a file is renamed only after its header is fsynced.
+//! 5. Otherwise the batch is torn, and is discarded as a whole.
 //!
-//! The last acknowledged batch has nothing after it that could prove anything: damage to it looks like a torn
-//! write, until the next batch is written. A clean close therefore writes one more batch with a mark and the
-//! flag *closed*; after it, all acknowledged batches are covered. In [`Durability::Relaxed`] marks only move
-//! when a segment is complete, at [`Wal::flush`], at purges that free segments and at close: a power cut then
-//! may cut many batches.
+//! Nothing follows the last acknowledged batch, so damage to it looks like a torn write until the next batch is
+//! written. A clean close therefore writes one more batch, with a mark that covers all acknowledged batches and the
+//! flag *closed*. With [`Durability::Relaxed`], the mark advances only when a segment is complete, at [`Wal::flush`],
+//! at purges that free segments, and at close. A power failure may then discard many batches.
 //!
-//! No mark can show that the whole file of the last segment was removed when no prepared one followed it.
+//! No mark can reveal that the last segment's file was deleted, unless a prepared segment followed it.
 //!
-//! After an unclean stop, what is beyond the last whole batch is overwritten with zeros and synced, and
-//! prepared segments get a new header with a new salt, before anything is written: no piece of a torn batch
-//! can ever check out later. Recovery also syncs what it has read: a killed process may have written what it
-//! did not sync. This relies on the disk not damaging the sector that it is told to write again with the same
-//! bytes and more after them.
+//! After an unclean stop and before any new write, the bytes after the last complete batch are zeroed and fsynced, and
+//! prepared segments get a new salt. No part of a torn batch can thus become valid later. Recovery also fsyncs what it
+//! has read, because a killed process may have left unsynced writes. The log relies on the disk not damaging a sector
+//! that is rewritten with the same bytes and more after them.
 //!
-//! # When something fails
+//! # Failures
 //!
-//! A failed write or sync ends the log ([`Wal::failed`]): the kernel may have dropped the pages that it could
-//! not write, so trying again would acknowledge what is not there. A full disk does not: the segment in use
-//! and the prepared one have their blocks. [`Wal::space`] is [`Space::Full`] as soon as no further segment
-//! can be prepared, appends are refused with [`std::io::ErrorKind::StorageFull`] when those two are used up,
-//! and a reserve remains for votes, truncations and purges. Should even that be used up by thousands of
-//! votes, the log ends.
+//! A failed write or fsync fails the log permanently ([`Wal::failed`]): the kernel may have dropped the pages that it
+//! could not write, so a retry would acknowledge lost data.
 //!
-//! A file system may need new blocks to write again what it has (btrfs, ZFS). Segments are marked so that
-//! btrfs does not; where it does all the same, the writer waits for space, and [`Wal::space`] is
-//! [`Space::Full`] meanwhile.
+//! A full disk is not fatal, because the current and the prepared segment have their blocks. [`Wal::space`] reports
+//! when no further segment can be prepared. Once those two are used up, appends fail with
+//! [`std::io::ErrorKind::StorageFull`], and a reserve remains for votes, truncations and purges. If thousands of votes
+//! exhaust that reserve too, the log fails.
+//!
+//! Copy-on-write file systems (btrfs, ZFS) need new blocks even for an overwrite. Segments are flagged so that btrfs
+//! writes in place. If a write still finds no space, the writer waits for it, and [`Wal::space`] is [`Space::Full`]
+//! meanwhile.
 
 mod disk;
 mod handle;

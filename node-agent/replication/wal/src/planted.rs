@@ -1,8 +1,7 @@
-//! Bugs that are planted on purpose, to see that the simulation finds them. Compiled with `--cfg simulation`
-//! only.
+//! Bugs that are planted on purpose, to verify that the simulation finds them. Compiled only with `--cfg simulation`.
 //!
-//! A bug is a name, and nothing here knows what it means. Each crate has its bugs in lists called `BUGS`, and
-//! the code that misbehaves stands below the list.
+//! This module knows a bug only by its name. Each crate lists its bugs in a constant `BUGS`, and implements the
+//! misbehaviour itself.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +17,8 @@ pub fn plant(name: &str) {
     PLANTED.get_or_init(|| name.to_owned());
 }
 
-/// Whether this bug is planted. Make it the last condition before the misbehaviour: [`acted`] counts how
-/// often the answer was yes.
+/// Whether this bug is planted. Check it last before misbehaving, because [`acted`] counts how often this returned
+/// true.
 #[must_use]
 pub fn is_planted(name: &str) -> bool {
     let is_planted = PLANTED.get().is_some_and(|planted| planted == name);
@@ -29,8 +28,8 @@ pub fn is_planted(name: &str) -> bool {
     is_planted
 }
 
-/// How many times the planted bug has acted. If it never does, its name in the list differs from that in the
-/// code, or nothing leads to its place.
+/// How many times the planted bug has been triggered. Zero means that its name in `BUGS` differs from that in the code,
+/// or that the code was never reached.
 #[must_use]
 pub fn acted() -> u64 {
     ACTED.load(Ordering::Relaxed)

@@ -7,7 +7,8 @@ use std::sync::{Arc, PoisonError};
 use crate::segment::{self, Segment, spare_name, used_name};
 use crate::shared::{Shared, State};
 
-/// Spare files kept for later segments: as many as a snapshot every 40 MiB of log frees. The rest is removed.
+/// Maximum number of spare files kept for reuse; further ones are removed. A snapshot every 40 MiB of log frees this
+/// many.
 const SPARES_MAX: usize = 4;
 
 pub(crate) struct Preparer {
@@ -16,9 +17,9 @@ pub(crate) struct Preparer {
     spares: Vec<String>,
 }
 
-/// A piece of the preparer's work.
+/// One task of the preparer.
 pub(crate) enum Job {
-    /// Puts a segment aside that is not needed any more.
+    /// Turns an obsolete segment into a spare file, or removes it.
     Free(Arc<Segment>),
     /// Prepares the segment with this sequence number.
     Prepare(u64),
@@ -49,7 +50,7 @@ impl Preparer {
         }
     }
 
-    /// After an error, the job has to wait for free space.
+    /// Runs one job. After an error, the caller should wait for free space before it retries.
     pub(crate) fn carry_out(&mut self, job: Job) -> io::Result<()> {
         match job {
             Job::Free(segment) => self.free(segment),
@@ -57,7 +58,7 @@ impl Preparer {
         }
     }
 
-    /// Waits for something to do; after a failure a while longer, unless a purge frees something.
+    /// Waits for the next job. After a failure it also waits for the retry delay, unless a purge frees a segment.
     fn next_job(&self, failed: bool) -> Option<Job> {
         let mut state = self.shared.lock();
         if failed {
@@ -99,9 +100,8 @@ impl Preparer {
         } else {
             disk.remove(&used)
         };
-        // The names are synced one by one: if the removals of two segments reached the disk in the
-        // wrong order, the gap would look like a lost segment. And a spare's header may only change
-        // when its name has.
+        // Sync the directory after each segment: if two removals reached the disk out of order, the gap would look like
+        // a lost segment. Also, a spare's header may change only after its rename is durable.
         match gone.and_then(|()| disk.sync_names()) {
             Ok(()) => {
                 // After an unclean stop a sequence number is used again, and its old spare
@@ -157,7 +157,7 @@ impl Preparer {
         if result.is_err()
             && let Some(spare) = spare
         {
-            // Whatever is wrong with it, the next attempt makes a new file.
+            // The spare is unusable; the next attempt creates a new file.
             let _ = disk.remove(&spare);
         }
         self.shared.prepared.notify_all();
@@ -165,7 +165,7 @@ impl Preparer {
     }
 }
 
-/// Ends the log when the preparer panics: the writer would wait for it for ever.
+/// Fails the log if the preparer panics, because the writer would wait for it for ever.
 struct PanicGuard(Arc<Shared>);
 
 impl Drop for PanicGuard {

@@ -1,4 +1,4 @@
-//! Bytes <-> records. Pure: no files, no clocks.
+//! Encodes and decodes records. Does no I/O.
 //!
 //! ```text
 //!  0        4        8      9       10        16      24      32       40
@@ -7,9 +7,10 @@
 //!
 //! All numbers are little endian; every record starts at a multiple of 8 from the start of its segment. The
 //! CRC-32C covers, in this order: the segment's salt and sequence number, the record's own offset in the
-//! segment, then all bytes after the CRC, padding included. A record is therefore valid in one place of one
-//! use of one file only: what a recycled file still holds from its former life, or a log that somebody stored
-//! as an entry's payload, never checks out.
+//! segment, then all bytes after the CRC, padding included.
+//!
+//! A record is therefore valid only at one offset in one use of one file. Old data in a recycled file, or a log that a
+//! client stored as an entry's payload, never passes the check.
 //!
 //! | kind | name     | flags                     | term, node, index   | payload |
 //! |------|----------|---------------------------|---------------------|---------|
@@ -40,7 +41,7 @@ const KIND_VOTE: u8 = 3;
 const KIND_TRUNCATE: u8 = 4;
 const KIND_PURGE: u8 = 5;
 
-/// What ties a CRC to one use of one segment file.
+/// The initial CRC value of a segment. It ties each checksum to one use of one segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seed(u32);
 
@@ -57,7 +58,7 @@ impl Seed {
     }
 }
 
-/// The header of a batch: all that one write stores, all or nothing.
+/// The header of a batch. A batch is the data of one write, and is recovered either completely or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Batch {
     /// Counts all batches of the log, without gaps, over all segments.
@@ -68,9 +69,9 @@ pub(crate) struct Batch {
     pub(crate) synced: u32,
     /// Bytes of the records that follow.
     pub(crate) body: u32,
-    /// The commit index at that time.
+    /// The commit index when the batch was written.
     pub(crate) committed: Option<Position>,
-    /// Nothing was under way after this batch: the log was closed.
+    /// Whether this is the last batch before a clean close.
     pub(crate) closed: bool,
 }
 
@@ -160,7 +161,7 @@ fn put(kind: u8, flags: u8, at: Position, payload: &[u8], seed: Seed, base: u64,
 /// The batch header at `at` of the segment, if a valid one is there.
 pub(crate) fn decode_batch(segment: &[u8], at: usize, seed: Seed) -> Option<Batch> {
     let raw = raw(segment, at)?;
-    // The cheap tests come first: a search tries every multiple of 8.
+    // Do the cheap checks first: the search for a batch header tries every multiple of 8.
     if raw.kind != KIND_BATCH
         || raw.payload.len() != BATCH_PAYLOAD
         || raw.flags > 3
@@ -178,7 +179,8 @@ pub(crate) fn decode_batch(segment: &[u8], at: usize, seed: Seed) -> Option<Batc
     })
 }
 
-/// The record at `at` of the segment and its bytes on disk, if a valid one is there that is no batch header.
+/// Decodes the record at offset `at` of the segment, and returns it with its size on disk. `None` if it is invalid or a
+/// batch header.
 pub(crate) fn decode(segment: &[u8], at: usize, seed: Seed) -> Option<(Record<'_>, usize)> {
     let raw = raw(segment, at)?;
     if !raw.checks_out(at, seed) {
@@ -188,7 +190,8 @@ pub(crate) fn decode(segment: &[u8], at: usize, seed: Seed) -> Option<(Record<'_
     Some((record, record.bytes()))
 }
 
-/// The payload of the entry `position`, whose record is `bytes` and stands at offset `offset` of its segment.
+/// Verifies the record `bytes`, read from `offset` of its segment, and returns the payload if it is the entry
+/// `position`.
 pub(crate) fn decode_entry(bytes: &[u8], offset: u64, seed: Seed, position: Position) -> Option<&[u8]> {
     let raw = raw(bytes, 0)?;
     if seed.crc(offset, raw.after_crc) != raw.crc {
@@ -216,7 +219,7 @@ fn record<'a>(raw: &Raw<'a>) -> Option<Record<'a>> {
     }
 }
 
-/// A record whose shape fits; its CRC is not yet checked.
+/// A record with a plausible layout whose CRC has not been checked yet.
 struct Raw<'a> {
     crc: u32,
     kind: u8,

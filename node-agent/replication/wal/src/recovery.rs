@@ -1,5 +1,5 @@
-//! Makes a log of its files: reads all segments in order, tells a torn tail from corruption, and makes the
-//! tail safe. The rules are in the crate's documentation.
+//! Recovers a log from its files: reads all segments in order, distinguishes a torn tail from corruption, and clears
+//! the tail. The crate's documentation has the rules.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use crate::segment::{self, BadHeader, SEGMENT_HEAD, Segment, sequence_of, spare_
 use crate::shared::is_full;
 use crate::{ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, Recovered, Vote};
 
-/// The recovered log, ready to be written on.
+/// The recovered log, ready for appends.
 pub(crate) struct Found {
     pub(crate) replay: Replay,
     /// All segments in use; the last one is written next.
@@ -41,7 +41,7 @@ impl Found {
     }
 }
 
-/// The log as far as it has been read.
+/// The state of the log, accumulated while its segments are replayed.
 pub(crate) struct Replay {
     pub(crate) index: Index,
     pub(crate) vote: Option<Vote>,
@@ -60,9 +60,9 @@ pub(crate) struct Replay {
 /// A segment as read from disk.
 struct Scanned {
     segment: Arc<Segment>,
-    /// Where its last whole batch ends.
+    /// The offset at which its last complete batch ends.
     end: usize,
-    /// Where the last byte that is not zero ends; `end` if there is none after it.
+    /// The offset after the last non-zero byte; `end` if only zeros follow the batches.
     used: usize,
     batches: u64,
 }
@@ -117,8 +117,8 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<Found, OpenE
 
 /// Sequence number of a log's very first segment.
 const FIRST_SEGMENT: u64 = 1;
-/// This many of the last segments are read from the disk, not from the cache, because a failed sync can have
-/// hit them: the one that was written last, and the one prepared after it.
+/// This many of the last segments are read bypassing the page cache, because a failed fsync may have affected them: the
+/// one written last, and the one prepared after it.
 const SEGMENTS_REREAD: usize = 2;
 
 fn scan_all(disk: &dyn Disk, sequences: &[u64], replay: &mut Replay) -> Result<Vec<Scanned>, OpenError> {
@@ -209,7 +209,7 @@ fn scan(
     })
 }
 
-/// The batch at `at` and where it ends, if its header and all its records check out.
+/// Returns the batch at `at` and its end offset, if its header and all its records are valid.
 fn whole_batch(bytes: &[u8], at: usize, seed: Seed) -> Option<(Batch, usize)> {
     let batch = record::decode_batch(bytes, at, seed)?;
     let end = at + BATCH_HEAD + batch.body as usize;
@@ -274,7 +274,7 @@ fn apply(
     Ok(())
 }
 
-/// Chooses where the next batch goes, and makes sure that nothing beyond that place can ever check out.
+/// Chooses the offset of the next batch, and makes sure that no stale data after it can ever pass the CRC check.
 fn finish(
     disk: &dyn Disk,
     mut scanned: Vec<Scanned>,
@@ -288,7 +288,7 @@ fn finish(
     let later = scanned.split_off(with_batches + 1);
     let last = scanned.last().expect("recover found at least one segment");
     let (current, end, used) = (last.segment.clone(), last.end, last.used);
-    // Without any batch the log counts as new: a first batch that is half there was never acknowledged.
+    // A log without a complete batch counts as new: a torn first batch was never acknowledged.
     let fresh = replay.number.is_none();
     let safe = replay.closed && !fresh;
     let mut torn_bytes_cut = 0;
@@ -336,11 +336,11 @@ fn finish(
     })
 }
 
-/// Makes sure that no piece of a torn first batch in these segments ever checks out: they become spares,
-/// which get a header with a new salt when they are used.
+/// Invalidates any torn first batch in these segments by turning them into spares, which get a new salt when they are
+/// reused.
 ///
-/// A full btrfs takes no new name. There the one that was prepared gets its header now, and is returned. That
-/// is the second choice, since a disk that damages what it writes again makes the log corrupt.
+/// A full btrfs rejects renames. The prepared segment then gets a new header in place, and is returned. This is only a
+/// fallback, because a torn header write would make the log corrupt.
 fn renew(
     disk: &dyn Disk,
     empty: Vec<Scanned>,
@@ -358,7 +358,7 @@ fn renew(
     }
 }
 
-/// Turns segments without a batch into spares, the youngest first, so that no gap can appear.
+/// Turns segments without a batch into spares, newest first, so that a crash leaves no gap.
 fn retire(disk: &dyn Disk, empty: &[Scanned], spares: &mut Vec<String>) -> Result<(), OpenError> {
     for scanned in empty.iter().rev() {
         let (used, spare) = (
@@ -375,8 +375,8 @@ fn retire(disk: &dyn Disk, empty: &[Scanned], spares: &mut Vec<String>) -> Resul
     Ok(())
 }
 
-/// How many bytes of half-written batches are cut, as far as their headers tell. Where a header did not reach
-/// the disk, the batch cannot be told from what a recycled file held before, and does not count.
+/// The number of bytes of torn batches that are discarded, according to their headers. A batch whose header did not
+/// reach the disk looks like old data in a recycled file, and is not counted.
 fn torn_bytes(end: usize, used: usize, segment: &Segment) -> Result<u64, OpenError> {
     let mut bytes = vec![0; used];
     let name = used_name(segment.sequence);

@@ -1,4 +1,4 @@
-//! Segment files: names, header, and how one is made ready.
+//! Segment files: their names, their header, and their preallocation.
 //!
 //! ```text
 //!  0            8             12        16             24         32  4096
@@ -72,7 +72,7 @@ pub(crate) fn sequence_of(name: &str, ending: &str) -> Option<u64> {
         .flatten()
 }
 
-/// A salt that nobody who writes entries can know.
+/// Generates a salt that the authors of entries cannot predict.
 pub(crate) fn fresh_salt() -> u64 {
     // The standard library seeds it from the operating system.
     RandomState::new().build_hasher().finish()
@@ -93,7 +93,7 @@ fn header_crc(header: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &header[16..HEADER_BYTES])
 }
 
-/// The seed of the segment that starts with these bytes.
+/// Verifies the segment header at the start of `bytes`, and returns the segment's CRC seed.
 pub(crate) fn decode_header(bytes: &[u8], sequence: u64) -> Result<Seed, BadHeader> {
     let header = bytes.get(..HEADER_BYTES).ok_or(BadHeader::Damaged)?;
     if &header[..8] != MAGIC || u32_at(header, 12) != header_crc(header) {
@@ -109,7 +109,7 @@ pub(crate) fn decode_header(bytes: &[u8], sequence: u64) -> Result<Seed, BadHead
     Ok(Seed::new(u64_at(header, 24), sequence))
 }
 
-/// Makes a new segment of `bytes` bytes of zeros: what is appended later changes no metadata of the file.
+/// Creates a segment filled with `bytes` zeros, so that later appends change no file metadata.
 pub(crate) fn create(disk: &dyn Disk, sequence: u64, bytes: u64) -> io::Result<Arc<Segment>> {
     let name = new_name(sequence);
     let made = disk.create(&name).and_then(|file| {
@@ -118,13 +118,13 @@ pub(crate) fn create(disk: &dyn Disk, sequence: u64, bytes: u64) -> io::Result<A
     });
     let finished = made.and_then(|file| finish(disk, &name, file, sequence));
     if finished.is_err() {
-        // Gives the blocks back; if even that fails, the next start removes it.
+        // Free the blocks. If that fails too, the next start removes the file.
         let _ = disk.remove(&name);
     }
     finished
 }
 
-/// Makes a segment from a spare file: no zeros needed, as nothing in it checks out under the new salt.
+/// Turns a spare file into a segment. It needs no zeroing, because its old records are invalid under the new salt.
 pub(crate) fn reuse(disk: &dyn Disk, spare: &str, sequence: u64, bytes: u64) -> io::Result<Arc<Segment>> {
     let file = disk.open(spare)?;
     if file.bytes()? != bytes {
@@ -140,7 +140,7 @@ fn finish(disk: &dyn Disk, name: &str, file: Arc<dyn File>, sequence: u64) -> io
     Ok(made)
 }
 
-/// Gives a file a header with a new salt: nothing that it held checks out any more.
+/// Writes a header with a new salt, which invalidates all old records in the file.
 pub(crate) fn begin(file: Arc<dyn File>, sequence: u64) -> io::Result<Arc<Segment>> {
     let salt = fresh_salt();
     let mut head = [0; HEAD_PAGE];

@@ -10,7 +10,7 @@ use crate::recovery::Found;
 use crate::segment::{SEGMENT_HEAD, Segment};
 use crate::{Done, Entry, Options, Position, Stats, Vote};
 
-/// What a caller wants written, in the order of the calls.
+/// An operation queued for the writer. Operations are written in the order of the calls.
 pub(crate) enum Op {
     Append {
         entries: Vec<Entry>,
@@ -45,7 +45,7 @@ pub(crate) struct State {
     /// Bytes that all requests which are not yet done will need on the disk.
     pub(crate) queued_bytes: u64,
     pub(crate) tickets: u64,
-    /// Set for ever by the first failed write or sync.
+    /// The reason of the first failed write or fsync. It is never cleared.
     pub(crate) failed: Option<String>,
     /// The last handle is gone: drain and stop.
     pub(crate) stopping: bool,
@@ -62,7 +62,7 @@ pub(crate) struct State {
     pub(crate) freed: VecDeque<Arc<Segment>>,
     /// Why no segment could be prepared; `None` once one could.
     pub(crate) full: Option<String>,
-    /// Whether the disk takes no entry at all, not even into a segment that was made in advance.
+    /// Whether writes fail for lack of space even in a preallocated segment.
     pub(crate) stalled: bool,
     /// Bytes left in the segment being written.
     pub(crate) room: u64,
@@ -127,11 +127,11 @@ impl Shared {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic under the lock would be a bug of ours; the writer's exit marks the log as failed then.
+        // A poisoned lock means a bug in this crate. The writer's exit then marks the log as failed.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks the log as failed for ever and answers all that is queued.
+    /// Marks the log as permanently failed, and fails all queued operations.
     pub(crate) fn fail(&self, reason: &str) {
         let mut state = self.lock();
         if state.failed.is_none() {
@@ -159,7 +159,7 @@ impl Shared {
         self.prepared.wait(state).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Bytes kept for votes, truncations and purges when no further segment can be had.
+    /// Bytes reserved for votes, truncations and purges when no further segment can be prepared.
     pub(crate) fn reserve(&self) -> u64 {
         (self.options.segment_bytes_checked() - SEGMENT_HEAD) / RESERVE_SHARE
     }
@@ -189,7 +189,7 @@ pub(crate) fn storage_full(reason: Option<&str>) -> io::Error {
     )
 }
 
-/// Marks the end of the writer, be it orderly or by a panic.
+/// Records that the writer has stopped, whether normally or by a panic.
 pub(crate) struct StopGuard(Arc<Shared>);
 
 impl StopGuard {

@@ -1,4 +1,4 @@
-//! A disk in memory that notes every write and sync, can fail, and can be cut off at any moment.
+//! An in-memory disk that records every write and fsync, and can inject errors and power failures.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::disk::{Disk, File};
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically, in bytes.
 pub(crate) const SECTOR: u64 = 512;
 
 /// Something that happened on the disk, or in the test that uses it.
@@ -41,8 +41,7 @@ pub(crate) enum Event {
         name: String,
     },
     SyncNames,
-    /// `Asked`: the test asked for the step with this number. `Answered`: it was told that the
-    /// step is stored.
+    /// `Asked`: the test submitted the step with this number. `Answered`: the log acknowledged it.
     Asked(usize),
     Answered(usize),
 }
@@ -59,9 +58,9 @@ pub(crate) struct Sim {
     /// How many syncs succeed before one fails.
     pub(crate) fail_sync_in: Option<usize>,
     pub(crate) fail_writes: bool,
-    /// No write has room, not even one to bytes that a file has already.
+    /// All writes fail for lack of space, even overwrites.
     pub(crate) no_room: bool,
-    /// No file can be made, and none renamed.
+    /// Creating and renaming files fails.
     pub(crate) no_names: bool,
     /// Bytes that all files together may have.
     pub(crate) bytes_max: Option<u64>,
@@ -96,7 +95,7 @@ impl SimDisk {
         self.lock().events.push(event);
     }
 
-    /// What a process sees that starts after this one was killed.
+    /// The files as a new process would see them after this one was killed.
     pub(crate) fn image(&self) -> Image {
         let sim = self.lock();
         sim.names

@@ -1,9 +1,8 @@
-//! The log in a simulation: no threads, a disk in memory, virtual time. Compiled with
-//! `--cfg simulation` only.
+//! The log in a simulation: no threads, an in-memory disk, and virtual time. Compiled only with `--cfg simulation`.
 //!
-//! What is written and synced is so at once, as far as the program sees; but a sync ends at a virtual time of
-//! its own, and what waits for it is told then. When the power fails, everything from the first sync on that
-//! had not ended counts as never issued, and of what was not synced each sector is kept or lost by chance.
+//! Writes and fsyncs return at once, but each fsync completes at a later virtual time, and its callbacks run then. A
+//! power failure discards everything from the first incomplete fsync on, and keeps or loses each unsynced sector at
+//! random.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +28,7 @@ pub const BUGS: &[Bug] = &[
 
 /// Virtual nanoseconds since the simulation began.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
-/// How many nanoseconds the next sync takes.
+/// Returns the duration of the next fsync, in nanoseconds.
 pub type Latency = Box<dyn FnMut() -> u64 + Send>;
 
 /// One member's disk; it outlives the member.
@@ -43,9 +42,9 @@ struct Held {
     busy_until: u64,
     clock: Clock,
     latency: Latency,
-    /// Nanoseconds that each sync takes longer.
+    /// Extra latency of each fsync, in nanoseconds.
     slower_ns: u64,
-    /// The newest vote that was to be stored, and when.
+    /// The newest vote submitted for storing, and when.
     vote: Option<(Vote, u64)>,
 }
 
@@ -74,8 +73,8 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Leaves on the disk what is there after the program was killed or the power failed. `keep` says of each
-    /// unsynced piece whether it reached the disk: always true when only the program was killed.
+    /// Simulates a killed process or a power failure. `keep` decides for each unsynced sector whether it reached the
+    /// disk; for a killed process it always returns true.
     pub fn cut(&self, keep: &mut dyn FnMut() -> bool) {
         let mut held = self.held();
         let now = (held.clock)();
@@ -130,13 +129,12 @@ impl Disk {
         self.held().sim.lock().fail_sync_in = Some(0);
     }
 
-    /// Makes syncs succeed again. A member that has no log yet does not end by a failed sync,
-    /// and tries again.
+    /// Makes fsyncs succeed again. A member that has no log yet survives a failed fsync, and retries.
     pub fn mend_syncs(&self) {
         self.held().sim.lock().fail_sync_in = None;
     }
 
-    /// Damages one byte of what is stored, `place` drawn by chance; false when there is nothing.
+    /// Corrupts one stored byte, chosen by the random number `place`. Returns false if nothing is stored.
     pub fn damage(&self, place: u64) -> bool {
         let mut held = self.held();
         let mut image = held.sim.image();
@@ -267,21 +265,21 @@ impl disk::Disk for Disk {
     }
 }
 
-/// The answer to a caller, and when its data counts as stored.
+/// A pending callback, and the virtual time at which it is due.
 pub struct Completion {
     /// When the data counts as stored, in nanoseconds of the disk's clock.
     pub at: u64,
-    /// Gives the answer to the caller.
+    /// Runs the caller's callback.
     pub done: Box<dyn FnOnce() + Send>,
 }
 
 type Answers = Arc<Mutex<Vec<(io::Result<()>, Done)>>>;
 
-/// Takes the place of the log's two threads: runs the writer and the preparer when it is told to.
+/// Replaces the log's two threads: runs the writer and the preparer on each call of `Wal::step`.
 pub(crate) struct Stepper {
     writer: Mutex<Writer>,
     preparer: Mutex<Preparer>,
-    /// The answers that the writer gave in this step.
+    /// The callbacks that the writer completed in this step, with their results.
     answers: Answers,
     disk: Disk,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -314,8 +312,8 @@ impl Stepper {
 }
 
 impl Shared {
-    /// Called for each request that is queued. Wakes whoever calls [`Wal::step`], which also gets the answer,
-    /// since that is due only when the simulated sync ends.
+    /// Called for each queued request. Wakes the task that calls [`Wal::step`], and routes the callback through it,
+    /// because the callback is due only when the simulated fsync completes.
     pub(crate) fn enqueued(&self, op: &Op, done: Done) -> Done {
         let Some(stepper) = self.stepper.get() else {
             return done;
@@ -367,8 +365,8 @@ impl Wal {
         Ok((Self { handle }, recovered))
     }
 
-    /// Writes what is queued. With `idle`, a commit index that moved is written by itself, too. Each
-    /// completion that is returned says when its data counts as stored.
+    /// Writes the queued operations. With `idle`, also writes a changed commit index on its own. Returns the callbacks
+    /// with the times at which they are due.
     #[must_use]
     pub fn step(&self, idle: bool) -> Vec<Completion> {
         let shared = &self.handle.shared;

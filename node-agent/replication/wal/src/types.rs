@@ -8,17 +8,18 @@ use bytes::Bytes;
 
 use crate::segment::SEGMENT_HEAD;
 
-/// The greatest payload of one entry. An entry that does not fit in a segment of the usual length gets a
-/// longer one.
+/// Maximum payload size of one entry. If an entry does not fit in a segment of the usual length, the segment is
+/// extended.
 pub const ENTRY_BYTES_MAX: usize = 16 << 20;
-/// When this much is queued, [`crate::Wal::append`] answers [`io::ErrorKind::WouldBlock`]: a disk that is so
-/// far behind will not keep up, and the memory is needed elsewhere. One call is taken whatever its size.
+/// When this many bytes are queued, [`crate::Wal::append`] fails with [`io::ErrorKind::WouldBlock`]: a disk that is so
+/// far behind will not catch up, and the memory is needed elsewhere. A single call is accepted whatever its size.
 pub const QUEUE_BYTES_MAX: u64 = 128 << 20;
 
-/// Called exactly once: from the writer's thread, or, if the call itself returns an error, before it returns.
+/// A completion callback. It is called exactly once: on the writer's thread, or before the submitting call returns an
+/// error.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The place of an entry in the log: a Raft log id.
+/// Identifies an entry: a Raft log id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The term of the leader that proposed the entry.
@@ -43,34 +44,34 @@ pub struct Vote {
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The entry's place in the log.
+    /// The entry's log id.
     pub position: Position,
     /// The content, opaque to the log; at most [`ENTRY_BYTES_MAX`] bytes. While the entry is in the memory
     /// window, so is the whole buffer that this is a slice of.
     pub payload: Bytes,
 }
 
-/// When something counts as stored.
+/// When a write is acknowledged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// When it is synced: it survives power cuts.
+    /// After the fsync: the data survives a power failure.
     #[default]
     Strict,
-    /// When it is written: it survives the process, not the machine. A member whose machine went down gives its
-    /// identity up, since its log may lack entries that it acknowledged.
+    /// After the write, without an fsync: the data survives a crash of the process, but not of the machine. A member
+    /// whose machine crashed discards its identity, because its log may lack acknowledged entries.
     Relaxed,
 }
 
 /// Settings of a log.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// When something counts as stored.
+    /// When a write is acknowledged.
     pub durability: Durability,
     /// The length of a segment file: 8 KiB to 1 GiB, a multiple of 4 KiB; other values are rounded.
     pub segment_bytes: u64,
-    /// How much of the youngest entries is kept in memory. Entries not yet stored are kept beyond it.
+    /// Bytes of the newest entries to cache in memory. Entries that are not stored yet are kept beyond this limit.
     pub cache_bytes_max: usize,
-    /// A moved commit index is written by itself once nothing else was written for this long.
+    /// A changed commit index is written on its own after the log has been idle for this long.
     pub commit_idle: Duration,
     /// How long to wait after a segment could not be prepared, unless a purge frees one earlier.
     pub retry_after: Duration,
@@ -109,7 +110,7 @@ pub struct Recovered {
     pub purged: Option<Position>,
     /// The last entry present; without any, the last one purged.
     pub last: Option<Position>,
-    /// Bytes of batches that were being written when the machine or process stopped, as far as can be told.
+    /// Bytes of torn batches that recovery discarded, as far as they can be identified.
     pub torn_bytes_cut: u64,
     /// Whether the log was closed by dropping its last handle, or is new.
     pub closed_cleanly: bool,
@@ -130,9 +131,10 @@ pub enum Space {
 /// Bytes of further records that fit into the blocks that the log has already.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Room {
-    /// For entries of any kind.
+    /// Bytes available for entries of any kind.
     pub entries: u64,
-    /// For ordinary proposals. It is less, so that the entries of some hundred elections fit after them.
+    /// Bytes available for ordinary proposals. This is less, to leave room for the entries of several hundred
+    /// elections.
     pub commands: u64,
 }
 
@@ -181,10 +183,10 @@ pub enum OpenError {
         segment: u64,
         /// Byte offset in the segment's file.
         offset: u64,
-        /// What does not check out there.
+        /// The check that failed there.
         reason: String,
     },
-    /// The log was written by another version of this program.
+    /// The log was written in another format version.
     #[error(
         "segment {segment:016x}.wal has format version {version}, this program reads version 1: upgrade it"
     )]

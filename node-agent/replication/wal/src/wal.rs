@@ -31,7 +31,7 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, making it if there is none. Blocks: it reads all of the log.
+    /// Opens the log in `dir`, creating it if necessary. Blocks while it reads the whole log.
     ///
     /// # Errors
     ///
@@ -60,8 +60,8 @@ impl Wal {
                 .spawn(run)
                 .map_err(io("start a thread"))
         };
-        // In this order: the preparer ends when the writer has. If it cannot be started, the
-        // writer is stopped.
+        // Start the writer first. The preparer ends when the writer does, and if the preparer cannot start, the writer
+        // is stopped.
         handle
             .threads
             .push(start("wal-writer", Box::new(move || writer.run()))?);
@@ -76,17 +76,17 @@ impl Wal {
         ))
     }
 
-    /// Appends entries, which must follow the last one without a gap, or the last purged one when
-    /// there is none. The very first entry may have any index. Returns at once; the entries can be
-    /// read when it returns.
+    /// Queues entries for writing, and returns at once. They are readable immediately. They must follow the last entry
+    /// without a gap, or the last purged one if the log is empty. The very first entry may have any index.
     ///
     /// # Errors
     ///
-    /// `InvalidInput`: a gap, or a payload above [`ENTRY_BYTES_MAX`]. `WouldBlock`: [`QUEUE_BYTES_MAX`].
-    /// `StorageFull`: no room; nothing of this call is stored, and the log goes on. Other kinds: the log has
-    /// failed for ever. `StorageFull` may also come through `done` only, if the disk became full after the
-    /// call: then the entries from some point on are gone again from the log, with those of all appends
-    /// queued after them.
+    /// - `InvalidInput`: a gap, or a payload above [`ENTRY_BYTES_MAX`].
+    /// - `WouldBlock`: the queue exceeds [`QUEUE_BYTES_MAX`].
+    /// - `StorageFull`: nothing of this call is stored, and the log stays usable. If the disk fills up after the call,
+    ///   only `done` gets this error. A suffix of the entries is then removed again, together with all appends queued
+    ///   after them.
+    /// - Any other kind: the log has failed permanently.
     pub fn append(&self, entries: Vec<Entry>, done: Done) -> io::Result<()> {
         let bytes = entries
             .iter()
@@ -144,16 +144,16 @@ impl Wal {
         Ok(())
     }
 
-    /// Saves a vote, in order with appends. Never refused for want of space.
+    /// Saves a vote, in order with appends. It is never rejected for lack of space.
     ///
     /// # Errors
     ///
-    /// The log has failed for ever.
+    /// When the log has failed permanently.
     pub fn save_vote(&self, vote: Vote, done: Done) -> io::Result<()> {
         self.control(Op::Vote(vote), done, |state| state.vote = Some(vote))
     }
 
-    /// Notes the commit index. It is written with the next batch, or by itself once nothing was written for
+    /// Records the commit index. It is written with the next batch, or on its own after the log has been idle for
     /// [`Options::commit_idle`].
     pub fn save_committed(&self, committed: Option<Position>) {
         let mut state = self.handle.shared.lock();
@@ -165,22 +165,22 @@ impl Wal {
         }
     }
 
-    /// Removes the entries with an index above `keep`'s; all of them if it is `None`.
+    /// Removes the entries after `keep`, or all entries if it is `None`.
     ///
     /// # Errors
     ///
-    /// The log has failed for ever.
+    /// When the log has failed permanently.
     pub fn truncate_after(&self, keep: Option<Position>, done: Done) -> io::Result<()> {
         let from = keep.map_or(0, |keep| keep.index.saturating_add(1));
         self.control(Op::Truncate(keep), done, |state| state.index.truncate_from(from))
     }
 
-    /// Removes the entries up to and with `upto`, which may be beyond the last one. Segments without any
-    /// other entry are used again. A lower mark than an earlier one's changes nothing.
+    /// Removes the entries up to and including `upto`, which may be beyond the last entry. Segments that become empty
+    /// are recycled. An `upto` below that of an earlier purge has no effect.
     ///
     /// # Errors
     ///
-    /// The log has failed for ever.
+    /// When the log has failed permanently.
     pub fn purge(&self, upto: Position, done: Done) -> io::Result<()> {
         let mut state = self.handle.shared.lock();
         let upto = state
@@ -198,19 +198,19 @@ impl Wal {
         Ok(())
     }
 
-    /// The entries of `range` that are present, in order: at least one if there is any, then as long as their
-    /// payloads fit in `bytes_max`. Blocks on the disk for entries that are not in memory.
+    /// Reads the entries of `range` that are present, in order, until their payloads exceed `bytes_max`. Returns at
+    /// least one if any is present. Blocks on the disk for entries that are not cached.
     ///
     /// # Errors
     ///
-    /// The disk cannot be read, or what it gives does not check out (`InvalidData`).
+    /// When the disk cannot be read, or a record is corrupt (`InvalidData`).
     pub fn entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         loop {
             let sources = self.handle.shared.lock().index.sources(range.clone(), bytes_max);
             if let Some(entries) = self.gather(sources)? {
                 return Ok(entries);
             }
-            // A purge or a truncation came in between: look again.
+            // A concurrent purge or truncation moved the entries: retry.
         }
     }
 
@@ -218,7 +218,7 @@ impl Wal {
     fn gather(&self, sources: Vec<Source>) -> io::Result<Option<Vec<Entry>>> {
         let mut entries = Vec::with_capacity(sources.len());
         let mut places: Vec<Place> = Vec::new();
-        // Only the youngest are in memory, so all from the disk come first.
+        // Only the newest entries are cached, so all entries from the disk come first.
         for source in sources {
             match source {
                 Source::Disk(place) if places.last().is_none_or(|last| follows(last, &place)) => {
@@ -281,8 +281,7 @@ impl Wal {
         Ok(true)
     }
 
-    /// Whether [`Wal::entries`] finds all from this index on in memory, so that it does not block
-    /// on the disk.
+    /// Whether all entries from `index` on are cached, so that [`Wal::entries`] does not block on the disk.
     #[must_use]
     pub fn is_in_memory(&self, index: u64) -> bool {
         self.handle.shared.lock().index.is_in_memory(index)
@@ -325,8 +324,8 @@ impl Wal {
         self.handle.shared.lock().index.bytes_after(index)
     }
 
-    /// The last index that may be purged if the youngest entries up to `upto` are kept: as many as have at
-    /// most `bytes_max` bytes of payload together.
+    /// The highest index that can be purged while keeping the newest entries up to `upto` whose payloads fit in
+    /// `bytes_max`.
     #[must_use]
     pub fn before_youngest(&self, upto: u64, bytes_max: u64) -> u64 {
         self.handle.shared.lock().index.before_youngest(upto, bytes_max)
@@ -348,7 +347,7 @@ impl Wal {
         }
     }
 
-    /// How much the log can take even if the disk is full.
+    /// How many more bytes the log can store even if the disk is full.
     #[must_use]
     pub fn room(&self) -> Room {
         let shared = &self.handle.shared;
@@ -367,18 +366,18 @@ impl Wal {
         }
     }
 
-    /// Why the log has failed for ever; `None` if it has not.
+    /// The reason if the log has failed permanently.
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         self.handle.shared.lock().failed.clone()
     }
 
-    /// Blocks until all that was queued before, and the commit index, is stored and synced, whatever the
-    /// durability. Not to be called from a [`Done`].
+    /// Blocks until all queued operations and the commit index are written and fsynced, whatever the durability. Must
+    /// not be called from a [`Done`] callback.
     ///
     /// # Errors
     ///
-    /// The log has failed for ever.
+    /// When the log has failed permanently.
     pub fn flush(&self) -> io::Result<()> {
         let (sender, receiver) = mpsc::sync_channel(1);
         let done: Done = Box::new(move |result| {
@@ -391,11 +390,11 @@ impl Wal {
             .unwrap_or_else(|_| Err(failure("the writer thread is gone")))
     }
 
-    /// Like [`Wal::flush`], but without blocking: calls `done` once all is stored and synced.
+    /// Like [`Wal::flush`], but calls `done` instead of blocking.
     ///
     /// # Errors
     ///
-    /// The log has failed for ever.
+    /// When the log has failed permanently.
     pub fn flush_then(&self, done: Done) -> io::Result<()> {
         self.control(Op::Flush, done, |_| {})
     }
@@ -434,10 +433,10 @@ impl Wal {
     }
 }
 
-/// One part in this many of a segment is kept for entries that were proposed before the space ended: 2 MiB of
-/// 8 MiB, a thousand entries of the largest usual kind.
+/// One part in this many of a segment is reserved for entries that were proposed before space ran out: 2 MiB of 8 MiB,
+/// or a thousand entries of the largest usual size.
 const UNDER_WAY_SHARE: u64 = 4;
-/// Bytes that are kept free for batch headers when the remaining room is reckoned.
+/// Bytes set aside for batch headers when the remaining room is calculated.
 const BATCH_SLACK: u64 = 256;
 /// Entries of one segment are read together if no more than this many bytes lie between them.
 const READ_GAP: u32 = 4096;
@@ -447,7 +446,7 @@ fn follows(last: &Place, next: &Place) -> bool {
     last.segment == next.segment && (end..end + READ_GAP as usize).contains(&(next.offset as usize))
 }
 
-/// Gives the error to the callback and to the caller.
+/// Passes the error to the callback, and also returns it.
 fn refuse(done: Done, error: io::Error) -> io::Result<()> {
     done(Err(io::Error::new(error.kind(), error.to_string())));
     Err(error)

@@ -1,5 +1,5 @@
-//! The thread that writes. Each round makes a batch of the queue, writes it, syncs it, and
-//! calls the callbacks.
+//! The writer thread (group commit). Each round turns the queued operations into a batch, writes and fsyncs it, and
+//! runs the callbacks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -16,21 +16,21 @@ mod stall;
 /// A batch is written when it has this size, so that its first callers need not wait for the
 /// last ones' bytes.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// After a batch above this size, the batch buffer is given back to the system.
+/// The batch buffer is freed after a batch larger than this.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
 /// Why a record cannot go into the log.
 enum Refusal {
-    /// There is no room, and no further segment; the log goes on.
+    /// There is no room and no further segment. The log stays usable.
     Full(String),
-    /// A write or a sync has failed; the log is over.
+    /// A write or an fsync has failed. The log has failed permanently.
     Failed(String),
 }
 
 /// What one round takes from the queue.
 pub(crate) struct Work {
     requests: VecDeque<Request>,
-    /// The commit index as of the same moment.
+    /// The commit index at the time the requests were taken.
     committed: Option<Position>,
     stopping: bool,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Writer {
     end: u64,
     /// Where the next batch goes.
     at: u64,
-    /// All before this offset is synced.
+    /// Everything before this offset has been fsynced.
     synced: u64,
     /// The next batch's number.
     number: u64,
@@ -77,7 +77,7 @@ pub(crate) struct Writer {
     entries: Vec<(u64, u64, u32)>,
     /// Requests whose last record is in `buffer`, or that need none: callback, and bytes in the queue.
     waiting: Vec<(Done, u64)>,
-    /// Flushes, answered when the round is over: callback, and bytes in the queue.
+    /// The flushes to complete at the end of the round: callback, and bytes in the queue.
     flushes: Vec<(Done, u64)>,
     /// The batch must be synced even in [`Durability::Relaxed`].
     must_sync: bool,
@@ -124,8 +124,7 @@ impl Writer {
         drop(guard);
     }
 
-    /// Waits for requests. Ends without any once the commit index has moved and nothing else came
-    /// for a while.
+    /// Waits for requests. Returns an empty list if the commit index has changed and the log has been idle for a while.
     fn await_work(&self) -> Work {
         let (work, idle) = (&self.shared.work, self.shared.options.commit_idle);
         let is_quiet = |state: &State| state.queue.is_empty() && !state.stopping;
@@ -134,7 +133,8 @@ impl Writer {
         };
         let mut state = self.shared.lock();
         loop {
-            // The commit index moves soon after each batch. That need not wake a writer who is going to look anyway.
+            // The commit index changes soon after each batch. That need not wake the writer, which checks it after this
+            // timed wait.
             let waited = work.wait_timeout_while(state, idle, |state| is_quiet(state));
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             if !is_idle(&state) {
@@ -147,7 +147,7 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs one batch or more, and answers the requests.
+    /// Writes and fsyncs one or more batches, and runs the requests' callbacks.
     pub(crate) fn round(&mut self, work: Work) {
         let failed = self.shared.lock().failed.clone();
         if let Some(reason) = failed {
@@ -164,7 +164,8 @@ impl Writer {
             match self.put_op(op) {
                 Ok(()) => self.waiting.push((done, bytes)),
                 Err(Refusal::Full(reason)) if is_append => self.refuse(&reason, done, bytes, &mut requests),
-                // Memory already shows the change: going on without it would put records out of order.
+                // The in-memory state already shows the change. Continuing without its record would put the records out
+                // of order.
                 Err(Refusal::Full(reason) | Refusal::Failed(reason)) => {
                     self.waiting.push((done, bytes));
                     self.fail(&reason, requests);
@@ -204,8 +205,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Notes which segments are not needed once the batch with the purge is stored: always the oldest ones,
-    /// so that a truncation never goes before the entries that it removes.
+    /// Marks the segments that become obsolete once this purge is stored. These are always the oldest ones, so that a
+    /// truncation record is never deleted before the entries that it removes.
     fn let_go(&mut self, purged: Position) {
         while let Some(oldest) = self.greatest.first_entry() {
             let empty = oldest.get().is_none_or(|greatest| greatest <= purged.index);
@@ -246,7 +247,7 @@ impl Writer {
         }
         self.buffer.resize(BATCH_HEAD, 0);
         if self.at == SEGMENT_HEAD {
-            // A segment's first batch repeats what older segments say, so that they can go.
+            // A segment's first batch repeats the vote and the purge mark, so that older segments can be deleted.
             let vote = self.vote.map(Record::Vote);
             let purged = self.purged.map(Record::Purge);
             for record in [vote, purged].into_iter().flatten() {
@@ -256,7 +257,7 @@ impl Writer {
         }
     }
 
-    /// Bytes of a batch with nothing in it yet.
+    /// The size of a batch before any record is added.
     fn begun_bytes(&self) -> u64 {
         let repeated = u64::from(self.vote.is_some()) + u64::from(self.purged.is_some());
         let repeated = if self.at == SEGMENT_HEAD {
@@ -314,7 +315,7 @@ impl Writer {
         }
     }
 
-    /// Goes on to the prepared segment, or waits until the preparer has one or has failed.
+    /// Switches to the next segment, waiting until the preparer has one ready or has failed.
     fn next_segment(&mut self) -> Result<(), Refusal> {
         // Recovery relies on it: a segment is only written when the one before it is complete on the disk.
         self.sync()?;
@@ -353,7 +354,7 @@ impl Writer {
         if self.buffer.is_empty() && committed != self.committed {
             match self.make_room(0, false) {
                 Ok(()) => self.begin_batch(),
-                // The commit index is a convenience: it waits until there is room.
+                // Storing the commit index is optional, so it can wait until there is room.
                 Err(Refusal::Full(_)) => {}
                 Err(failed) => return Err(failed),
             }
@@ -368,7 +369,7 @@ impl Writer {
         Ok(())
     }
 
-    /// One write, one sync, then the index, then the callbacks.
+    /// Writes and fsyncs the batch, updates the index, and then runs the callbacks.
     fn write_batch(&mut self, committed: Option<Position>, closed: bool) -> Result<(), Refusal> {
         let short = |bytes: u64| u32::try_from(bytes).expect("segments are smaller than 4 GiB");
         let batch = Batch {
@@ -446,10 +447,10 @@ impl Writer {
         }
     }
 
-    /// There is no room for an append. No later entry may be stored in its place, so all appends that are
-    /// queued are refused with it; votes, truncations and purges still have their turn.
+    /// Rejects an append for lack of room. All queued appends are rejected with it, because they would leave a gap.
+    /// Votes, truncations and purges are still written.
     fn refuse(&mut self, reason: &str, done: Done, bytes: u64, requests: &mut VecDeque<Request>) {
-        // Before a refusal the batch is written, so what is still pending now is not in it.
+        // The batch is written before a rejection, so no pending entry is in it.
         assert!(
             self.buffer.is_empty(),
             "the batch is written before a segment is asked for"
@@ -485,7 +486,8 @@ impl Writer {
         }
     }
 
-    /// Marks that all was synced: this lets recovery tell damage to the last batches from a torn write.
+    /// Writes a final batch that marks everything as fsynced. This lets recovery distinguish corruption in the last
+    /// batches from a torn write.
     fn close(&mut self) {
         if self.closed || self.shared.lock().failed.is_some() {
             return;

@@ -11,12 +11,12 @@ use crate::member::Member;
 use crate::membership::bootstrap::client::{Client, introduction};
 use crate::transport::dial::dial;
 
-/// The pause between two introductions to a seed, and how long one may take.
+/// The interval between introductions to a seed, and the timeout of each.
 const CALL_PAUSE: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Introduces this member to the seeds that Raft may not call. The leader does so for seeds that are no members; without a
-/// leader, every member does so for all seeds. Never returns.
+/// Keeps introducing this member to the seeds that Raft may not contact. The leader does this for seeds that are not
+/// members; without a leader, every member does it for all seeds. Never returns.
 pub(super) async fn call_seeds(member: Arc<Member>, seeds: Seeds) {
     let others = seeds.addresses().iter();
     let others = others.filter(|seed| **seed != member.options.peer_advertise);

@@ -11,12 +11,12 @@ use crate::transport::dial::{dial, plain, reason};
 use crate::transport::proto::Introduction;
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 
-/// How long a seed may take to answer. A place in a group is committed first, which may need a removal before it.
+/// Timeout of an RPC to a seed. A join has to be committed first, and may require a removal before that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Client = BootstrapClient<tonic::transport::Channel>;
 
-/// What this member says of itself.
+/// Describes this member for the `Introduce` and `Join` RPCs.
 pub(crate) fn introduction(member: &Member, seeds: &Seeds) -> Introduction {
     let node = member.own_node();
     Introduction {
@@ -32,7 +32,7 @@ pub(crate) fn introduction(member: &Member, seeds: &Seeds) -> Introduction {
     }
 }
 
-/// Calls the member at `seed` on a connection of its own. An error says why, for people.
+/// Calls the member at `seed` on a new connection. The error is a message for the administrator.
 pub(crate) async fn call_seed<T>(
     member: &Member,
     seed: &str,

@@ -1,4 +1,4 @@
-//! What a member in no group does next, decided from the answers of the seeds. Pure.
+//! Decides from the seeds' responses what a member without a group does next. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +9,18 @@ use crate::transport::proto::Introduction;
 /// The next step of a member that is in no group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Introduce it again shortly; the sentence says what is waited for.
+    /// Retry shortly; the string says what the member is waiting for.
     Wait(String),
-    /// Ask the member at this address for a place in its group.
+    /// Join the group through the member at this address.
     Join { at: String, group: Uuid },
-    /// The group whose founding this member has stored exists: begin as one of its founders.
+    /// The group from this member's stored plan now exists: start as one of its initial members.
     Begin { group: Uuid },
-    /// All seeds are there and in no group, and this is the first of them: found the group.
+    /// All seeds respond, none is in a group, and this member is the first seed: bootstrap the group.
     Found,
 }
 
-/// Decides. `stored` is the group whose founding this member has stored; `answers` are those of the other seeds, or
-/// why they did not answer.
+/// Decides the next step. `stored` is the group in this member's stored bootstrap plan. `answers` has the response or
+/// the error of each other seed.
 pub(super) fn next(
     own: &Introduction,
     stored: Option<Uuid>,

@@ -1,4 +1,4 @@
-//! The founding of a group by all its seeds: what they store before, and how they begin.
+//! The two-phase bootstrap of a group by its seeds: all of them store the plan, then each starts from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::storage::data_dir::Stored;
 use crate::storage::snapshot::View;
 use crate::transport::proto::{self, Introduction};
 
-/// A founding by these seeds. The first one has the node id 1.
+/// Builds the plan for these seeds. Node ids start at 1, in the order of their addresses.
 fn plan_for(group_id: Uuid, seeds: &BTreeMap<String, Introduction>) -> Founding {
     let founders = (1..).zip(seeds.values()).map(|(node_id, seed)| Founder {
         node_id,
@@ -64,7 +64,8 @@ impl TryFrom<proto::Founding> for Founding {
     }
 }
 
-/// Founds the group: all seeds store the founding, then this member begins. `others` are the other seeds, by address.
+/// Bootstraps the group: has all seeds store the plan, then starts this member. `others` are the other seeds, by
+/// address.
 pub(super) async fn found(
     member: &Arc<Member>,
     own: Introduction,
@@ -73,7 +74,7 @@ pub(super) async fn found(
     let mut seeds = others.clone();
     seeds.insert(own.peer_address.clone(), own);
     let stored = take(member, |member| async move {
-        // After a restart in the middle this is the same founding as before, unless a seed has changed its name.
+        // After a restart, reuse the stored plan, unless a seed has changed its name.
         let of = |group_id| plan_for(group_id, &seeds);
         let known = member.data.founding().map_err(|error| invalid(&error))?;
         let founding = match known {
@@ -98,7 +99,7 @@ pub(super) async fn found(
     begin(member, founding.group_id).await
 }
 
-/// Begins as a founder of `group`, if its founding is still the one that is stored here.
+/// Starts as an initial member of `group`, if the stored plan is still for that group.
 pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), String> {
     let begun = take(member, |member| async move {
         let stored = member.data.founding().map_err(|error| invalid(&error))?;
@@ -112,7 +113,7 @@ pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), Strin
                 "this member takes no part in the founding of {group} any more"
             )));
         };
-        // Nothing was applied yet, so this is the state with which every member begins.
+        // Nothing has been applied yet, so this initial state is the same on every member.
         let View { clock_ms, state, .. } = member.applied.view();
         let snapshot = View::of_new_group(FIRST_INDEX, clock_ms, state, founding.voters());
         let stored = Stored {

@@ -1,7 +1,7 @@
-//! The steps of disaster recovery that change a data directory. They run at start, before anything else reads it.
+//! The disaster recovery steps that change a data directory. They run at startup, before anything else reads it.
 //!
-//! Each step builds its result in a directory of its own, and commits it by renaming that directory. `recovery.json`
-//! goes last. So a start after a crash repeats the step from its beginning, or finishes it.
+//! Each step builds its result in a separate directory, and commits it by renaming that directory. `recovery.json` is
+//! removed last. A start after a crash therefore either repeats the step or completes it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,14 +30,14 @@ use crate::storage::types::MemberNode;
 /// data directory for each such group, named by the group's UUID.
 pub const SET_ASIDE_DIR: &str = "set-aside";
 
-/// How the alarm of a member begins whose recovery has failed. It runs on as a member of its old group.
+/// The prefix of the alarm after a failed recovery. The member then continues in its old group.
 pub const RECOVERY_FAILED: &str = "disaster recovery failed";
 
-/// A step's result while it is incomplete.
+/// The directory in which a step builds its result.
 const PARTIAL_DIR: &str = "recovery.partial";
-/// The new group's files once they are complete.
+/// The directory with the new group's files, once they are complete.
 const STAGED_DIR: &str = "recovery.staged";
-/// The files that make a member. A recovery replaces them, and leaves the service's own files as they are.
+/// The files that a recovery replaces. The service's own files stay as they are.
 const MEMBER_FILES: [&str; 3] = ["snapshot", "log", "identity.json"];
 
 /// How far the new group's first term is beyond the survivor's. The lost members may have held further elections, and
@@ -46,7 +46,7 @@ const TERM_MARGIN: u64 = 1000;
 /// Bytes of log entries that are in memory at a time while the log is applied.
 const READ_BYTES_MAX: usize = 2 << 20;
 
-/// Takes the step that the last run has left in `recovery.json`, if any. Returns an alarm for the member's status.
+/// Runs the step that the previous run stored in `recovery.json`, if any. Returns an alarm for the member's status.
 pub(crate) async fn take_pending_step<S: State>(options: &NodeOptions) -> Result<Option<String>, StartError> {
     // The start itself reports a directory that cannot be used.
     let Ok(data) = DataDir::open(&options.data_dir) else {
@@ -102,7 +102,7 @@ fn recover<S: State>(
         }
         sync(data.path())?;
     }
-    // It describes the old log. With relaxed durability it would make the member distrust the new one.
+    // `boot.json` describes the old log. With relaxed durability it would make the member distrust the new one.
     remove(&data.path().join("boot.json"))?;
     for name in MEMBER_FILES {
         if staged.join(name).exists() {
@@ -125,8 +125,8 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
     let term = log.vote().map_or(0, |vote| vote.term) + TERM_MARGIN;
     drop(log);
 
-    // As after a restore, numbers continue from the time in microseconds: the lost members may have given out more of
-    // them than this one knows.
+    // As after a restore, indexes continue from the time in microseconds: the lost members may have used more of them
+    // than this one knows.
     let start_ms = now_ms.max(applied.view().clock_ms).max(last / 1000 + 1);
     let index = start_ms * 1000;
     applied.count_from(index);
@@ -157,8 +157,8 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
     Ok(())
 }
 
-/// Applies every entry after the snapshot, and returns the last index. An entry that is not known here to be committed may
-/// have been acknowledged all the same: the leader commits before it tells its followers.
+/// Applies every entry after the snapshot, and returns the last index. This includes entries that are not known here to
+/// be committed: the leader may have committed and acknowledged them without notifying this follower.
 fn apply_whole_log(log: &Wal, machine: &dyn Machine) -> io::Result<u64> {
     let mut next = machine.position().0.map_or(0, |id| id.index + 1);
     let end = log.last().map_or(0, |last| last.index + 1);
@@ -177,7 +177,7 @@ fn apply_whole_log(log: &Wal, machine: &dyn Machine) -> io::Result<u64> {
     Ok(next.saturating_sub(1))
 }
 
-/// Keeps a copy of the data directory, then gives the identity up. The service's own files also stay in place, so the
+/// Saves a copy of the data directory, then discards the identity. The service's own files also stay in place, so the
 /// new group gets the file content and the queued offline writes that only this member has.
 pub(crate) fn set_aside(data: &DataDir, old: Identity) -> io::Result<Option<String>> {
     let all = data.path().join(SET_ASIDE_DIR);
@@ -201,8 +201,9 @@ pub(crate) fn set_aside(data: &DataDir, old: Identity) -> io::Result<Option<Stri
     )))
 }
 
-/// Copies a data directory without needing its size again: the snapshot and the files in folders, which are replaced or
-/// removed but not rewritten, become hard links. Files at the top (`skipped` is not empty there) are small.
+/// Copies a data directory without doubling its disk usage. The snapshot and the files in subdirectories are never
+/// modified in place, so they become hard links. The other files at the top level (where `skipped` is not empty) are
+/// small, and are copied.
 fn copy_tree(from: &Path, to: &Path, skipped: &[&str]) -> io::Result<()> {
     fs::create_dir(to)?;
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;
@@ -302,7 +303,8 @@ mod tests {
 
     #[test]
     fn recovery_keeps_uncommitted_entries_wherever_a_crash_interrupts_it() {
-        // The crash comes after so many of these: the commit of the staged files, and each file's removal and move.
+        // The crash happens after this many operations: the commit of the staged files, then each file's removal and
+        // move.
         for operations in 0..=1 + 2 * MEMBER_FILES.len() {
             let directory = tempfile::tempdir().unwrap();
             let data = survivor(directory.path());

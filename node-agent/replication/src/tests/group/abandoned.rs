@@ -1,4 +1,4 @@
-//! Membership steps whose caller goes away, and changes whose leader does.
+//! Membership changes whose caller is cancelled, or whose leader dies.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,7 @@ use openraft::entry::RaftPayload;
 
 use super::*;
 
-/// Begins a step and drops it as soon as `begun`, as an HTTP server does with a request whose
-/// client has left.
+/// Starts an operation and drops it as soon as `begun` holds, as an HTTP server does when the client disconnects.
 async fn abandon<T>(step: impl Future<Output = T>, begun: impl Future) {
     tokio::select! {
         biased;
@@ -57,7 +56,7 @@ async fn a_member_that_joins_does_so_whoever_waits() {
         })
         .await;
     let node = group.members[&3].node.clone();
-    // The step has begun when the identity is on the disk; Raft has not started then.
+    // The join has started once the identity is on disk; Raft is not running yet at that point.
     let stored = async {
         while !options.data_dir.join("identity.json").exists() {
             tokio::task::yield_now().await;

@@ -1,11 +1,11 @@
-//! Groups that begin with the backup of another one.
+//! Groups that are restored from another group's backup.
 
 use std::fs;
 
 use super::*;
 use crate::Backup;
 
-/// A group without members yet, which will be founded from these bytes of a backup.
+/// A group without members yet, which will be restored from this backup.
 pub(super) fn restored(bytes: &[u8]) -> Group {
     let mut group = Group::new();
     let file = group.directory.path().join("backup");
@@ -52,11 +52,11 @@ async fn a_group_founded_from_a_backup_uses_no_number_of_the_old_group() {
     let mut stopped = Vec::new();
     for number in 0..3 {
         let id = new.members[&number].replica.id();
-        // Far beyond the old group's ids: other groups may have been founded from the same backup.
+        // The ids are far above the old group's, because other groups may have been restored from the same backup.
         assert!(id > last + 1_000_000, "node id {id} may have been used before");
         stopped.push((number, new.stop(number).await));
     }
-    // The backup is needed only when the group is founded.
+    // The backup is needed only for the bootstrap.
     fs::remove_file(new.restore.take().unwrap().file).unwrap();
     for (number, options) in stopped {
         new.start_with(number, options).await;
@@ -94,7 +94,7 @@ async fn a_damaged_backup_founds_nothing_and_says_why() {
         let error = new.members[&0].node.initialize(new.group_id).await.unwrap_err();
         assert!(error.to_string().contains(words), "{error}");
         assert_eq!(new.members[&0].node.status().node_id, None);
-        // With a good file the same member can found the group.
+        // With a valid file, the same member can bootstrap the group.
         fs::write(new.restore.clone().unwrap().file, backup(node, "ledger", 1).await).unwrap();
         new.members[&0].node.initialize(new.group_id).await.unwrap();
         new.everyone_has("one").await;

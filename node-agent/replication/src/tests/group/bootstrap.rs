@@ -1,4 +1,4 @@
-//! Groups that seeds found, whoever comes late, goes away in the middle, or has lost its disk.
+//! Bootstrapping from seeds, with members that start late, stop midway, or have lost their disks.
 
 use futures::future::select_all;
 use rand::rngs::StdRng;
@@ -14,7 +14,7 @@ struct Machines {
     seeds: Seeds,
     options: Vec<NodeOptions>,
     looking: JoinSet<()>,
-    /// Ends what a member does by itself.
+    /// Cancels a member's background task.
     ends: BTreeMap<usize, AbortHandle>,
 }
 
@@ -43,7 +43,7 @@ impl Machines {
         let (node, seeds) = (self.group.members[&number].node.clone(), self.seeds.clone());
         let end = self.looking.spawn(async move {
             node.find_group(seeds).await;
-            // A founder votes already; whoever came later asks.
+            // Initial members are voters already; later ones request promotion.
             while node.ask_for_vote().await.is_err() {
                 tokio::task::yield_now().await;
             }
@@ -117,7 +117,7 @@ async fn group_begins_with_the_backup_of_its_first_seed() {
     let first = machines.options.iter().position(is_first).unwrap();
     let restore = machines.options[first].restore.take();
 
-    // Only the others have the backup: the group must not begin without it.
+    // Only the other seeds have the backup: the group must not bootstrap without it.
     for number in 0..3 {
         machines.start(number).await;
     }
@@ -145,7 +145,7 @@ async fn member_that_lost_its_disk_gets_a_new_place() {
     }
     machines.vote(3).await;
     machines.group.propose("kept").await;
-    // The first seed, which would found a group if there were none.
+    // This is the first seed, which would bootstrap a group if none existed.
     let first = machines.seeds.addresses()[0].clone();
     let lost = machines
         .options
@@ -244,7 +244,7 @@ async fn one_group_comes_of_every_founding() {
             let number = random.random_range(0..3);
             machines.stop(number).await;
             machines.start(number).await;
-            // Each round of introductions takes some of these.
+            // A round of introductions lasts several of these steps.
             for _ in 0..random.random_range(0..2000) {
                 tokio::task::yield_now().await;
             }

@@ -12,10 +12,10 @@ use tokio_rustls::TlsConnector;
 use super::*;
 
 const NAME: &str = "peer.quorate";
-/// What a client of HTTP/2 says first (RFC 9113 §3.4), with empty settings.
+/// The HTTP/2 client preface (RFC 9113 §3.4), with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// An authority, and a certificate that it issued; PEM.
+/// A CA and a certificate that it issued, in PEM.
 struct Authority {
     authority: String,
     certificate: String,
@@ -38,7 +38,7 @@ impl Authority {
         }
     }
 
-    /// Writes the files of a member that trusts this authority alone and shows its certificate.
+    /// Writes the files of a member that trusts only this CA and presents its certificate.
     fn begin(&self, directory: &Path) -> PeerTls {
         let files = PeerTls {
             ca_file: directory.join("ca.pem"),
@@ -51,8 +51,8 @@ impl Authority {
         files
     }
 
-    /// Changes the files: the member trusts `trusted` and shows this authority's certificate. New files are
-    /// moved to their place, as a kubelet does.
+    /// Rewrites the files so that the member trusts `trusted` and presents this CA's certificate. The new files are
+    /// renamed into place, as a kubelet does.
     fn show(&self, files: &PeerTls, trusted: &[&Self]) {
         let authorities: String = trusted.iter().map(|one| one.authority.as_str()).collect();
         let contents = [
@@ -67,8 +67,8 @@ impl Authority {
         }
     }
 
-    /// Calls a member with this authority's certificate, and trusts this authority alone. Returns the
-    /// certificate that the member shows, if it lets the caller in.
+    /// Connects to a member with this CA's certificate, trusting only this CA. Returns the member's certificate if it
+    /// accepts the connection.
     async fn call(&self, address: SocketAddr) -> io::Result<CertificateDer<'static>> {
         let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let mut roots = RootCertStore::empty();
@@ -100,7 +100,7 @@ impl Authority {
 }
 
 impl Group {
-    /// Waits until all members report the same digest of their certificates, and another one than `before`.
+    /// Waits until all members report the same certificate digest, and it differs from `before`.
     async fn everyone_read_others_than(&self, before: &str) -> String {
         within("reading the files", async {
             loop {
@@ -163,7 +163,7 @@ async fn peers_speak_mutual_tls_and_refuse_plain_callers() {
 async fn group_gets_its_first_certificates_member_by_member() {
     let mut group = Group::new().of_three().await;
     let files = Authority::new().begin(group.directory.path());
-    // First they are optional, until every member has some.
+    // TLS is optional at first, until every member has a certificate.
     for optional in [true, false] {
         group.tls = Some(PeerTls {
             optional,
@@ -181,7 +181,7 @@ async fn group_gets_its_first_certificates_member_by_member() {
     let address = group.members[&1].options.peer_listen;
     let mut plain = TcpStream::connect(address).await.unwrap();
     plain.write_all(PREFACE).await.unwrap();
-    // An alert of TLS, or the end, but no HTTP/2.
+    // Expect a TLS alert or a closed connection, but no HTTP/2.
     let mut answer = Vec::new();
     plain.read_to_end(&mut answer).await.ok();
     assert!(answer.len() < 16, "{answer:?}");

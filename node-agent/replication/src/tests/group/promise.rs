@@ -40,7 +40,7 @@ async fn followers_answer_heartbeats_while_their_disks_hang() {
     let mut late = JoinSet::new();
     let replica = leader.replica.clone();
     late.spawn(async move { replica.propose("late".to_owned()).await });
-    // Longer than a lease lasts, 540 ms under `Timing::Edge`. With each answer it begins anew.
+    // This is longer than the lease, which lasts 540 ms under `Timing::Edge` and which each response renews.
     let begun = Instant::now();
     let mut metrics = leader.node.member.running().unwrap().raft.metrics();
     within("answers to later heartbeats", async {
@@ -54,7 +54,7 @@ async fn followers_answer_heartbeats_while_their_disks_hang() {
     })
     .await;
     drop(hanging);
-    // On a busy machine its outcome may be unknown.
+    // On a busy machine the proposal's outcome may be unknown.
     within("the end of the proposal", late.join_all())
         .await
         .remove(0)
@@ -72,7 +72,7 @@ async fn a_restarted_voter_elects_nobody_before_its_promise_is_over() {
         .filter(|(_, member)| member.replica.id() != leader);
     let (voter, candidate) = (*others.next().unwrap().0, others.next().unwrap().1.replica.id());
     let id = group.members[&voter].replica.id();
-    // Nobody is left to lead, so that the voter refuses for no other reason.
+    // No leader is left, so the promise is the voter's only reason to refuse.
     let mut stopped = None;
     for number in [0, 1, 2] {
         let options = group.stop(number).await;
@@ -108,7 +108,6 @@ async fn a_restarted_voter_elects_nobody_before_its_promise_is_over() {
     let asked = client.vote(proto::VoteRequest::from(request));
     let reply = within("an answer", asked).await.unwrap().into_inner();
     assert!(reply.granted);
-    // The old leader may serve for 600 ms after the voter's last answer (`Timing::Edge`). Not a measurement:
-    // it may take longer.
+    // The old leader may serve for 600 ms after the voter's last response (`Timing::Edge`). This is only a lower bound.
     assert!(started.elapsed() >= Duration::from_millis(600));
 }

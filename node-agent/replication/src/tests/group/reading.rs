@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::tests::{LONG, LONG_BEGUN, LONG_ENDS};
 
-/// Reads a member's state until the sender is dropped. The task tells how many lines it saw.
+/// Holds a read lock on a member's state until the sender is dropped. The task returns the number of lines that it saw.
 async fn hold(member: &Member) -> (mpsc::Sender<()>, JoinHandle<usize>) {
     let (let_go, held) = mpsc::channel();
     let (began, begun) = oneshot::channel();
@@ -39,7 +39,7 @@ async fn followers_that_cannot_apply_go_on_storing_entries() {
     {
         held.push(hold(member).await);
     }
-    // More than openraft lets wait by default.
+    // This is more than openraft queues by default.
     for _ in 0..1500 {
         group.propose("line").await;
     }
@@ -52,8 +52,7 @@ async fn who_reads_the_leaders_state_for_long_holds_up_neither_it_nor_its_follow
     let leadership = leader.replica.leadership();
     let before = *leadership.borrow();
     let (let_go, reading) = hold(leader).await;
-    // The leader can apply neither line while the state is held. The second one is ordered while the first
-    // one waits.
+    // The leader can apply neither line while the state is locked. The second is committed while the first waits.
     let mut proposals = JoinSet::new();
     for line in ["one", "two"] {
         let replica = leader.replica.clone();
@@ -91,7 +90,7 @@ async fn heartbeats_go_on_while_a_long_entry_is_applied_and_an_answer_waits_for_
         let all_apply = async {
             LONG_BEGUN.acquire_many(3).await.unwrap().forget();
             may_read.cancel();
-            // It takes a round of heartbeats.
+            // Catching up takes a round of heartbeats.
             leader.read_index(Duration::ZERO, Some(PATIENCE)).await
         };
         let confirmed = tokio::time::timeout(PATIENCE, all_apply).await;

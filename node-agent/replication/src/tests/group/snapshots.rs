@@ -1,4 +1,4 @@
-//! A member's snapshot and its log, which has to begin where the snapshot ends.
+//! A member's log must start where its snapshot ends.
 
 use super::*;
 use crate::State as _;
@@ -6,7 +6,7 @@ use crate::storage::codec;
 use crate::storage::snapshot::{SnapshotFile, View};
 use crate::storage::types::SnapshotMeta;
 
-/// The snapshot of an empty ledger that says that it holds everything up to `index`.
+/// Builds a snapshot of an empty ledger that claims to cover the log up to `index`.
 fn snapshot_of(index: u64) -> View {
     let last = wal::Position {
         term: 1,

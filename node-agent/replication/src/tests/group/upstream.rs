@@ -1,11 +1,11 @@
-//! Caches: they ask a group whose members they are not, and stay apart from it.
+//! Edge caches send requests to a group without joining it.
 
 use futures::{TryStreamExt as _, stream};
 
 use super::*;
 use crate::{Guest, Seeds};
 
-/// The bytes that may be under way.
+/// The window: maximum bytes in flight.
 const WINDOW: u32 = 1 << 16;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,7 +35,7 @@ async fn cache_asks_the_member_that_answers_and_is_listed_there() {
         assert_eq!(member.node.guests()[0].0, guest);
         let replies: Vec<Bytes> = replies.try_collect().await.unwrap();
         assert_eq!(replies.concat(), b"questionend");
-        // The other seed, where nobody is.
+        // Switch to the other seed, where no member listens.
         line.turn();
     }
     let host = line.introduce(&member.options.peer_advertise).await.unwrap();
@@ -67,7 +67,7 @@ async fn data_of_a_cache_and_of_a_member_are_told_apart() {
     let options = group.stop(0).await;
     group.start_with(0, options).await;
     let node = &group.members[&0].node;
-    // As a cache it goes on.
+    // It restarts as an edge cache.
     node.follow(&seeds, String::new(), WINDOW).await.unwrap();
     node.find_group(seeds.clone()).await;
     assert!(

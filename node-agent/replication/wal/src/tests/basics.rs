@@ -18,7 +18,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn golden_bytes_of_version_1() {
-    // A change here loses the logs of all who upgrade: make it version 2, and read both.
+    // Changing these bytes breaks existing logs on upgrade. Add version 2 instead, and read both.
     assert_eq!(
         hex(&encode_header(3, 0x0102_0304_0506_0708)),
         "51554f5257414c00 01000000f5163826 0300000000000000 0807060504030201 "
@@ -113,8 +113,7 @@ fn everything_is_there_after_reopening() {
     assert_eq!(wal.entries(12..20, 1500).unwrap().len(), 2);
     assert_eq!(wal.entries(12..20, 0).unwrap().len(), 1);
     assert!(wal.entries(0..10, 1500).unwrap().is_empty());
-    // The youngest entries are in memory, as many as fit. An entry that does not exist yet is not
-    // on the disk.
+    // The newest entries are cached, as many as fit. An entry that does not exist yet needs no disk read.
     assert!(!wal.is_in_memory(10));
     assert!(wal.is_in_memory(29));
     assert!(wal.is_in_memory(30));

@@ -1,5 +1,5 @@
-//! Power cuts and killed processes: recovery finds all that was acknowledged, and nothing that was never
-//! asked for.
+//! Power failures and killed processes: recovery finds everything that was acknowledged, and nothing that was never
+//! submitted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn script() -> Vec<Step> {
     steps
 }
 
-/// Every content that the log goes through, each behind the number of the last step that has begun.
+/// Every state that the log passes through, each with the number of the last step that has started.
 fn stages(start: &Content, steps: &[Step]) -> Vec<(usize, Content)> {
     let mut stages = vec![(0, start.clone())];
     for (number, step) in steps.iter().enumerate() {
@@ -64,7 +64,7 @@ fn stages(start: &Content, steps: &[Step]) -> Vec<(usize, Content)> {
     stages
 }
 
-/// Runs the steps, waiting for the answers after every `burst` of them.
+/// Runs the steps, and waits for their acknowledgements after every `burst` of them.
 fn run(disk: &SimDisk, wal: &Wal, steps: &[Step], burst: usize) {
     let mut waiting = Vec::new();
     for (number, step) in steps.iter().enumerate() {
@@ -87,7 +87,7 @@ fn run(disk: &SimDisk, wal: &Wal, steps: &[Step], burst: usize) {
     waiting.drain(..).for_each(|receiver| receiver.recv().unwrap());
 }
 
-/// The last step asked for by then, and the last one up to which all were answered.
+/// The last step submitted in `events`, and the last step up to which all were acknowledged.
 fn progress(events: &[Event]) -> (usize, usize) {
     let mut asked = 0;
     let mut answered = BTreeSet::new();
@@ -369,7 +369,7 @@ fn what_was_cut_never_comes_back() {
     assert_eq!((recovered.last, recovered.torn_bytes_cut), (None, 2 * SECTOR));
     let payload = SECTOR as usize - BATCH_HEAD - RECORD_HEAD;
     append(&wal, vec![entry(2, 0, payload)]).unwrap();
-    // Were the old second batch still there, its number and place would follow the new first one.
+    // If the old second batch had survived, its number and offset would now follow the new first batch.
     let found = recovery::recover(&SimDisk::new(&disk.image()), &small()).unwrap();
     assert_eq!(found.replay.index.last(), Some(at(2, 0)));
 }

@@ -132,8 +132,7 @@ fn corruption_changes_nothing_on_disk() {
 
 #[test]
 fn a_log_stored_as_a_payload_is_no_record() {
-    // Somebody stores a log's own segment through the log, then the power fails in the middle of
-    // the next batch.
+    // A client stores a copy of a segment as an entry's payload, and then the power fails during the next batch.
     let (inner, _) = closed_log();
     let disk = SimDisk::default();
     let (wal, _) = Wal::open_on(Arc::new(disk.clone()), small()).unwrap();

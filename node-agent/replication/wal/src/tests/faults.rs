@@ -36,7 +36,7 @@ fn failed_sync_ends_the_log() {
         }
         assert_eq!(ok.into_inner(), good);
         assert!(wal.failed().unwrap().contains("injected sync error"));
-        // The log stays ended, even when the disk works again.
+        // The log stays failed, even when the disk works again.
         disk.lock().fail_sync_in = None;
         let written = disk.lock().events.len();
         let (vote_done, vote_result) = done();
@@ -186,7 +186,7 @@ fn burst_into_a_full_disk_leaves_a_prefix() {
     let mut results = Vec::new();
     for index in 0..40 {
         let (done, result) = done();
-        // The callback is told of a refusal, too.
+        // The callback receives a rejection, too.
         let _ = wal.append(vec![entry(1, index, 700)], done);
         results.push(result);
     }
@@ -211,7 +211,7 @@ fn disk_that_has_no_room_for_what_it_has_already_is_waited_for() {
     let (waiting, result) = done();
     wal.append(vec![entry(1, 1, 50)], waiting).unwrap();
     wait_until("the log is full", || wal.space() == Space::Full);
-    // Whoever stops the process need not wait for space.
+    // A shutdown need not wait for space.
     assert_eq!(wal.flush().unwrap_err().kind(), ErrorKind::StorageFull);
     assert!(result.try_recv().is_err(), "nobody is told that it is stored");
     disk.lock().no_room = false;

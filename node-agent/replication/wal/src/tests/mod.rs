@@ -53,7 +53,7 @@ fn vote(term: u64) -> Vote {
     }
 }
 
-/// An entry whose payload tells its place, so that a mix-up is seen.
+/// An entry whose payload encodes its position, so that a mix-up is detected.
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     let seed = (term as usize * 31 + index as usize * 7) as u8;
     let payload: Vec<u8> = (0..bytes).map(|at| seed.wrapping_add(at as u8)).collect();
@@ -63,7 +63,7 @@ fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     }
 }
 
-/// A callback and where its result comes out.
+/// A callback, and the receiver for its result.
 fn done() -> (Done, mpsc::Receiver<std::io::Result<()>>) {
     let (sender, receiver) = mpsc::channel();
     (
@@ -112,7 +112,7 @@ impl std::fmt::Debug for Content {
     }
 }
 
-/// One thing that a caller asks for. The simplest model of the log is `Content` and these.
+/// One operation on the log. Together with `Content`, this is the reference model.
 #[derive(Debug, Clone)]
 enum Step {
     Append(Vec<Entry>),
@@ -123,7 +123,8 @@ enum Step {
 }
 
 impl Content {
-    /// All that may be found after a stop in the middle of the step; the last is what is found after it.
+    /// All states that recovery may find after a crash during the step. The last one is the state after the completed
+    /// step.
     fn after(&self, step: &Step) -> Vec<Self> {
         let mut next = self.clone();
         match step {

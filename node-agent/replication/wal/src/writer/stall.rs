@@ -1,6 +1,5 @@
-//! Waits when the disk has no room for a batch, although its segment was filled with zeros in advance. That
-//! happens on file systems that write to new blocks: on btrfs where the segment is part of a snapshot or was
-//! made by an older version, and on ZFS.
+//! Waits for space when a write fails although its segment was preallocated. That happens on copy-on-write file
+//! systems: on ZFS, and on btrfs if the segment is part of a snapshot or was created by an older version.
 
 use std::io;
 
@@ -8,9 +7,8 @@ use super::Writer;
 use crate::shared::{Op, State, is_full, storage_full};
 
 impl Writer {
-    /// Writes the batch being formed, and waits for space if there is none. It cannot be refused, because
-    /// memory shows already what is in it; and nobody was told that it is stored. Whatever a failed attempt
-    /// left is overwritten by the next one.
+    /// Writes the current batch, waiting for space if necessary. The batch cannot be rejected, because the in-memory
+    /// state already shows it; but it has not been acknowledged either. Each attempt overwrites what a failed one left.
     pub(super) fn write_once_there_is_space(&self) -> io::Result<()> {
         loop {
             let written = self.segment.file.write_at(&self.buffer, self.at);
@@ -30,14 +28,14 @@ impl Writer {
         }
     }
 
-    /// Waits a while for space; false when the log has to end instead.
+    /// Waits a while for space. Returns false if the log is stopping or has failed.
     fn await_space(&self, error: &io::Error) -> bool {
         let mut state = self.shared.lock();
         if !state.stalled {
             tracing::warn!(%error, "the disk takes no entry of the write-ahead log; free disk space");
             state.stalled = true;
         }
-        // Flushes fail at once: whoever wants to stop must not wait for space.
+        // Flushes fail at once, so that a shutdown does not wait for space.
         let (flushes, others) = std::mem::take(&mut state.queue)
             .into_iter()
             .partition::<Vec<_>, _>(|request| matches!(request.op, Op::Flush));
