@@ -42,7 +42,7 @@ pub fn port_refused(protocol: &str, address: SocketAddr, error: &io::Error) -> S
     let (ip, port) = (address.ip(), address.port());
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "{protocol} port {port} on {ip} is taken by another program: `ss -{}lpn 'sport = :{port}'` shows which",
+            "{protocol} port {port} on {ip} is in use by another process: `ss -{}lpn 'sport = :{port}'` shows which",
             if protocol == "UDP" { 'u' } else { 't' }
         ),
         io::ErrorKind::PermissionDenied if port < UNPRIVILEGED_PORT_MIN => format!(
@@ -83,7 +83,7 @@ mod tests {
         };
         assert!(refused(69, io::ErrorKind::PermissionDenied).contains("CAP_NET_BIND_SERVICE"));
         assert!(!refused(6969, io::ErrorKind::PermissionDenied).contains("CAP_NET_BIND_SERVICE"));
-        assert!(refused(69, io::ErrorKind::AddrInUse).contains("taken by another program"));
+        assert!(refused(69, io::ErrorKind::AddrInUse).contains("in use by another process"));
         assert!(refused(69, io::ErrorKind::AddrNotAvailable).contains("does not have the address 0.0.0.0"));
     }
 }

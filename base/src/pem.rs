@@ -32,11 +32,11 @@ pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
 #[must_use]
 pub fn certificate_refused(error: &rustls::Error) -> String {
     match error {
-        rustls::Error::InconsistentKeys(_) => "certificate and key do not go together".to_owned(),
+        rustls::Error::InconsistentKeys(_) => "the key does not match the certificate".to_owned(),
         // rustls exposes this cause only as text. `openssl x509 -req` creates such certificates.
         _ if format!("{error:?}").contains("UnsupportedCertVersion") => {
-            "the certificate is one of X.509 version 1, and TLS needs version 3: make it anew with extensions, as \
-             `openssl req -x509 -addext subjectAltName=DNS:NAME` does"
+            "the certificate is X.509 version 1, but TLS needs version 3: reissue it with extensions, for example with \
+             `openssl req -x509 -addext subjectAltName=DNS:NAME`"
                 .to_owned()
         }
         _ => format!("the certificate cannot be used: {error}"),
@@ -80,7 +80,7 @@ EUoiJNECIQD/PMEJFeZCxLBMPuQF8J2okj+bc/2YzkpxnynErShviw==
         let others = rcgen::generate_simple_self_signed(["q".to_owned()]).unwrap();
         assert_eq!(
             refused(others.cert.der().clone()),
-            "certificate and key do not go together"
+            "the key does not match the certificate"
         );
     }
 }

@@ -148,7 +148,7 @@ impl<T> Files<T> {
                 return true;
             }
             Err(error) => Some(format!(
-                "the {} in {} cannot be used, and what was there before still counts: {error}",
+                "the {} in {} cannot be reloaded, so the previous version stays in use: {error}",
                 self.what,
                 self.names()
             )),
@@ -170,7 +170,7 @@ fn read_all(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, String> {
         let bytes = std::fs::metadata(path).map_err(failed)?.len();
         if bytes > FILE_BYTES_MAX {
             return Err(format!(
-                "{} has {bytes} bytes, and may have {FILE_BYTES_MAX}",
+                "{} has {bytes} bytes, but the limit is {FILE_BYTES_MAX}",
                 path.display()
             ));
         }

@@ -109,7 +109,7 @@ fn refuses_a_damaged_backup(file: &Path) {
         let words = String::from_utf8_lossy(&refused.stderr);
         assert!(!refused.status.success());
         assert!(
-            words.contains("the backup is damaged: its checksum differs"),
+            words.contains("the backup is damaged: its checksum does not match"),
             "{words}"
         );
     }

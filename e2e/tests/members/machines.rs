@@ -139,7 +139,7 @@ fn machine_that_cannot_join_reports_why() {
         says(&machines, "waiting for 10.0.0.2:7401: ")?;
         let other = other.display().to_string();
         machines.start(2, &["run", "tftp", "--seeds", &seeds, "--secret-file", &other])?;
-        says(&machines, "its secret is another one than here")?;
+        says(&machines, "its secret differs from this machine's")?;
         eventually("the status of all", DEADLINE, || {
             let told = machines.run(1, &["status"])?;
             ensure!(told.contains("10.0.0.2 has another secret"), "{told}");

@@ -132,10 +132,10 @@ fn usable(
         None => WebPkiClientVerifier::no_client_auth(),
         Some(authorities) => {
             let mut trusted = RootCertStore::empty();
-            for authority in certificates(authorities, "clients' authorities")? {
+            for authority in certificates(authorities, "client CA")? {
                 trusted
                     .add(authority)
-                    .map_err(|error| format!("an authority of the clients cannot be used: {error}"))?;
+                    .map_err(|error| format!("a client CA certificate is invalid: {error}"))?;
             }
             WebPkiClientVerifier::builder_with_provider(trusted.into(), provider.clone())
                 .build()

@@ -48,7 +48,7 @@ impl<P: Serve> Connections<P> {
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         loop {
             let waits = waiting.clone().acquire_owned().await;
-            let waits = waits.expect("nobody closes the semaphore");
+            let waits = waits.expect("the semaphore is never closed");
             let (stream, address) = listener.accept_present().await;
             let (protocol, limit) = (self.protocol.clone(), self.limit.clone());
             self.tasks.spawn(async move {
@@ -93,7 +93,9 @@ impl<P: Serve> Connections<P> {
         match passed.map(Listener::for_the_waiting) {
             None => {}
             Some(Ok(listener)) => self.accept(&listener).await,
-            Some(Err(error)) => warn!(%error, "clients wait until there is a leader"),
+            Some(Err(error)) => {
+                warn!(%error, "cannot accept waiting clients on this follower; they wait until there is a leader")
+            }
         }
         std::future::pending().await
     }
@@ -102,7 +104,7 @@ impl<P: Serve> Connections<P> {
     pub async fn ended(&self, wait: Duration) {
         self.tasks.close();
         if tokio::time::timeout(wait, self.tasks.wait()).await.is_err() {
-            debug!("clients were cut at the end");
+            debug!("client connections were still open at shutdown");
         }
     }
 }

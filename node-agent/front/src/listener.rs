@@ -90,7 +90,7 @@ impl Listener {
                 Ok((stream, address)) => return (stream, address.ip().to_canonical()),
                 // The process is out of file descriptors, or the client disconnected at once. Neither is fatal.
                 Err(error) => {
-                    warn!(%error, "accepting a client");
+                    warn!(%error, "cannot accept a client connection");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             }

@@ -73,7 +73,7 @@ impl<S: State> Peers<S> {
         let service = Arc::downgrade(service);
         self.replica.answer_with(Arc::new(move |question| {
             let Some(service) = service.upgrade() else {
-                return refused("the service of this member has ended");
+                return refused("the service on this member has stopped");
             };
             if let Some(parts) = parts(&service, &question) {
                 return parts;

@@ -114,7 +114,7 @@ mod tests {
         let port = address.port();
         assert!(
             error.starts_with(&format!(
-                "UDP port {port} on 127.0.0.1 is taken by another program"
+                "UDP port {port} on 127.0.0.1 is in use by another process"
             )),
             "{error}"
         );

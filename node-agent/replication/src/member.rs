@@ -143,7 +143,7 @@ impl Member {
 
     pub(crate) fn set_answerer(&self, answerer: Answerer) {
         if self.answerer.set(answerer).is_err() {
-            warn!("a second answerer was installed and is ignored");
+            warn!("a second request handler was installed and is ignored");
         }
     }
 
@@ -153,7 +153,7 @@ impl Member {
 
     pub(crate) fn set_keeper(&self, keeper: Arc<dyn Keeper>) {
         if self.keeper.set(keeper).is_err() {
-            warn!("a second keeper was installed and is ignored");
+            warn!("a second backup hook was installed and is ignored");
         }
     }
 
@@ -189,7 +189,7 @@ impl Member {
     }
 
     pub(crate) fn set_alarm(&self, alarm: String) {
-        warn!(alarm, "this member needs help");
+        warn!(alarm, "this member has raised an alarm");
         *self.alarm.lock().unwrap_or_else(PoisonError::into_inner) = Some(alarm);
     }
 

@@ -62,11 +62,11 @@ impl Patience {
 pub const BUGS: &[Bug] = &[
     (
         "late-answers-lost",
-        "An answer to a heartbeat counts only if it comes before the next heartbeat is due.",
+        "A heartbeat response counts only if it comes before the next heartbeat is due.",
     ),
     (
         "promise-forgotten",
-        "A restarted voter does not know that it has promised its leader to elect nobody else.",
+        "A restarted voter forgets that it has promised not to elect another leader.",
     ),
     (
         "transfer-abandoned",

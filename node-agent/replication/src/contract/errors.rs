@@ -19,7 +19,7 @@ pub enum ProposeError {
         leader: Option<NodeId>,
     },
     /// Leadership was lost after the command was appended. It may or may not be committed.
-    #[error("whether the command was stored is not known")]
+    #[error("the outcome is unknown: the command may or may not have been committed")]
     OutcomeUnknown,
     /// The command was not appended, because the disk is full.
     #[error("the disk is full: free some space and try again")]

@@ -48,7 +48,7 @@ impl Health {
     pub fn well(&self, part: impl Into<Cow<'static, str>>) {
         let part = part.into();
         if self.lock().remove(&part).is_some() {
-            info!(part = &*part, "well again");
+            info!(part = &*part, "fault cleared");
         }
     }
 
@@ -75,7 +75,7 @@ impl Health {
     fn report(&self, part: Cow<'static, str>, fault: Fault) {
         let mut faults = self.lock();
         if faults.get(&part) != Some(&fault) {
-            warn!(part = &*part, reason = fault.reason, "needs help");
+            warn!(part = &*part, reason = fault.reason, "fault reported");
             faults.insert(part, fault);
         }
     }

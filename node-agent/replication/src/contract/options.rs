@@ -43,13 +43,13 @@ impl Seeds {
         addresses.sort();
         if addresses.is_empty() || addresses.len() > Self::MAX {
             return Err(format!(
-                "{} seeds: name 1 to {}, three for most groups",
+                "{} seeds were given, but 1 to {} are allowed; most groups use three",
                 addresses.len(),
                 Self::MAX
             ));
         }
         match addresses.windows(2).find(|pair| pair[0] == pair[1]) {
-            Some(pair) => Err(format!("the seed {} is there twice", pair[0])),
+            Some(pair) => Err(format!("the seed {} is listed twice", pair[0])),
             None => Ok(Self(addresses)),
         }
     }
@@ -72,7 +72,7 @@ mod tests {
         assert!(
             seeds(&["b:1", "a:1", "b:1"])
                 .unwrap_err()
-                .contains("b:1 is there twice")
+                .contains("b:1 is listed twice")
         );
         assert!(seeds(&[]).is_err());
         assert!(

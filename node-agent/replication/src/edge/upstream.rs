@@ -185,7 +185,7 @@ impl Line {
             return;
         };
         if let Some(former) = former {
-            warn!(%former, %group, "the seeds are in another group: this cache follows that one now");
+            warn!(%former, %group, "the seeds belong to a different group; this edge cache now follows that group");
         }
         *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
         if let Err(error) = self.0.cache.data.set_followed_group(group) {
@@ -197,8 +197,8 @@ impl Line {
     /// the alarm.
     #[must_use]
     pub fn refuse_empty_group(&self) -> String {
-        let alarm = "the seeds lead to an empty group that is not the one that this cache has copied: the cache keeps \
-                     what it has until that group holds something for it";
+        let alarm = "the seeds lead to an empty group that is unrelated to the one this edge cache has copied: \
+                     the cache keeps its data until that group has data for it";
         self.0.cache.health.trouble(FOLLOWED, alarm);
         self.turn();
         alarm.to_owned()
@@ -219,7 +219,7 @@ impl Line {
             .into_inner();
         if host.service != self.0.cache.service {
             return Err(format!(
-                "it runs the service {}, and this cache {}: is the port right?",
+                "it runs the service {}, but this edge cache runs {}: check the port",
                 host.service, self.0.cache.service
             ));
         }
@@ -259,7 +259,7 @@ impl Line {
             false => stream,
         };
         let dialled = dial_far(seed, self.0.cache.certificates.clone(), (stream, connection));
-        dialled.map_err(|error| format!("{seed} is no address: {error}"))
+        dialled.map_err(|error| format!("{seed} is not a valid address: {error}"))
     }
 
     /// Makes the next request open a new connection. Responses in progress on the old one continue.
@@ -273,7 +273,7 @@ impl Line {
 }
 
 fn late() -> String {
-    format!("no answer within {} s", ANSWER_MAX.as_secs())
+    format!("no response within {} s", ANSWER_MAX.as_secs())
 }
 
 fn why(status: &Status) -> String {

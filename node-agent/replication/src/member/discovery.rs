@@ -109,7 +109,7 @@ impl Sightings {
         let (address, group) = self.recent().into_iter().find(is_rival)?;
         Some(format!(
             "a member of the group {group} calls from {address}, but this member is in the group {own}: two groups use \
-             the same machines; stop the members of the one that is not wanted"
+             the same machines; stop the members of the unwanted group"
         ))
     }
 }

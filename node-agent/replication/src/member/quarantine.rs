@@ -135,7 +135,7 @@ impl Member {
         if let Err(error) = marked.or_else(|_| self.data.forget_identity()) {
             warn!(%error, "the data directory cannot be marked");
         }
-        let reason = format!("{sentence} ({evidence}); it is rebuilt as a new member from its next start on");
+        let reason = format!("{sentence} ({evidence}); it is rebuilt as a new member at its next start");
         self.failure.send_replace(Some(reason.clone()));
         reason
     }
@@ -185,9 +185,10 @@ impl Member {
     /// Refuses a probe that this process has sent itself.
     pub(crate) fn refuse_own_probe<T>(&self, request: &Request<T>) -> Result<(), Status> {
         match request.metadata().get(PROBE) {
-            Some(caller) if *caller == self.process_id.to_string() => {
-                Err(Status::new(Code::AlreadyExists, "the caller has reached itself"))
-            }
+            Some(caller) if *caller == self.process_id.to_string() => Err(Status::new(
+                Code::AlreadyExists,
+                "the probe has reached its own sender",
+            )),
             _ => Ok(()),
         }
     }

@@ -22,7 +22,7 @@ pub(crate) async fn backup(
 ) -> Result<TakenBackup, MembershipError> {
     let Some(running) = member.running() else {
         return Err(MembershipError::Invalid(
-            "this member has joined no group yet: it holds nothing".to_owned(),
+            "this member has not joined a group yet, so it has no data to back up".to_owned(),
         ));
     };
     let group_id = running.identity.group_id;
@@ -34,7 +34,7 @@ pub(crate) async fn backup(
         Ok(Err(_)) => return Err(MembershipError::Stopping),
         Err(_) => {
             return Err(MembershipError::Timeout(format!(
-                "this member has not applied entry {wanted} within {} s: ask another one",
+                "this member has not applied entry {wanted} within {} s: try another member",
                 CATCH_UP_TIMEOUT.as_secs()
             )));
         }
@@ -57,7 +57,7 @@ pub(crate) async fn backup(
     let taken = blocking(take)
         .await
         .flatten()
-        .map_err(|error| MembershipError::Invalid(format!("the backup broke: {error}")))?;
+        .map_err(|error| MembershipError::Invalid(format!("cannot serialise the backup: {error}")))?;
     if taken.length() > STATE_BYTES_MAX {
         return Err(MembershipError::Invalid(
             "the state is too large for a backup".to_owned(),

@@ -65,7 +65,7 @@ pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
         && is_cache(running.identity.group_id)
     {
         let dir = member.data.path().display();
-        let reason = format!("{dir} holds the data of a cache: a member needs a directory of its own");
+        let reason = format!("{dir} holds the data of an edge cache: a member needs its own directory");
         member.failure.send_replace(Some(reason));
         return;
     }
@@ -85,7 +85,7 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
         if let Err(why) = round(member, bootstrap).await {
             let mut waiting = bootstrap.held();
             if waiting.as_ref() != Some(&why) {
-                info!(why, "this member is in no group yet");
+                info!(why, "this member has not joined a group yet");
                 *waiting = Some(why);
                 drop(waiting);
                 member.changed.send_replace(());
@@ -173,14 +173,14 @@ async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid
     };
     match ask(&leader).await? {
         place if place.leader.is_empty() => take_place(member, &place, group).await,
-        _ => Err("the group elects a leader".to_owned()),
+        _ => Err("the group is electing a leader".to_owned()),
     }
 }
 
 async fn take_place(member: &Arc<Member>, place: &Place, group: Uuid) -> Result<(), String> {
     if place.group != group.to_string() {
         return Err(format!(
-            "the place is one in the group {}, not in {group}",
+            "the leader admitted this member to the group {} instead of {group}",
             place.group
         ));
     }
@@ -218,7 +218,7 @@ pub(crate) async fn end_when_removed(member: &Arc<Member>) {
     let given_up = member.data.forget_identity();
     let then = given_up.map_or_else(
         |error| format!("its identity cannot be removed: {error}"),
-        |()| "it is a new member from its next start on".to_owned(),
+        |()| "it joins as a new member at its next start".to_owned(),
     );
     let reason = format!("node {node_id} was removed from its group; {then}");
     member.failure.send_replace(Some(reason));
@@ -271,7 +271,7 @@ pub(crate) async fn ask_for_vote(member: &Arc<Member>) -> Result<(), MembershipE
         Ok(Ok(_)) => Ok(()),
         Ok(Err(status)) => Err(invalid(reason(&status))),
         Err(_) => Err(MembershipError::Timeout(format!(
-            "the leader did not let this member vote within {} s",
+            "the leader did not promote this member within {} s",
             VOTE_TIMEOUT.as_secs()
         ))),
     }

@@ -28,7 +28,8 @@ pub(crate) async fn admit(member: &Member, node: MemberNode) -> Step<Identity> {
     let running = running(member)?;
     if is_cache(running.identity.group_id) {
         return Err(MembershipError::Invalid(
-            "this is a cache, which nobody can join: ask a member of its group".to_owned(),
+            "this is an edge cache, which cannot admit members: send the request to a member of its group"
+                .to_owned(),
         ));
     }
     // The index of a committed entry is never reused, so it can serve as the node id.
@@ -132,7 +133,7 @@ pub(crate) async fn record(member: &Arc<Member>, id: NodeId, node: MemberNode) -
             node = id,
             name = node.name,
             address = node.peer_address,
-            "a member has moved"
+            "updating a member's name or addresses"
         );
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
         committed(&member, running.raft.change_membership(change, false)).await?;
@@ -161,7 +162,7 @@ pub(crate) async fn dismiss(member: &Member, id: NodeId) -> Step<()> {
     };
     if id == running.identity.node_id {
         return Err(MembershipError::Invalid(format!(
-            "node {id} leads: transfer leadership first, then remove it"
+            "node {id} is the leader: transfer leadership first, then remove it"
         )));
     }
     if !known {

@@ -34,7 +34,7 @@ pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<I
                 file = %from.file.display(),
                 from_group = %header.group_id,
                 index = header.index,
-                "founding a group from a backup"
+                "restoring a group from a backup"
             );
             let voters = BTreeMap::from([(header.founder(), member.own_node())]);
             let snapshot = View::of_new_group(header.index, header.unix_ms, state, voters)

@@ -45,7 +45,7 @@ async fn finish(member: &Arc<Member>, running: Running) -> Result<(), Membership
         // A membership change that was still running may have completed it by now.
         let left = is_unfinished(&running.raft.metrics().borrow_watched());
         if left {
-            info!("finishing a change of the voters");
+            info!("completing an unfinished membership change");
             let change = ChangeMembers::AddVoterIds(BTreeSet::new());
             committed(&member, running.raft.change_membership(change, false)).await?;
         }

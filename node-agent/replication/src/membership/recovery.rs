@@ -75,7 +75,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
     *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
     end(
         member,
-        format!("it becomes a new group with the data of the group {group}"),
+        format!("it restarts as a new group with the data of the group {group}"),
     );
     Ok(())
 }

@@ -95,7 +95,7 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: Stored) -> Result<(
     member
         .running
         .set(running)
-        .map_err(|_| StartError("the member runs already".to_owned()))?;
+        .map_err(|_| StartError("the member is already running".to_owned()))?;
     member.changed.send_replace(());
     Ok(())
 }
@@ -138,7 +138,7 @@ fn keep(member: &Member, part: impl Future<Output = Result<(), Fatal<TypeConfig>
 
 /// Writes the first entry of a new group, of which this member is the only voter.
 async fn write_first_entry(member: &Member, running: &Running) -> Result<(), StartError> {
-    let fail = |error: String| StartError(format!("founding the group: {error}"));
+    let fail = |error: String| StartError(format!("cannot bootstrap the group: {error}"));
     if !running
         .raft
         .is_initialized()

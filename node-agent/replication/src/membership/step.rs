@@ -33,7 +33,7 @@ where
         let taken = stop.run_until_cancelled_owned(step).await;
         taken.unwrap_or(Err(MembershipError::Stopping))
     });
-    let broke = |error| MembershipError::Invalid(format!("the step broke off: {error}"));
+    let broke = |error| MembershipError::Invalid(format!("the membership change was aborted: {error}"));
     task.await.unwrap_or_else(|error| Err(broke(error)))
 }
 
@@ -58,7 +58,7 @@ pub(crate) async fn committed<T>(
         Ok(Err(RaftError::Fatal(_))) if member.stop.is_cancelled() => Err(MembershipError::Stopping),
         Ok(Err(error)) => Err(MembershipError::Invalid(error.to_string())),
         Err(_) => Err(MembershipError::Timeout(format!(
-            "the change was not committed within {} s and may yet be: look at the members before trying again",
+            "the change was not committed within {} s but may still take effect: check the member list before you retry",
             STEP_TIMEOUT.as_secs()
         ))),
     }

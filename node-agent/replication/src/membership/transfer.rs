@@ -53,24 +53,26 @@ pub(crate) async fn hand_over(member: &Member, to: Option<NodeId>) -> Step<()> {
     };
     if candidates.is_empty() {
         return Err(MembershipError::Invalid(
-            "there is no other voter to hand leadership to".to_owned(),
+            "there is no other voter to transfer leadership to".to_owned(),
         ));
     }
     let mut term = 0;
     for candidate in candidates {
-        info!(to = candidate, "handing leadership over");
+        info!(to = candidate, "transferring leadership");
         term = give_away(member, running, candidate).await?;
         if is_over_within(TRANSFER_TIMEOUT, running, &mut metrics, term).await? {
             return Ok(());
         }
-        warn!(to = candidate, "leadership was not taken over in time");
+        warn!(to = candidate, "the leadership transfer timed out");
     }
     // openraft cannot cancel a transfer, and `elect` does nothing on a leader. But this member has stopped sending
     // heartbeats, so the others will hold an election.
     if is_over_within(STEP_TIMEOUT, running, &mut metrics, term).await? {
         return Ok(());
     }
-    Err(MembershipError::Timeout("nobody took leadership over".to_owned()))
+    Err(MembershipError::Timeout(
+        "no member took over leadership".to_owned(),
+    ))
 }
 
 /// The other voters, most up to date first.
@@ -131,7 +133,7 @@ async fn is_over_within(
         biased;
         over = timeout(time, is_over(metrics, term)) => Ok(over.is_ok()),
         () = is_alone(running) => Err(MembershipError::Timeout(
-            "nobody took leadership over: too few members answer".to_owned(),
+            "no member took over leadership: too few members are reachable".to_owned(),
         )),
     }
 }

@@ -63,15 +63,17 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
     async fn prepare(&self, request: Request<proto::Founding>) -> Result<Response<proto::Empty>, Status> {
         let seeds = &self.bootstrap()?.seeds;
         let founding = Founding::try_from(request.into_inner())
-            .map_err(|error| Status::invalid_argument(format!("the group is no UUID: {error}")))?;
+            .map_err(|error| Status::invalid_argument(format!("invalid group UUID: {error}")))?;
         let is_ours = founding.node_id(&self.member.own_node()).is_some();
         if !is_ours || !founding.is_sound() || seeds.addresses().len() != founding.founders() {
-            return Err(Status::invalid_argument("the founding does not fit this seed"));
+            return Err(Status::invalid_argument(
+                "the bootstrap plan does not match this seed's name, address or seed list",
+            ));
         }
         if self.member.options.restore.is_some() {
             let first = &seeds.addresses()[0];
             return Err(Status::failed_precondition(format!(
-                "it is to begin with a backup, which only the first seed can, {first}: restore the backup there"
+                "this seed is set to restore a backup, but only the first seed can do that: restore the backup on {first}"
             )));
         }
         let allowed = self.bootstrap()?.sightings.allow_bootstrap();
@@ -207,13 +209,13 @@ async fn make_room(member: &Member, newcomer: &MemberNode) -> Result<(), Members
     let answers = |id: NodeId| id == own || running.peers.away(id).is_none();
     if former.is_empty() && count >= MEMBERS_MAX {
         return Err(MembershipError::Invalid(format!(
-            "the group has {MEMBERS_MAX} members, which is the most"
+            "the group already has the maximum of {MEMBERS_MAX} members"
         )));
     }
     for id in former {
         if answers(id) {
             return Err(MembershipError::Invalid(format!(
-                "node {id} answers, and has the name {} or the address {}: each member needs its own",
+                "node {id} is running and already has the name {} or the address {}: both must be unique",
                 newcomer.name, newcomer.peer_address
             )));
         }
@@ -224,14 +226,14 @@ async fn make_room(member: &Member, newcomer: &MemberNode) -> Result<(), Members
         );
         if voters.contains(&id) && 2 * live <= all {
             return Err(MembershipError::Invalid(format!(
-                "{} was node {id}, which cannot be removed now: only {live} of the other {all} voters answer",
+                "{} was node {id}, which cannot be removed now: only {live} of the other {all} voters are reachable",
                 newcomer.name
             )));
         }
         info!(
             node = id,
             name = newcomer.name,
-            "a member comes back with an empty disk"
+            "a member has returned with an empty disk; removing its old node id"
         );
         dismiss(member, id).await?;
     }

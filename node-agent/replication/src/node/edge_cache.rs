@@ -25,15 +25,15 @@ pub(crate) async fn follow(
         Some(Identity { group_id, .. }) if is_cache(group_id) => group_id,
         Some(Identity { group_id, node_id }) => {
             return Err(StartError(format!(
-                "{} holds the data of a member, node {node_id} of the group {group_id}: a cache needs a directory of \
-                 its own",
+                "{} holds the data of a member, node {node_id} of the group {group_id}: an edge cache needs its \
+                 own directory",
                 member.data.path().display()
             )));
         }
         None => {
             let group = Uuid::from_u64_pair(CACHE, Uuid::new_v4().as_u64_pair().1);
             let begun = initialize(member, group).await;
-            begun.map_err(|error| StartError(format!("beginning as a cache: {error}")))?;
+            begun.map_err(|error| StartError(format!("cannot initialize the edge cache: {error}")))?;
             group
         }
     };

@@ -121,21 +121,21 @@ pub(crate) async fn stop(member: &Arc<Member>) {
         let patience = Duration::from_millis(4 * timers(member.options.timing).election_max);
         let deadline = Instant::now() + patience;
         if leads && let Ok(Err(error)) = timeout_at(deadline, transfer(member, None)).await {
-            warn!(%error, "leadership was not handed over");
+            warn!(%error, "leadership transfer failed during shutdown");
         }
         member.stop.cancel();
         if let Err(error) = running.raft.shutdown().await {
-            warn!(%error, "Raft did not end in order");
+            warn!(%error, "Raft did not shut down cleanly");
         }
         if stored(&running.wal, Wal::flush_then).await.is_ok()
             && let Err(error) = member.data.mark(member.options.durability, true)
         {
-            warn!(%error, "boot.json was not written: if the machine restarts, a member with relaxed durability joins anew");
+            warn!(%error, "boot.json was not written: if the machine restarts, a member with relaxed durability discards its data and rejoins");
         }
     }
     member.stop.cancel();
     member.tasks.close();
     if timeout(STOP_TIMEOUT, member.tasks.wait()).await.is_err() {
-        warn!("some tasks did not end in time; they end with the process");
+        warn!("some tasks did not stop in time; they end when the process exits");
     }
 }

@@ -59,12 +59,14 @@ impl PeerServer {
             ));
         };
         if let Some(reason) = &*self.member.failure.borrow() {
-            return Err(Status::unavailable(format!("this member ends: {reason}")));
+            return Err(Status::unavailable(format!(
+                "this member is shutting down: {reason}"
+            )));
         }
         let identity = &running.identity;
         if text(GROUP) != identity.group_id.to_string() {
             note_foreign();
-            let mut refusal = Status::permission_denied("the call is for another group");
+            let mut refusal = Status::permission_denied("the request is for another group");
             // The group's UUID lets the caller detect that disaster recovery has replaced its own group.
             if let Ok(group) = identity.group_id.to_string().parse() {
                 refusal.metadata_mut().insert(GROUP, group);
@@ -73,14 +75,14 @@ impl PeerServer {
         }
         if text(TO) != identity.node_id.to_string() {
             return Err(Status::permission_denied(format!(
-                "the call is for node {}, and this is node {}",
+                "the request is for node {}, but this is node {}",
                 text(TO),
                 identity.node_id
             )));
         }
         let from = text(FROM)
             .parse()
-            .map_err(|_| Status::invalid_argument("the caller's node id is no number"))?;
+            .map_err(|_| Status::invalid_argument("the caller's node id is not a number"))?;
         if let Some(address) = request.remote_addr() {
             running.peers.heard(from, Source::Call, address.ip());
         }
@@ -248,17 +250,17 @@ impl peer_server::Peer for PeerServer {
         let first = parts
             .message()
             .await?
-            .ok_or_else(|| Status::invalid_argument("an empty snapshot call"))?;
+            .ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
         let vote = first
             .vote
-            .ok_or_else(|| Status::invalid_argument("the snapshot call lacks its vote"))?;
+            .ok_or_else(|| Status::invalid_argument("the snapshot stream has no vote"))?;
         let file = SnapshotFile::new(self.member.data.path());
         let mut arriving = file.receive().map_err(unwritten)?;
         let mut next = Some(first);
         while let Some(part) = next {
             if !arriving.has_room_for(part.bytes.len()) {
                 return Err(Status::out_of_range(
-                    "the snapshot is larger than this member takes",
+                    "the snapshot exceeds this member's size limit",
                 ));
             }
             if !running.space.has_room_for(part.bytes.len() as u64) {
@@ -333,12 +335,12 @@ impl peer_server::Peer for PeerServer {
         let (running, from) = self.accept(&request)?;
         if self.member.bootstrap.get().is_none() {
             return Err(Status::failed_precondition(
-                "others decide who votes in this group",
+                "this group does not use seeds: promote members through the admin API",
             ));
         }
         if running.voters() >= Seeds::MAX {
             return Err(Status::failed_precondition(format!(
-                "{} members vote, which is the most",
+                "the group already has the maximum of {} voters",
                 Seeds::MAX
             )));
         }

@@ -144,7 +144,7 @@ impl Link {
                 Err(sort(&status))
             }
             None => {
-                let why = format!("no answer within {:?}", timed_out.timeout);
+                let why = format!("no response within {:?}", timed_out.timeout);
                 self.peers.note_failure(self.target, true, &why);
                 Err(timed_out.clone().into())
             }
@@ -180,7 +180,7 @@ fn parts(
             Ok(bytes) => bytes,
             Err(error) => {
                 // The peer notices that the rest is missing, and refuses the snapshot.
-                warn!(%error, "reading a snapshot for another member");
+                warn!(%error, "cannot read the snapshot for a transfer to another member");
                 return None;
             }
         };

@@ -161,11 +161,11 @@ pub(super) struct Answers(Shared);
 pub(super) enum NoAnswer {
     #[error("the follower closed the stream")]
     Closed,
-    #[error("what follows was purged: a snapshot is needed")]
+    #[error("the next entries were purged: the follower needs a snapshot")]
     Purged,
     #[error("{0}")]
     Failed(Status),
-    #[error("nothing came for too long")]
+    #[error("timed out waiting for the follower's response")]
     Stalled,
 }
 

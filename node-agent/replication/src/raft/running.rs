@@ -137,7 +137,7 @@ impl Running {
             }
         };
         if let Err(error) = asked {
-            debug!(%error, "not asked: Raft is stopping");
+            debug!(%error, "compaction skipped: Raft is shutting down");
         }
     }
 }

@@ -180,7 +180,7 @@ impl BackupCheck {
     /// Verifies the checksum, and returns the header and the offset of the state.
     fn read(&self) -> Result<(BackupHeader, u64), BackupError> {
         if self.0.begins_with(&Backup::MARK) && !self.0.is_whole() {
-            let what = "its checksum differs, so it was changed or cut since it was written";
+            let what = "its checksum does not match, so it is corrupt or truncated";
             return Err(BackupError::Damaged(what.to_owned()));
         }
         self.header()
@@ -189,12 +189,14 @@ impl BackupCheck {
     fn header(&self) -> Result<(BackupHeader, u64), BackupError> {
         let damaged = |what: &str| BackupError::Damaged(what.to_owned());
         if !self.0.begins_with(&Backup::MARK) {
-            return Err(damaged("it does not begin with QRBACK01, so it is no backup"));
+            return Err(damaged(
+                "it does not start with QRBACK01, so it is not a Quorate backup",
+            ));
         }
         let (header, state_at) = self
             .0
             .header()
-            .ok_or_else(|| damaged("its header has no sensible length"))?;
+            .ok_or_else(|| damaged("its header length is invalid"))?;
         // Check the version first: a newer header may have unknown fields.
         let Format { format } =
             serde_json::from_slice(header).map_err(|error| damaged(&error.to_string()))?;
@@ -258,10 +260,10 @@ pub enum BackupError {
     #[error("the backup is damaged: {0}")]
     Damaged(String),
     /// The backup has this format version, which this build cannot read.
-    #[error("the backup has format {0}: this program reads format {expected}", expected = BackupHeader::FORMAT)]
+    #[error("the backup has format {0}: this version reads only format {expected}", expected = BackupHeader::FORMAT)]
     Format(u32),
     /// The backup belongs to another service than the group.
-    #[error("the backup is one of a {found} group: a {wanted} group cannot begin with it")]
+    #[error("the backup is from a {found} group: it cannot be restored into a {wanted} group")]
     OfAnother {
         /// The service in the header.
         found: String,
@@ -303,7 +305,7 @@ impl Backup {
         let length = opened.metadata().map_err(failed)?.len();
         if length > STATE_BYTES_MAX {
             return Err(unreadable(format!(
-                "it has {length} bytes, more than any backup of ours"
+                "it has {length} bytes, which exceeds the size limit for backups"
             )));
         }
         let mut check = BackupCheck::default();
@@ -404,9 +406,9 @@ mod tests {
         let error = Backup::decode(&encode(&newer)).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the backup has format 2: this program reads format 1"
+            "the backup has format 2: this version reads only format 1"
         );
         let error = header().check_service("tftp").unwrap_err();
-        assert!(error.to_string().contains("one of a kv group"), "{error}");
+        assert!(error.to_string().contains("from a kv group"), "{error}");
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn proposal(unix_ms: u64, command: &[u8]) -> Proposal {
 pub(crate) fn decode_command(payload: &Bytes) -> Result<(u64, Bytes), PayloadUnreadable> {
     if payload.first() != Some(&KIND_COMMAND) || payload.len() < COMMAND_HEADER_BYTES {
         return Err(PayloadUnreadable(format!(
-            "{} bytes that are no command",
+            "{} bytes that are not a command",
             payload.len()
         )));
     }

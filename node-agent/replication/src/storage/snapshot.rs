@@ -117,9 +117,9 @@ impl SnapshotData {
             return Err(unknown(check.head()));
         }
         if !check.is_whole() {
-            return Err(bad("its checksum differs"));
+            return Err(bad("its checksum does not match"));
         }
-        let (header, state_at) = check.header().ok_or_else(|| bad("its header is cut off"))?;
+        let (header, state_at) = check.header().ok_or_else(|| bad("its header is truncated"))?;
         let header: HeaderV1 = postcard::from_bytes(header).map_err(|error| bad(&error.to_string()))?;
         let membership =
             codec::decode_membership(&header.membership).map_err(|error| bad(&error.to_string()))?;
@@ -182,9 +182,9 @@ fn unknown(bytes: &[u8]) -> io::Error {
     match bytes.get(6..8).filter(|found| is_other && *found != version) {
         Some(found) if found.iter().all(u8::is_ascii_digit) => io::Error::new(
             io::ErrorKind::Unsupported,
-            "the snapshot was written by another version of this program",
+            "the snapshot was written by another version of Quorate, in an unsupported format",
         ),
-        _ => bad("it does not begin with QRSNAP01"),
+        _ => bad("it does not start with QRSNAP01"),
     }
 }
 
@@ -329,7 +329,7 @@ impl SnapshotFile {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let present = self.last_index()?;
         if Some(data.last_index()) < present {
-            info!("a snapshot is dropped: there is a newer one by now");
+            info!("discarding a snapshot, because a newer one exists");
             return Ok(());
         }
         match data.take_staged() {

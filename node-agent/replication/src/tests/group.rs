@@ -374,7 +374,7 @@ async fn membership_refuses_what_makes_no_sense() {
     assert!(invalid(leader.node.promote(99).await.unwrap_err()));
     assert!(
         invalid(leader.node.initialize(Uuid::new_v4()).await.unwrap_err()),
-        "a member founds no second group"
+        "a member bootstraps no second group"
     );
     let follower = group
         .members

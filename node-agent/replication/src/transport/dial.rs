@@ -146,7 +146,7 @@ pub(crate) fn reason(status: &Status) -> String {
 /// certificate means that the secrets differ.
 pub(crate) fn plain(why: String) -> String {
     if why.contains("certificate") || why.contains("fatal alert") {
-        return format!("its secret is another one than here ({why})");
+        return format!("its secret differs from this machine's ({why})");
     }
     why
 }

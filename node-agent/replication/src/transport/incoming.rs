@@ -55,7 +55,7 @@ pub(crate) fn accept(
                     return Some(((stream, slot), (listener, slots)));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "accepting a peer's connection");
+                    tracing::warn!(%error, "cannot accept a peer connection");
                     tokio::time::sleep(ACCEPT_RETRY_AFTER).await;
                 }
             }
@@ -67,7 +67,7 @@ pub(crate) fn accept(
         .filter_map(async |opened| match opened {
             Ok(connection) => Some(Ok(connection)),
             Err(error) => {
-                tracing::debug!(%error, "a caller at the peer port is no member");
+                tracing::debug!(%error, "the TLS handshake on the peer port failed");
                 None
             }
         })

@@ -132,7 +132,7 @@ impl Peers {
             return;
         };
         if ended.is_logged {
-            info!(peer, "the member answers again");
+            info!(peer, "the member is reachable again");
         }
         if ended.since.elapsed() >= STALLED_AFTER {
             self.tell_anew(peer);
@@ -267,7 +267,7 @@ impl Peers {
     pub(crate) fn tell(&self, to: NodeId, address: &str, message: Message) {
         let told = self.with_link(to, address, |link| link.teller.try_send(message));
         if !matches!(told, Ok(Ok(()))) {
-            debug!(to, "message outside the log dropped: the peer is slow or away");
+            debug!(to, "dropped a service message: the peer is slow or unreachable");
         }
     }
 
@@ -283,7 +283,7 @@ impl Peers {
             };
             match said {
                 Err(status) if status.code() != Code::Unimplemented => {
-                    debug!(to, %status, "a peer has not heard where this member is");
+                    debug!(to, %status, "cannot announce this member's address to a peer");
                 }
                 // The peer has learned the address, or runs an older version without this RPC.
                 Ok(_) | Err(_) => return,
@@ -350,7 +350,7 @@ async fn deliver(mut client: Client, mut queue: mpsc::Receiver<Message>, stop: C
             () = stop.cancelled() => return,
             () = pump => {}
             ended = client.tell(ReceiverStream::new(outgoing)) => {
-                debug!(?ended, "a call for messages outside the log ended");
+                debug!(?ended, "the stream of service messages ended");
                 tokio::time::sleep(TELL_RETRY).await;
             }
         }

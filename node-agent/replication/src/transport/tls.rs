@@ -45,17 +45,17 @@ impl Certificates {
     pub(crate) fn open(files: &PeerTls) -> Result<(Self, impl Future<Output = ()> + use<>), StartError> {
         let failed = |error: String| StartError(format!("peer TLS: {error}"));
         let name = ServerName::try_from(files.server_name.clone())
-            .map_err(|_| failed(format!("`{}` is no DNS name", files.server_name)))?;
+            .map_err(|_| failed(format!("`{}` is not a valid DNS name", files.server_name)))?;
         let paths = vec![
             files.ca_file.clone(),
             files.cert_file.clone(),
             files.key_file.clone(),
         ];
         let parse = move |contents: &[Vec<u8>]| usable(contents, &name).map(Arc::new);
-        let followed = Reloadable::open("certificates between members", paths, parse).map_err(failed)?;
+        let followed = Reloadable::open("peer certificates", paths, parse).map_err(failed)?;
         let follow = followed.watch(|alarm| match alarm {
-            None => info!("new connections between members use changed certificates"),
-            Some(alarm) => warn!(alarm, "this member needs help"),
+            None => info!("reloaded the peer certificates; new connections use them"),
+            Some(alarm) => warn!(alarm, "this member has raised an alarm"),
         });
         let certificates = Self {
             followed,
@@ -106,7 +106,7 @@ fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, St
     for authority in certificates(authorities, "CA")? {
         trusted
             .add(authority)
-            .map_err(|error| format!("an authority cannot be used: {error}"))?;
+            .map_err(|error| format!("a CA certificate is invalid: {error}"))?;
     }
     let trusted = Arc::new(trusted);
     let chain = certificates(chain, "certificate")?;

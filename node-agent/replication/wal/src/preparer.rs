@@ -112,7 +112,7 @@ impl Preparer {
                 Ok(())
             }
             Err(error) => {
-                tracing::warn!(segment = used, %error, "a log segment that is no longer needed cannot be put aside or removed");
+                tracing::warn!(segment = used, %error, "cannot recycle or remove an obsolete log segment");
                 // If the rename was done and only its sync failed, the next attempt finds no such file.
                 if error.kind() != io::ErrorKind::NotFound {
                     self.shared.lock().freed.push_front(segment);

@@ -97,7 +97,7 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<Found, OpenE
     if sequences.is_empty() {
         let bytes = options.segment_bytes_checked();
         let first = segment::create(disk, FIRST_SEGMENT, bytes)
-            .map_err(|e| io_error("make the log's first segment (is the disk full?)", e))?;
+            .map_err(|e| io_error("create the log's first segment (is the disk full?)", e))?;
         let segments = BTreeMap::from([(FIRST_SEGMENT, first.clone())]);
         replay.number = Some(0);
         replay.greatest.insert(FIRST_SEGMENT, None);
@@ -135,7 +135,7 @@ fn scan_all(disk: &dyn Disk, sequences: &[u64], replay: &mut Replay) -> Result<V
         // A segment is first written when the one before it is complete and synced.
         let before = all.last().filter(|before| before.batches == 0);
         if let (Some(before), true) = (before, scanned.batches > 0) {
-            let reason = "no batch in this segment checks out, but one in a later segment does";
+            let reason = "this segment has no valid batch, but a later segment has one";
             return Err(corrupt(before.segment.sequence, SEGMENT_HEAD, reason));
         }
         all.push(scanned);
@@ -172,7 +172,7 @@ fn scan(
     };
     let (file, bytes) = read().map_err(|e| io_error(&format!("read {name}"), e))?;
     let seed = segment::decode_header(&bytes, sequence).map_err(|bad| match bad {
-        BadHeader::Damaged => corrupt(sequence, 0, "the segment's header does not check out"),
+        BadHeader::Damaged => corrupt(sequence, 0, "the segment's header is invalid"),
         BadHeader::Version(version) => OpenError::Version {
             segment: sequence,
             version,
@@ -186,7 +186,7 @@ fn scan(
             return Err(corrupt(
                 segment,
                 offset,
-                "batches from here on are lost: the next number does not follow",
+                "batches are missing from here on: the batch numbers have a gap",
             ));
         }
         apply(&bytes, end, next, &batch, sequence, seed, replay)?;
@@ -194,7 +194,8 @@ fn scan(
         batches += 1;
     }
     if let Some(proof) = proof_of_corruption(&bytes, end, seed) {
-        let reason = format!("this batch does not check out, but the one at {proof} says it had been synced");
+        let reason =
+            format!("this batch is invalid, but the batch at {proof} shows that it had been fsynced");
         return Err(corrupt(sequence, end as u64, &reason));
     }
     let used = bytes[end..]
@@ -245,7 +246,7 @@ fn apply(
             Record::Entry(position, payload) => {
                 let follows = replay.index.last().map_or(position.index, |last| last.index + 1);
                 if position.index != follows || payload.len() > ENTRY_BYTES_MAX {
-                    let reason = format!("entry {} where {follows} should follow", position.index);
+                    let reason = format!("got entry {}, expected {follows}", position.index);
                     return Err(corrupt(sequence, next as u64, &reason));
                 }
                 let entry = Entry {
@@ -352,7 +353,7 @@ fn renew(
             let begun = segment::begin(file.clone(), *sequence);
             begun
                 .map(Some)
-                .map_err(|e| io_error(&format!("begin {} anew", used_name(*sequence)), e))
+                .map_err(|e| io_error(&format!("rewrite the header of {}", used_name(*sequence)), e))
         }
         retired => retired.map(|()| None),
     }

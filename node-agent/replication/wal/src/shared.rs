@@ -170,7 +170,7 @@ const RESERVE_SHARE: u64 = 32;
 
 pub(crate) fn failure(reason: &str) -> io::Error {
     io::Error::other(format!(
-        "the write-ahead log has failed and takes nothing more: {reason}; restart the process"
+        "the write-ahead log has failed and accepts no more writes: {reason}; restart the process"
     ))
 }
 

@@ -188,7 +188,7 @@ pub enum OpenError {
     },
     /// The log was written in another format version.
     #[error(
-        "segment {segment:016x}.wal has format version {version}, this program reads version 1: upgrade it"
+        "segment {segment:016x}.wal has format version {version}, but this binary reads only version 1: upgrade Quorate"
     )]
     Version {
         /// The segment's sequence number.

@@ -116,14 +116,14 @@ impl Wal {
             let index = entry.position.index;
             if follows.is_some_and(|follows| follows != index) {
                 return invalid(format!(
-                    "entry {index} where {} should follow",
+                    "got entry {index}, expected {}",
                     follows.unwrap_or_default()
                 ));
             }
             if entry.payload.len() > ENTRY_BYTES_MAX {
                 let length = entry.payload.len();
                 return invalid(format!(
-                    "entry {index} has {length} bytes, {ENTRY_BYTES_MAX} are the most"
+                    "entry {index} has {length} bytes, but the limit is {ENTRY_BYTES_MAX}"
                 ));
             }
             follows = Some(index + 1);

@@ -42,6 +42,6 @@ pub(crate) async fn call_seed<T>(
     match timeout(CALL_TIMEOUT, call(BootstrapClient::new(channel))).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(status)) => Err(plain(reason(&status))),
-        Err(_) => Err(format!("no answer within {} s", CALL_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", CALL_TIMEOUT.as_secs())),
     }
 }

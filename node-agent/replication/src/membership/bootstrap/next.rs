@@ -51,7 +51,10 @@ pub(super) fn next(
                 at: seed.clone(),
                 group,
             },
-            Err(_) => Next::Wait(format!("{seed} names no group: `{}`", other.group.escape_debug())),
+            Err(_) => Next::Wait(format!(
+                "{seed} reported an invalid group UUID: `{}`",
+                other.group.escape_debug()
+            )),
         };
     }
     if let Some((seed, why)) = answers
@@ -61,7 +64,7 @@ pub(super) fn next(
         return Next::Wait(format!("waiting for {seed}: {why}"));
     }
     if !own.seeds.contains(&own.peer_address) {
-        return Next::Wait("waiting for the seeds to found the group".to_owned());
+        return Next::Wait("waiting for the seeds to bootstrap the group".to_owned());
     }
     if let Some((seed, other)) = answered().find(|(_, other)| other.seeds != own.seeds) {
         return Next::Wait(format!(
@@ -72,7 +75,7 @@ pub(super) fn next(
     match own.seeds.first() {
         Some(first) if *first == own.peer_address => Next::Found,
         first => Next::Wait(format!(
-            "waiting for {} to found the group",
+            "waiting for {} to bootstrap the group",
             first.map_or("a seed", String::as_str)
         )),
     }
@@ -82,19 +85,19 @@ pub(super) fn next(
 fn misfit(own: &Introduction, seed: &str, other: &Introduction) -> Option<String> {
     if other.service != own.service {
         return Some(format!(
-            "{seed} runs the service {}, and this member {}: is the port right?",
+            "{seed} runs the service {}, but this member runs {}: check the port",
             other.service, own.service
         ));
     }
     if other.peer_address == own.peer_address {
         return Some(format!(
-            "{seed} is this machine, which calls itself {}: both must be written alike",
+            "{seed} is this machine, which advertises itself as {}: use the same spelling for both",
             own.peer_address
         ));
     }
     if other.name == own.name {
         return Some(format!(
-            "{seed} is called {}, too: each member needs a name of its own",
+            "{seed} is called {}, too: each member needs a unique name",
             own.name
         ));
     }
@@ -137,7 +140,7 @@ mod tests {
         );
         waits(
             &decide(2, None, [Ok(member(1, "")), Ok(member(3, ""))]),
-            "m1:1 to found",
+            "m1:1 to bootstrap",
         );
         waits(
             &decide(1, None, [Ok(member(2, "")), Err("refused".to_owned())]),

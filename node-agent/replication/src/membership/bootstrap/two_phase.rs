@@ -92,10 +92,10 @@ pub(super) async fn found(
     let asked = others.keys().map(|seed| async move {
         let call = async |mut client: Client| client.prepare(sent.clone()).await;
         let stored = call_seed(member, seed, call).await;
-        stored.map_err(|why| format!("{seed} cannot take part in the founding: {why}"))
+        stored.map_err(|why| format!("{seed} cannot take part in the bootstrap: {why}"))
     });
     join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    info!(group = %founding.group_id, "all seeds are ready: the group begins");
+    info!(group = %founding.group_id, "all seeds are ready; bootstrapping the group");
     begin(member, founding.group_id).await
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), Strin
             Some((founding, node_id))
         }) else {
             return Err(MembershipError::Invalid(format!(
-                "this member takes no part in the founding of {group} any more"
+                "this member is no longer part of the bootstrap plan of the group {group}"
             )));
         };
         // Nothing has been applied yet, so this initial state is the same on every member.

@@ -153,7 +153,7 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
         identity,
         founding: false,
     })?;
-    warn!(from_group = %old.group_id, last, group = %identity.group_id, "this member becomes a new group");
+    warn!(from_group = %old.group_id, last, group = %identity.group_id, "disaster recovery: this member becomes a new group");
     Ok(())
 }
 

@@ -82,7 +82,10 @@ async fn a_transfer_ends_when_nobody_is_left_to_take_over() {
         group.stop(number).await;
     }
     let error = node.transfer(None).await.unwrap_err();
-    assert!(error.to_string().contains("too few members answer"), "{error}");
+    assert!(
+        error.to_string().contains("too few members are reachable"),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -75,7 +75,10 @@ async fn a_damaged_backup_founds_nothing_and_says_why() {
     group.start(0).await;
     let node = &group.members[&0].node;
     let error = node.backup("ledger", 0).await.err().unwrap();
-    assert!(error.to_string().contains("joined no group yet"), "{error}");
+    assert!(
+        error.to_string().contains("has not joined a group yet"),
+        "{error}"
+    );
     node.initialize(group.group_id).await.unwrap();
     group.propose("one").await;
     let node = &group.members[&0].node;
@@ -84,10 +87,10 @@ async fn a_damaged_backup_founds_nothing_and_says_why() {
     *damaged.last_mut().unwrap() ^= 1;
     let other = backup(node, "other", 1).await;
     for (bytes, words) in [
-        (&damaged[..], "the backup is damaged: its checksum differs"),
+        (&damaged[..], "the backup is damaged: its checksum does not match"),
         (&bytes[..bytes.len() / 2], "the backup is damaged"),
-        (b"", "no backup"),
-        (&other, "one of a other group"),
+        (b"", "not a Quorate backup"),
+        (&other, "from a other group"),
     ] {
         let mut new = restored(bytes);
         new.start(0).await;

@@ -100,7 +100,7 @@ async fn seeds_found_one_group_and_further_members_get_in() {
     let later = machines.group.members[&3].node.status().node_id;
     assert!(
         later > Some(Seeds::MAX as u64),
-        "{later:?} is an id that founders have"
+        "{later:?} is the id of an initial member"
     );
 }
 

@@ -251,7 +251,7 @@ async fn files_that_cannot_be_used_leave_what_was_there_and_are_complained_about
     let others_key = Authority::new().key;
     for (text, why) in [
         ("oops", "no private key in PEM"),
-        (&*others_key, "do not go together"),
+        (&*others_key, "does not match the certificate"),
     ] {
         fs::write(&files.key_file, text).unwrap();
         let said = alarm(member, |said| said.contains(why));

@@ -51,7 +51,7 @@ async fn cache_asks_the_member_that_answers_and_is_listed_there() {
         .node
         .add_learner("x".to_owned(), String::new(), String::new())
         .await;
-    assert!(refused.unwrap_err().to_string().contains("this is a cache"));
+    assert!(refused.unwrap_err().to_string().contains("this is an edge cache"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,7 +73,7 @@ async fn data_of_a_cache_and_of_a_member_are_told_apart() {
     assert!(
         within("a refusal", node.failed())
             .await
-            .contains("the data of a cache")
+            .contains("the data of an edge cache")
     );
 
     group.start(1).await;

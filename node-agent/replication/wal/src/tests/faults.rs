@@ -213,7 +213,7 @@ fn disk_that_has_no_room_for_what_it_has_already_is_waited_for() {
     wait_until("the log is full", || wal.space() == Space::Full);
     // A shutdown need not wait for space.
     assert_eq!(wal.flush().unwrap_err().kind(), ErrorKind::StorageFull);
-    assert!(result.try_recv().is_err(), "nobody is told that it is stored");
+    assert!(result.try_recv().is_err(), "the write is not acknowledged");
     disk.lock().no_room = false;
     result.recv().unwrap().unwrap();
     assert_eq!((wal.space(), wal.failed()), (Space::Ok, None));

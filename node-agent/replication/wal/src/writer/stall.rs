@@ -20,7 +20,7 @@ impl Writer {
                 }
                 written => {
                     if std::mem::take(&mut self.shared.lock().stalled) {
-                        tracing::info!("the disk takes the write-ahead log's entries again");
+                        tracing::info!("the write-ahead log can write to the disk again");
                     }
                     return written;
                 }
@@ -32,7 +32,7 @@ impl Writer {
     fn await_space(&self, error: &io::Error) -> bool {
         let mut state = self.shared.lock();
         if !state.stalled {
-            tracing::warn!(%error, "the disk takes no entry of the write-ahead log; free disk space");
+            tracing::warn!(%error, "the write-ahead log is stalled because the disk is full; free disk space");
             state.stalled = true;
         }
         // Flushes fail at once, so that a shutdown does not wait for space.
