@@ -74,7 +74,7 @@ EUoiJNECIQD/PMEJFeZCxLBMPuQF8J2okj+bc/2YzkpxnynErShviw==
     }
 
     #[test]
-    fn old_version_is_told_from_the_key_of_another_certificate() {
+    fn old_version_and_mismatched_key_have_different_errors() {
         let old = refused(CertificateDer::from_pem_slice(VERSION_1).unwrap());
         assert!(old.contains("version 3"), "{old}");
         let others = rcgen::generate_simple_self_signed(["q".to_owned()]).unwrap();

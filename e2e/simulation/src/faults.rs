@@ -160,7 +160,7 @@ impl Faults {
         self.quicken(sim);
         for machine in &self.world.machines {
             machine.disk.set_full(false);
-            machine.disk.mend_syncs();
+            machine.disk.heal_syncs();
         }
         self.full_until.clear();
         for until in self.down.values_mut() {

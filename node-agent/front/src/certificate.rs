@@ -14,9 +14,9 @@ use yasna::{ASN1Result, BERReader};
 /// A certificate chain and its key, for TLS 1.2 and 1.3. While [`Certificate::follow`] runs, changed files are reloaded
 /// for new connections; open connections are not affected. Invalid files are ignored. Clones share the certificate.
 #[derive(Debug, Clone)]
-pub struct Certificate(Reloadable<Usable>);
+pub struct Certificate(Reloadable<ServerTlsConfig>);
 
-struct Usable {
+struct ServerTlsConfig {
     config: Arc<ServerConfig>,
     /// The first certificate of the chain: that of this server.
     own: CertificateDer<'static>,
@@ -46,8 +46,8 @@ impl Certificate {
         let files = [cert_file, key_file].into_iter().chain(client_ca_file);
         let files = files.map(Path::to_owned).collect();
         let parse = move |contents: &[Vec<u8>]| {
-            let authorities = contents.get(2).map(Vec::as_slice);
-            usable(&contents[0], &contents[1], authorities, &protocols)
+            let client_cas = contents.get(2).map(Vec::as_slice);
+            tls_config(&contents[0], &contents[1], client_cas, &protocols)
         };
         Reloadable::open("certificate", files, parse).map(Self)
     }
@@ -60,13 +60,13 @@ impl Certificate {
     /// The TLS configuration for a new connection.
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.0.read(|usable| usable.config.clone())
+        self.0.read(|tls_config| tls_config.config.clone())
     }
 
     /// The server's own certificate, without the rest of the chain.
     #[must_use]
     pub fn own(&self) -> CertificateDer<'static> {
-        self.0.read(|usable| usable.own.clone())
+        self.0.read(|tls_config| tls_config.own.clone())
     }
 
     /// Why the last reload failed; `None` if the current files are in use.
@@ -119,22 +119,22 @@ fn read_common_name(subject: BERReader<'_, '_>) -> ASN1Result<Option<String>> {
 /// The OID of the common name (X.520, `id-at-commonName`).
 const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 
-fn usable(
+fn tls_config(
     chain: &[u8],
     key: &[u8],
-    authorities: Option<&[u8]>,
+    client_cas: Option<&[u8]>,
     protocols: &[Vec<u8>],
-) -> Result<Usable, String> {
+) -> Result<ServerTlsConfig, String> {
     let chain = certificates(chain, "certificate")?;
     let own = chain[0].clone();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let clients = match authorities {
+    let clients = match client_cas {
         None => WebPkiClientVerifier::no_client_auth(),
-        Some(authorities) => {
+        Some(client_cas) => {
             let mut trusted = RootCertStore::empty();
-            for authority in certificates(authorities, "client CA")? {
+            for ca in certificates(client_cas, "client CA")? {
                 trusted
-                    .add(authority)
+                    .add(ca)
                     .map_err(|error| format!("a client CA certificate is invalid: {error}"))?;
             }
             WebPkiClientVerifier::builder_with_provider(trusted.into(), provider.clone())
@@ -148,13 +148,13 @@ fn usable(
         .with_client_cert_verifier(clients)
         .with_single_cert(chain, private_key(key)?)
         .map_err(|error| certificate_refused(&error))?;
-    if authorities.is_some() {
+    if client_cas.is_some() {
         // Disable session resumption: each connection must present its certificate, whose CA may no longer be trusted.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
     config.alpn_protocols = protocols.to_vec();
-    Ok(Usable {
+    Ok(ServerTlsConfig {
         config: Arc::new(config),
         own,
     })

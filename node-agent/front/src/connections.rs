@@ -16,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of connections on each listener that are waiting for a slot or being rejected.
 const WAITING_MAX: usize = 1024;
 /// Timeout for sending the rejection to a client that exceeds the connection limit.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+const REJECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Implements a service's protocol. It is cloned for each connection.
 pub trait Serve: Clone + Send + Sync + 'static {
@@ -56,8 +56,8 @@ impl<P: Serve> Connections<P> {
                     drop(waits);
                     protocol.serve(stream, false).await;
                 } else {
-                    let told = protocol.serve(stream, true);
-                    tokio::time::timeout(FAREWELL_TIMEOUT, told).await.ok();
+                    let rejection = protocol.serve(stream, true);
+                    tokio::time::timeout(REJECT_TIMEOUT, rejection).await.ok();
                 }
             });
         }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_without_a_place_is_told_so() {
+    async fn client_over_the_limit_is_rejected() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let listener = Listener::open(address, Some(&socket)).unwrap();

@@ -25,16 +25,16 @@ struct PerAddress {
 #[derive(Debug)]
 pub struct Permit {
     _one: OwnedSemaphorePermit,
-    _of_address: Option<OfAddress>,
+    _of_address: Option<AddressSlot>,
 }
 
 #[derive(Debug)]
-struct OfAddress {
+struct AddressSlot {
     address: IpAddr,
     limit: Arc<PerAddress>,
 }
 
-impl Drop for OfAddress {
+impl Drop for AddressSlot {
     fn drop(&mut self) {
         let mut open = self.limit.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = open.get_mut(&self.address) {
@@ -85,7 +85,7 @@ impl ConnectionLimit {
                     return None;
                 }
                 *count += 1;
-                Some(OfAddress {
+                Some(AddressSlot {
                     address,
                     limit: limit.clone(),
                 })
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_of_ended_connections_are_free_again() {
+    fn closed_connections_free_their_slots() {
         let (ada, bob) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
         let limit = ConnectionLimit::new(3, 2);
         let first = limit.permit(ada).unwrap();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_waits_for_a_place() {
+    async fn client_waits_for_a_free_slot() {
         let address = IpAddr::from([192, 0, 2, 1]);
         let limit = ConnectionLimit::new(1, 0);
         let permit = limit.permit(address).unwrap();

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_waits_is_accepted_without_a_leader_and_who_has_left_never() {
+    async fn waiting_clients_are_accepted_and_disconnected_ones_are_skipped() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let leaders = Listener::open(address, Some(&socket)).unwrap();

@@ -71,21 +71,21 @@ impl<S: State> Peers<S> {
         F: Future<Output = Result<Bytes, AskError>> + Send + 'static,
     {
         let service = Arc::downgrade(service);
-        self.replica.answer_with(Arc::new(move |question| {
+        self.replica.set_request_handler(Arc::new(move |request| {
             let Some(service) = service.upgrade() else {
                 return refused("the service on this member has stopped");
             };
-            if let Some(parts) = parts(&service, &question) {
+            if let Some(parts) = parts(&service, &request) {
                 return parts;
             }
-            let whole = futures::stream::once(answer(service, question));
+            let whole = futures::stream::once(answer(service, request));
             Box::pin(whole.flat_map(|whole| futures::stream::iter(chunks(whole))))
         }));
     }
 
     /// Sends a request to another member. Returns `None` if it fails.
-    pub async fn ask(&self, peer: NodeId, question: Bytes) -> Option<BytesMut> {
-        let mut parts = self.replica.ask(peer, question).await.ok()?;
+    pub async fn ask(&self, peer: NodeId, request: Bytes) -> Option<BytesMut> {
+        let mut parts = self.replica.ask(peer, request).await.ok()?;
         let mut whole = BytesMut::new();
         while let Some(part) = parts.next().await {
             let part = part.ok()?;
@@ -98,14 +98,14 @@ impl<S: State> Peers<S> {
     }
 
     /// Sends a request to `leader`. Returns `None` if it fails, or as soon as this member learns of another leader.
-    pub async fn ask_leader(&self, leader: NodeId, question: Bytes) -> Option<BytesMut> {
+    pub async fn ask_leader(&self, leader: NodeId, request: Bytes) -> Option<BytesMut> {
         let mut leadership = self.replica.leadership();
         let deposed = leadership.wait_for(|now| match now {
             Leadership::Leader { .. } => true,
             Leadership::Follower { leader: now } => now.is_some_and(|now| now != leader),
         });
         tokio::select! {
-            answer = self.ask(leader, question) => answer,
+            answer = self.ask(leader, request) => answer,
             _ = deposed => None,
         }
     }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_travel_in_pieces() {
+    fn responses_are_split_into_chunks() {
         let sizes = |bytes: usize| {
             let parts = chunks(Ok(vec![7; bytes].into()));
             parts.map(|part| part.unwrap().len()).collect::<Vec<_>>()

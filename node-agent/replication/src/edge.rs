@@ -1,11 +1,11 @@
 //! The link between an edge cache and the group that it follows.
 //!
-//! An edge cache takes no part in that group's Raft. Its link belongs to this crate because it uses the members' peer port,
-//! protocol and mTLS. What is cached, and how, is up to each service.
+//! An edge cache takes no part in that group's Raft. Its link belongs to this crate because it uses the members' peer
+//! port, protocol and mTLS. What is cached, and how, is up to each service.
 
 pub(crate) mod identity;
 pub(crate) mod registry;
 pub(crate) mod upstream;
 
-pub use registry::Guest;
-pub use upstream::{Host, Line};
+pub use registry::EdgeCacheReport;
+pub use upstream::{UpstreamLink, UpstreamMember};

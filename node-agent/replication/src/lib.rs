@@ -1,8 +1,8 @@
 //! Replicated state machines on Raft: what a Quorate service implements, and what it gets in return.
 //!
-//! A service implements a deterministic [`State`] and gets a [`Replica`] of it. [`Replica::propose`] commits a command to the
-//! group's Raft log, [`Replica::read`] reads linearizably, and [`Replica::leadership`] reports which member serves clients.
-//! The agent controls the member through [`Node`]. No other crate depends on openraft.
+//! A service implements a deterministic [`State`] and gets a [`Replica`] of it. [`Replica::propose`] commits a command
+//! to the group's Raft log, [`Replica::read`] reads linearizably, and [`Replica::leadership`] reports which member
+//! serves clients. The agent controls the member through [`Node`]. No other crate depends on openraft.
 //!
 //! The crate has layers. A file imports only from its own layer or a lower one, and imports never form a cycle.
 //!
@@ -37,15 +37,15 @@ mod transport;
 pub use compat::*;
 pub use contract::errors::{MembershipError, ProposeError, ReadError, ServeError, StartError};
 pub use contract::group::{
-    Away, Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, Role, Succession,
+    Identity, Leadership, LogEnd, MemberInfo, NodeId, NodeStatus, Peer, PeerOutage, Role, Succession,
 };
 pub use contract::health::Health;
 pub use contract::lineage::{replaces, same_lineage, successor_id};
-pub use contract::messages::{Answerer, AskError, ReplyStream, Told};
+pub use contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 pub use contract::options::{PeerTls, Seeds, Timing};
 pub use contract::shutdown::Shutdown;
 pub use contract::state::{Frozen, LogTime, RestoreError, State};
-pub use contract::summary::Words;
+pub use contract::summary::EntrySummary;
 pub use member::options::NodeOptions;
 pub use member::recent::RecentEntry;
 pub use membership::recovery::disk::{RECOVERY_FAILED, SET_ASIDE_DIR};
@@ -55,8 +55,8 @@ pub use node::service::Service;
 pub use raft::capabilities::LOG_FORMAT;
 pub use raft::leadership::Lease;
 pub use storage::backup::{
-    Backup, BackupCheck, BackupError, BackupHeader, BackupSource, Fetched, Keeper, ReadBackup, RestoreFrom,
-    TakenBackup,
+    Backup, BackupCheck, BackupError, BackupHeader, BackupHook, BackupSource, Fetched, ReadBackup,
+    RestoreFrom, TakenBackup,
 };
 pub use storage::envelope::{STATE_BYTES_MAX, StateBytes};
 pub use storage::space::no_space_for_first_start;

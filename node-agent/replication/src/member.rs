@@ -22,24 +22,24 @@ use uuid::Uuid;
 
 use crate::contract::group::{Leadership, NodeId};
 use crate::contract::health::Health;
-use crate::contract::messages::{Answerer, Told};
-use crate::edge::registry::Guests;
-use crate::member::discovery::Bootstrap;
+use crate::contract::messages::{PeerMessage, RequestHandler};
+use crate::edge::registry::EdgeCacheRegistry;
+use crate::member::discovery::SeedDiscovery;
 use crate::member::options::NodeOptions;
 use crate::member::readiness::Readiness;
-use crate::member::succession::Past;
+use crate::member::succession::LeaderHistory;
 use crate::platform::Platform;
 use crate::raft::catch_up::CatchUp;
 use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
 use crate::raft::state_machine::Machine;
-use crate::storage::backup::{BackupSource, Keeper};
+use crate::storage::backup::{BackupHook, BackupSource};
 use crate::storage::data_dir::DataDir;
 use crate::storage::types::MemberNode;
 use crate::transport::tls::Certificates;
 
 /// Maximum number of peer messages queued for this member's service; further ones are dropped.
-const TOLD_QUEUE_MAX: usize = 4096;
+const INBOX_MAX: usize = 4096;
 
 /// The shared state of one member, before and after it has joined a group.
 pub(crate) struct Member {
@@ -56,7 +56,7 @@ pub(crate) struct Member {
     pub(crate) listening: watch::Sender<Option<u64>>,
     /// The last leadership transfer to this member: the old leader's term and node id.
     pub(crate) handed_over: Mutex<Option<(u64, NodeId)>>,
-    pub(crate) past: Mutex<Past>,
+    pub(crate) leader_history: Mutex<LeaderHistory>,
     pub(crate) catch_up: CatchUp,
     pub(crate) readiness: Readiness,
     /// Notified whenever the status may have changed.
@@ -72,17 +72,17 @@ pub(crate) struct Member {
     /// Locked during each change of the identity or the membership, so that they run one at a time.
     pub(crate) step: Arc<tokio::sync::Mutex<()>>,
     /// Set if the member finds its group through seeds; unset if the admin API tells it which group to join.
-    pub(crate) bootstrap: OnceLock<Bootstrap>,
+    pub(crate) bootstrap: OnceLock<SeedDiscovery>,
     /// The edge caches that send requests to this member.
-    pub(crate) guests: Guests,
+    pub(crate) edge_caches: EdgeCacheRegistry,
     /// Distinguishes this process from all others, including one that runs on a clone of its data directory.
     pub(crate) process_id: Uuid,
     pub(crate) running: OnceLock<Running>,
-    answerer: OnceLock<Answerer>,
-    keeper: OnceLock<Arc<dyn Keeper>>,
+    request_handler: OnceLock<RequestHandler>,
+    backup_hook: OnceLock<Arc<dyn BackupHook>>,
     pub(crate) backup_source: OnceLock<Arc<dyn BackupSource>>,
-    told: mpsc::Sender<Told>,
-    told_receiver: Mutex<Option<mpsc::Receiver<Told>>>,
+    inbox: mpsc::Sender<PeerMessage>,
+    inbox_receiver: Mutex<Option<mpsc::Receiver<PeerMessage>>>,
     pub(crate) runtime: Handle,
     pub(crate) platform: Platform,
 }
@@ -97,7 +97,7 @@ impl Member {
         runtime: Handle,
         certificates: Option<Certificates>,
     ) -> Self {
-        let (told, told_receiver) = mpsc::channel(TOLD_QUEUE_MAX);
+        let (inbox, inbox_receiver) = mpsc::channel(INBOX_MAX);
         Self {
             data,
             service,
@@ -107,7 +107,7 @@ impl Member {
             leadership: watch::channel(Leadership::Follower { leader: None }).0,
             listening: watch::channel(None).0,
             handed_over: Mutex::new(None),
-            past: Mutex::default(),
+            leader_history: Mutex::default(),
             catch_up: CatchUp::begin(),
             readiness: Readiness::new(),
             changed: watch::channel(()).0,
@@ -119,14 +119,14 @@ impl Member {
             tasks: TaskTracker::new(),
             step: Arc::default(),
             bootstrap: OnceLock::new(),
-            guests: Guests::default(),
+            edge_caches: EdgeCacheRegistry::default(),
             process_id: Uuid::new_v4(),
             running: OnceLock::new(),
-            answerer: OnceLock::new(),
-            keeper: OnceLock::new(),
+            request_handler: OnceLock::new(),
+            backup_hook: OnceLock::new(),
             backup_source: OnceLock::new(),
-            told,
-            told_receiver: Mutex::new(Some(told_receiver)),
+            inbox,
+            inbox_receiver: Mutex::new(Some(inbox_receiver)),
             runtime,
             platform: Platform::current(),
             options,
@@ -137,22 +137,22 @@ impl Member {
         self.running.get()
     }
 
-    pub(crate) fn answerer(&self) -> Option<&Answerer> {
-        self.answerer.get()
+    pub(crate) fn request_handler(&self) -> Option<&RequestHandler> {
+        self.request_handler.get()
     }
 
-    pub(crate) fn set_answerer(&self, answerer: Answerer) {
-        if self.answerer.set(answerer).is_err() {
+    pub(crate) fn set_request_handler(&self, request_handler: RequestHandler) {
+        if self.request_handler.set(request_handler).is_err() {
             warn!("a second request handler was installed and is ignored");
         }
     }
 
-    pub(crate) fn keeper(&self) -> Option<Arc<dyn Keeper>> {
-        self.keeper.get().cloned()
+    pub(crate) fn backup_hook(&self) -> Option<Arc<dyn BackupHook>> {
+        self.backup_hook.get().cloned()
     }
 
-    pub(crate) fn set_keeper(&self, keeper: Arc<dyn Keeper>) {
-        if self.keeper.set(keeper).is_err() {
+    pub(crate) fn set_backup_hook(&self, backup_hook: Arc<dyn BackupHook>) {
+        if self.backup_hook.set(backup_hook).is_err() {
             warn!("a second backup hook was installed and is ignored");
         }
     }
@@ -161,8 +161,8 @@ impl Member {
         *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, by));
     }
 
-    pub(crate) fn past(&self) -> MutexGuard<'_, Past> {
-        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn leader_history(&self) -> MutexGuard<'_, LeaderHistory> {
+        self.leader_history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Publishes that the service accepts clients in `term`, or (`None`) that it does not. Routing clients to the
@@ -171,18 +171,19 @@ impl Member {
         if let (Some(term), Some(running)) = (term, self.running()) {
             let handed_over = *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner);
             let handed_over = handed_over.is_some_and(|(its_term, _)| its_term.checked_add(1) == Some(term));
-            self.past().serves(term, handed_over, running.leader_silent_for());
+            self.leader_history()
+                .serves(term, handed_over, running.since_leader_contact());
         }
         self.listening.send_replace(term);
     }
 
-    pub(crate) fn hear(&self, told: Told) {
+    pub(crate) fn hear(&self, message: PeerMessage) {
         // Delivery is best effort: the message is dropped if the service does not keep up.
-        let _ = self.told.try_send(told);
+        let _ = self.inbox.try_send(message);
     }
 
-    pub(crate) fn take_told(&self) -> Option<mpsc::Receiver<Told>> {
-        self.told_receiver
+    pub(crate) fn take_inbox(&self) -> Option<mpsc::Receiver<PeerMessage>> {
+        self.inbox_receiver
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()

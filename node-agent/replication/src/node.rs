@@ -21,14 +21,14 @@ use crate::contract::group::{Identity, LogEnd, NodeId, NodeStatus};
 use crate::contract::health::Health;
 use crate::contract::options::Seeds;
 use crate::contract::state::State;
-use crate::edge::registry::Guest;
-use crate::edge::upstream::Line;
+use crate::edge::registry::EdgeCacheReport;
+use crate::edge::upstream::UpstreamLink;
 use crate::member::Member;
 use crate::member::options::NodeOptions;
 use crate::member::recent::{RecentEntry, recent};
 use crate::member::status::status;
 use crate::member::take_backup::backup;
-use crate::membership::bootstrap::{ask_for_vote, end_when_removed, find_group};
+use crate::membership::bootstrap::{end_when_removed, find_group, request_promotion};
 use crate::membership::changes::{add_learner, promote, record, remove};
 use crate::membership::initialize::initialize;
 use crate::membership::join::become_member;
@@ -42,9 +42,9 @@ use crate::platform::RaftRuntime;
 use crate::raft::leadership::Lease;
 use crate::raft::state_machine::Applied;
 use crate::storage::backup::{BackupSource, TakenBackup};
-use crate::storage::data_dir::Stored;
+use crate::storage::data_dir::StoredIdentity;
 use crate::storage::types::MemberNode;
-use crate::transport::address_book::Source;
+use crate::transport::address_book::AddressSource;
 
 /// A running member, whatever service it runs. Cheap to clone.
 #[derive(Clone)]
@@ -165,9 +165,9 @@ impl Node {
     /// # Errors
     /// When this member is already in a group under another identity.
     pub async fn join(&self, identity: Identity) -> Result<(), MembershipError> {
-        let stored = Stored {
+        let stored = StoredIdentity {
             identity,
-            founding: false,
+            is_bootstrapping: false,
         };
         become_member(&self.member, stored, None).await
     }
@@ -195,22 +195,22 @@ impl Node {
         seeds: &Seeds,
         client_address: String,
         window: u32,
-    ) -> Result<Line, StartError> {
+    ) -> Result<UpstreamLink, StartError> {
         follow(&self.member, seeds, client_address, window).await
     }
 
     /// The edge caches that sent requests to this member in the last hour, each with its idle time. That is zero while
     /// a request is in progress.
     #[must_use]
-    pub fn guests(&self) -> Vec<(Guest, Duration)> {
-        self.member.guests.list()
+    pub fn edge_caches(&self) -> Vec<(EdgeCacheReport, Duration)> {
+        self.member.edge_caches.list()
     }
 
     /// Records a member's current IP address. For the next 30 seconds, new connections try it before the recorded
     /// address.
     pub fn is_at(&self, member: NodeId, address: IpAddr) {
         if let Some(running) = self.member.running() {
-            running.peers.heard(member, Source::Gossip, address);
+            running.peers.heard(member, AddressSource::Gossip, address);
         }
     }
 
@@ -239,8 +239,8 @@ impl Node {
     ///
     /// # Errors
     /// When there is no leader, or the group already has the maximum number of voters.
-    pub async fn ask_for_vote(&self) -> Result<(), MembershipError> {
-        ask_for_vote(&self.member).await
+    pub async fn request_promotion(&self) -> Result<(), MembershipError> {
+        request_promotion(&self.member).await
     }
 
     /// Makes a learner a voter, once it has caught up.

@@ -1,7 +1,7 @@
 //! Layer 2: what a member needs from its machine: clocks, threads, a disk for the WAL, and TCP.
 //!
-//! `real.rs` and `simulated.rs` define the same items. `--cfg simulation` selects the latter, so the layers above need not
-//! know which one they use.
+//! `real.rs` and `simulated.rs` define the same items. `--cfg simulation` selects the latter, so the layers above need
+//! not know which one they use.
 
 pub(crate) mod limits;
 #[cfg(not(simulation))]

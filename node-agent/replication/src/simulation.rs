@@ -1,5 +1,5 @@
-//! What a deterministic simulation needs from this crate: the simulated platform, counters, and bugs that can be planted.
-//! Compiled only with `--cfg simulation`.
+//! What a deterministic simulation needs from this crate: the simulated platform, counters, and bugs that can be
+//! planted. Compiled only with `--cfg simulation`.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ pub use wal::planted::{Bug, is_planted};
 
 use crate::contract::errors::MembershipError;
 use crate::contract::options::Timing;
-use crate::membership::transfer::hand_over;
+use crate::membership::transfer::transfer_now;
 use crate::node::Node;
 pub use crate::platform::simulated::{Platform, unix_ms, voting_messages, with_seed};
-use crate::raft::elections::Rhythm;
+use crate::raft::elections::FailureDetector;
 use crate::raft::leadership::Lease;
 use crate::raft::timers::{Timers, timers};
 
 /// A follower's election timeout, for simulations that model a network. Times are relative to an arbitrary epoch.
 pub struct Patience {
-    rhythm: Rhythm,
+    detector: FailureDetector,
     timers: Timers,
     epoch: Instant,
 }
@@ -30,7 +30,7 @@ impl Patience {
     pub fn new(timing: Timing) -> Self {
         let timers = timers(timing);
         Self {
-            rhythm: Rhythm::new(&timers),
+            detector: FailureDetector::new(&timers),
             timers,
             epoch: Instant::now(),
         }
@@ -38,12 +38,12 @@ impl Patience {
 
     /// Records a heartbeat that arrived at `now`.
     pub fn heard(&self, now: Duration) {
-        self.rhythm.heard(self.epoch + now);
+        self.detector.heard(self.epoch + now);
     }
 
     /// Records that this member has become the leader.
     pub fn leads(&self) {
-        self.rhythm.leads();
+        self.detector.leads();
     }
 
     /// Draws a new randomised election timeout. It adapts to the recorded heartbeats only if `by_degrees` is set.
@@ -51,7 +51,7 @@ impl Patience {
     pub fn silence(&self, by_degrees: bool) -> Duration {
         let pause = self.timers.pause();
         if by_degrees {
-            self.rhythm.bearable(pause, &self.timers)
+            self.detector.election_timeout(pause, &self.timers)
         } else {
             self.timers.promise() + pause
         }
@@ -84,7 +84,7 @@ pub async fn transfer(node: &Node) -> Result<(), MembershipError> {
     impl Drop for Abandoned {
         fn drop(&mut self) {
             if let Some(lease) = &self.0 {
-                lease.give_away(u64::MAX);
+                lease.revoke(u64::MAX);
             }
         }
     }
@@ -92,7 +92,7 @@ pub async fn transfer(node: &Node) -> Result<(), MembershipError> {
         return node.transfer(None).await;
     }
     let mut abandoned = Abandoned(Some(node.member.lease.clone()));
-    let handed_over = hand_over(&node.member, None).await;
+    let handed_over = transfer_now(&node.member, None).await;
     abandoned.0 = None;
     handed_over
 }

@@ -6,7 +6,7 @@ mod storage;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::{LogTime, RestoreError, State, Words};
+use crate::{EntrySummary, LogTime, RestoreError, State};
 
 /// A command that takes until [`LONG_ENDS`] is closed.
 const LONG: &str = "long";
@@ -40,8 +40,8 @@ impl State for Ledger {
         command == LONG
     }
 
-    fn describe(command: &String) -> Words {
-        Words::of([("line", Some(command))])
+    fn describe(command: &String) -> EntrySummary {
+        EntrySummary::of([("line", Some(command))])
     }
 
     fn snapshot(&self) -> Vec<u8> {

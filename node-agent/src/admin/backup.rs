@@ -309,7 +309,7 @@ mod tests {
         damaged[30] ^= 1;
         for (member, body, why) in [
             (&new, damaged.into(), "the backup is damaged"),
-            (&new, backup("adc"), "one of a adc group"),
+            (&new, backup("adc"), "from a adc group"),
             (&old, backup("kv"), "in a group already"),
             (&member(true, None), backup("kv"), "has no acceptsBackup"),
         ] {

@@ -22,7 +22,8 @@ pub struct Identity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
     /// This member is the leader, has applied an entry of its own term, and is in contact with a quorum. Check
-    /// [`Lease::is_valid`] before each response: a paused process learns late that it was deposed.
+    /// [`Lease::is_valid`](crate::Lease::is_valid) before each response: a paused process learns late that it was
+    /// deposed.
     Leader {
         /// The Raft term in which this member leads.
         term: u64,
@@ -58,7 +59,7 @@ pub enum Role {
     Learner,
     /// Is campaigning for leadership.
     Candidate,
-    /// An edge cache: follows a group without being a member. See [`Node::follow`].
+    /// An edge cache: follows a group without being a member. See [`Node::follow`](crate::Node::follow).
     Cache,
 }
 
@@ -145,12 +146,12 @@ pub struct MemberInfo {
     /// The highest log index known to be replicated to this member. Only the leader reports it.
     pub matched_index: Option<u64>,
     /// Set while the leader's RPCs to this member fail. Only the leader reports it.
-    pub away: Option<Away>,
+    pub away: Option<PeerOutage>,
 }
 
 /// An ongoing failure of the leader's RPCs to one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Away {
+pub struct PeerOutage {
     /// Time since the first of the consecutive failures. For comparison, a member restarts in about a second.
     pub lasts: Duration,
     /// The error of the last RPC, from the network, from TLS, or from the process at that address.

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_keeps_clients_out_is_told_first_and_taken_back() {
+    fn blocking_faults_are_listed_first_and_can_be_cleared() {
         let health = Health::default();
         assert_eq!((health.is_down(), health.alarm()), (false, None));
         health.trouble("a source", "the source boot is gone");

@@ -5,10 +5,11 @@ use std::io;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::contract::summary::Words;
+use crate::contract::summary::EntrySummary;
 
-/// The timestamp and log index of a command. The leader writes the timestamp into the entry (see [`Replica::unix_ms`]),
-/// and it never decreases from one entry to the next. [`State::apply`] must use no other clock.
+/// The timestamp and log index of a command. The leader writes the timestamp into the entry (see
+/// [`Replica::unix_ms`](crate::Replica::unix_ms)), and it never decreases from one entry to the next. [`State::apply`]
+/// must use no other clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogTime {
     /// Milliseconds since the Unix epoch.
@@ -89,8 +90,8 @@ pub trait State: Default + Send + Sync + 'static {
     /// Summarises a command for administrators who inspect the log. Leave out values, passwords and users' messages:
     /// every client of the admin port can see the summary.
     #[must_use]
-    fn describe(_command: &Self::Command) -> Words {
-        Words::default()
+    fn describe(_command: &Self::Command) -> EntrySummary {
+        EntrySummary::default()
     }
 }
 

@@ -10,7 +10,7 @@ const NAME_CHARS_MAX: usize = 100;
 
 /// A human-readable summary of a log entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Words {
+pub struct EntrySummary {
     /// The operations, without their targets: `put`, or `2 × put, delete`.
     pub what: Cow<'static, str>,
     /// The targets of the operations, such as keys or file names; may be empty. A service that restricts who may see
@@ -18,7 +18,7 @@ pub struct Words {
     pub names: String,
 }
 
-impl Words {
+impl EntrySummary {
     /// Summarises a list of changes. Each change is an operation and, optionally, the name of its target.
     pub fn of<N: Display>(changes: impl IntoIterator<Item = (&'static str, Option<N>)>) -> Self {
         let (mut whats, mut names, mut more) = (Vec::<(&str, u64)>::new(), Vec::new(), 0_u64);
@@ -64,13 +64,13 @@ mod tests {
 
     #[test]
     fn equal_changes_are_counted_and_long_lists_are_cut() {
-        let one = Words::of([("put", Some("a"))]);
+        let one = EntrySummary::of([("put", Some("a"))]);
         assert_eq!((&*one.what, one.names.as_str()), ("put", "a"));
         let keys = ["a", "b", "c", "d", "e", "f", "g"].map(|key| ("put", Some(key)));
-        let many = Words::of(keys.into_iter().chain([("expire", None), ("delete", Some("h"))]));
+        let many = EntrySummary::of(keys.into_iter().chain([("expire", None), ("delete", Some("h"))]));
         assert_eq!(many.what, "7 × put, expire, delete");
         assert_eq!(many.names, "a, b, c, d, e and 3 more");
-        let long = Words::of([("put", Some("ü".repeat(200)))]);
+        let long = EntrySummary::of([("put", Some("ü".repeat(200)))]);
         assert_eq!(long.names, format!("{}…", "ü".repeat(NAME_CHARS_MAX)));
     }
 }

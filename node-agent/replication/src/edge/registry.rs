@@ -16,7 +16,7 @@ const LISTED_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// What an edge cache reports about itself in its requests to members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Guest {
+pub struct EdgeCacheReport {
     /// The cache's configured name.
     pub name: String,
     /// `host:port` of its admin port.
@@ -27,100 +27,100 @@ pub struct Guest {
     pub lacks: u64,
 }
 
-impl From<proto::Guest> for Guest {
-    fn from(guest: proto::Guest) -> Self {
+impl From<proto::Guest> for EdgeCacheReport {
+    fn from(report: proto::Guest) -> Self {
         Self {
-            name: guest.name,
-            admin_address: guest.admin_address,
-            client_address: guest.client_address,
-            lacks: guest.lacks,
+            name: report.name,
+            admin_address: report.admin_address,
+            client_address: report.client_address,
+            lacks: report.lacks,
         }
     }
 }
 
-impl From<Guest> for proto::Guest {
-    fn from(guest: Guest) -> Self {
+impl From<EdgeCacheReport> for proto::Guest {
+    fn from(report: EdgeCacheReport) -> Self {
         Self {
-            name: guest.name,
-            admin_address: guest.admin_address,
-            client_address: guest.client_address,
-            lacks: guest.lacks,
+            name: report.name,
+            admin_address: report.admin_address,
+            client_address: report.client_address,
+            lacks: report.lacks,
         }
     }
 }
 
 /// The edge caches that have sent requests to this member. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Guests(Arc<Mutex<BTreeMap<String, Seen>>>);
+pub(crate) struct EdgeCacheRegistry(Arc<Mutex<BTreeMap<String, Listing>>>);
 
 #[derive(Debug)]
-struct Seen {
-    guest: Guest,
+struct Listing {
+    report: EdgeCacheReport,
     /// The number of its requests in progress.
-    questions: u32,
+    requests: u32,
     /// When the last response ended.
     until: Instant,
 }
 
 /// A request in progress. Dropping it records the end of the response.
 #[derive(Debug)]
-pub(crate) struct Visit {
-    guests: Guests,
+pub(crate) struct ActiveRequest {
+    edge_caches: EdgeCacheRegistry,
     name: String,
 }
 
-impl Guests {
-    fn seen(&self) -> MutexGuard<'_, BTreeMap<String, Seen>> {
+impl EdgeCacheRegistry {
+    fn seen(&self) -> MutexGuard<'_, BTreeMap<String, Listing>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lists an edge cache, and counts it as active until the returned guard is dropped. `None` if the list is full.
-    pub(crate) fn receive(&self, guest: Guest) -> Option<Visit> {
-        self.receive_at(Instant::now(), guest)
+    pub(crate) fn receive(&self, report: EdgeCacheReport) -> Option<ActiveRequest> {
+        self.receive_at(Instant::now(), report)
     }
 
-    fn receive_at(&self, now: Instant, guest: Guest) -> Option<Visit> {
+    fn receive_at(&self, now: Instant, report: EdgeCacheReport) -> Option<ActiveRequest> {
         let mut seen = self.seen();
-        seen.retain(|_, seen| seen.questions > 0 || now - seen.until < LISTED_FOR);
-        if seen.len() >= LISTED_MAX && !seen.contains_key(&guest.name) {
+        seen.retain(|_, seen| seen.requests > 0 || now - seen.until < LISTED_FOR);
+        if seen.len() >= LISTED_MAX && !seen.contains_key(&report.name) {
             return None;
         }
-        let name = guest.name.clone();
-        let seen = seen.entry(name.clone()).or_insert_with(|| Seen {
-            guest: Guest::default(),
-            questions: 0,
+        let name = report.name.clone();
+        let seen = seen.entry(name.clone()).or_insert_with(|| Listing {
+            report: EdgeCacheReport::default(),
+            requests: 0,
             until: now,
         });
-        seen.guest = guest;
-        seen.questions += 1;
-        let guests = self.clone();
-        Some(Visit { guests, name })
+        seen.report = report;
+        seen.requests += 1;
+        let edge_caches = self.clone();
+        Some(ActiveRequest { edge_caches, name })
     }
 
     /// The listed edge caches, sorted by name, each with its idle time. That is zero while a request is in progress.
-    pub(crate) fn list(&self) -> Vec<(Guest, Duration)> {
+    pub(crate) fn list(&self) -> Vec<(EdgeCacheReport, Duration)> {
         self.list_at(Instant::now())
     }
 
-    fn list_at(&self, now: Instant) -> Vec<(Guest, Duration)> {
+    fn list_at(&self, now: Instant) -> Vec<(EdgeCacheReport, Duration)> {
         let seen = self.seen();
         seen.values()
             .map(|seen| {
-                let silent_for = if seen.questions > 0 {
+                let idle_for = if seen.requests > 0 {
                     Duration::ZERO
                 } else {
                     now.saturating_duration_since(seen.until)
                 };
-                (seen.guest.clone(), silent_for)
+                (seen.report.clone(), idle_for)
             })
             .collect()
     }
 }
 
-impl Drop for Visit {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        if let Some(seen) = self.guests.seen().get_mut(&self.name) {
-            seen.questions -= 1;
+        if let Some(seen) = self.edge_caches.seen().get_mut(&self.name) {
+            seen.requests -= 1;
             seen.until = Instant::now();
         }
     }
@@ -130,35 +130,38 @@ impl Drop for Visit {
 mod tests {
     use super::*;
 
-    fn guest(name: &str, lacks: u64) -> Guest {
-        Guest {
+    fn report(name: &str, lacks: u64) -> EdgeCacheReport {
+        EdgeCacheReport {
             name: name.to_owned(),
             lacks,
-            ..Guest::default()
+            ..EdgeCacheReport::default()
         }
     }
 
     #[test]
-    fn silence_begins_with_the_end_of_the_last_answer() {
-        let guests = Guests::default();
-        let (first, second) = (guests.receive(guest("edge", 5)), guests.receive(guest("edge", 0)));
+    fn idle_time_starts_when_the_last_response_ends() {
+        let edge_caches = EdgeCacheRegistry::default();
+        let (first, second) = (
+            edge_caches.receive(report("edge", 5)),
+            edge_caches.receive(report("edge", 0)),
+        );
         let later = Instant::now() + Duration::from_secs(9);
-        assert_eq!(guests.list_at(later), [(guest("edge", 0), Duration::ZERO)]);
+        assert_eq!(edge_caches.list_at(later), [(report("edge", 0), Duration::ZERO)]);
         drop(first);
-        assert_eq!(guests.list_at(later)[0].1, Duration::ZERO);
+        assert_eq!(edge_caches.list_at(later)[0].1, Duration::ZERO);
         drop(second);
-        assert!(guests.list_at(later)[0].1 > Duration::from_secs(1));
+        assert!(edge_caches.list_at(later)[0].1 > Duration::from_secs(1));
     }
 
     #[test]
     fn list_is_bounded_and_forgets_who_is_lost() {
-        let guests = Guests::default();
+        let edge_caches = EdgeCacheRegistry::default();
         for number in 0..LISTED_MAX {
-            drop(guests.receive(guest(&number.to_string(), 0)));
+            drop(edge_caches.receive(report(&number.to_string(), 0)));
         }
-        assert!(guests.receive(guest("one more", 0)).is_none());
+        assert!(edge_caches.receive(report("one more", 0)).is_none());
         let later = Instant::now() + LISTED_FOR;
-        assert!(guests.receive_at(later, guest("one more", 0)).is_some());
-        assert_eq!(guests.list().len(), 1);
+        assert!(edge_caches.receive_at(later, report("one more", 0)).is_some());
+        assert_eq!(edge_caches.list().len(), 1);
     }
 }

@@ -23,29 +23,29 @@ use uuid::Uuid;
 use crate::contract::group::NodeId;
 use crate::contract::health::Health;
 use crate::contract::messages::{AskError, ReplyStream};
-use crate::edge::registry::Guest;
+use crate::edge::registry::EdgeCacheReport;
 use crate::storage::data_dir::DataDir;
-use crate::transport::dial::{MESSAGE_BYTES_MAX, connection_window, dial_far, plain, reason};
+use crate::transport::dial::{MESSAGE_BYTES_MAX, connection_window, dial_wan, reason, with_secret_hint};
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 use crate::transport::proto::{Introduction, Question};
 use crate::transport::tls::Certificates;
 
 /// Timeout until a response starts. It covers connecting and the TLS handshake, with a few lost packets.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The name under which the health report says that the seeds belong to an unrelated group.
 const FOLLOWED: &str = "followed group";
 
 /// An edge cache's link to the group that it follows. Clones share the connections.
 #[derive(Clone)]
-pub struct Line(Arc<Shared>);
+pub struct UpstreamLink(Arc<LinkState>);
 
 /// The edge cache that owns an upstream link.
 #[derive(Clone)]
 pub(crate) struct LocalCache {
     /// What the cache reports about itself.
-    pub(crate) guest: Guest,
-    /// See [`Line::cache_id`].
+    pub(crate) report: EdgeCacheReport,
+    /// See [`UpstreamLink::cache_id`].
     pub(crate) cache_id: NodeId,
     pub(crate) service: &'static str,
     pub(crate) certificates: Option<Certificates>,
@@ -53,38 +53,38 @@ pub(crate) struct LocalCache {
     pub(crate) health: Health,
 }
 
-struct Shared {
+struct LinkState {
     cache: LocalCache,
     seeds: Vec<String>,
     /// The HTTP/2 window: maximum bytes in flight to the cache on each connection.
     window: u32,
-    /// Whether `window` applies to each response instead: see [`Line::expect_small_messages`].
+    /// Whether `window` applies to each response instead: see [`UpstreamLink::expect_small_messages`].
     is_per_stream: AtomicBool,
     /// Index of the seed to try first: the one that responded last.
     at: AtomicUsize,
     /// Open connections, by seed and lane.
-    channels: Mutex<BTreeMap<Place, Channel>>,
+    channels: Mutex<BTreeMap<ConnectionKey, Channel>>,
     /// The group whose files or keys the cache holds, if it is known.
     followed: Mutex<Option<Uuid>>,
 }
 
 /// Identifies a connection by the index of its seed and its lane.
-type Place = (usize, usize);
+type ConnectionKey = (usize, usize);
 
-/// A member of the followed group, as returned by [`Line::introduce`].
+/// A member of the followed group, as returned by [`UpstreamLink::introduce`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Host {
+pub struct UpstreamMember {
     /// The member's configured name.
     pub name: String,
     /// `host:port` of its admin port.
     pub admin_address: String,
 }
 
-impl Line {
+impl UpstreamLink {
     pub(crate) fn new(cache: LocalCache, seeds: Vec<String>, window: u32, followed: Option<Uuid>) -> Self {
         // Edge caches start with different seeds, which spreads their load over the members.
-        let first = cache.guest.name.bytes().map(usize::from).sum::<usize>() % seeds.len().max(1);
-        Self(Arc::new(Shared {
+        let first = cache.report.name.bytes().map(usize::from).sum::<usize>() % seeds.len().max(1);
+        Self(Arc::new(LinkState {
             cache,
             seeds,
             window,
@@ -117,22 +117,22 @@ impl Line {
     pub async fn ask(
         &self,
         lane: usize,
-        question: Bytes,
+        request: Bytes,
         lacks: Option<u64>,
     ) -> Result<ReplyStream, AskError> {
-        let guest = lacks.map(|lacks| Guest {
+        let report = lacks.map(|lacks| EdgeCacheReport {
             lacks,
-            ..self.0.cache.guest.clone()
+            ..self.0.cache.report.clone()
         });
         let seeds = &self.0.seeds;
         let first = self.0.at.load(Ordering::Relaxed);
         let mut refusals = Vec::new();
         for at in (first..first + seeds.len()).map(|at| at % seeds.len()) {
-            let question = Question {
-                bytes: question.clone(),
-                guest: guest.clone().map(Into::into),
+            let request = Question {
+                bytes: request.clone(),
+                guest: report.clone().map(Into::into),
             };
-            match self.ask_at((at, lane), question).await {
+            match self.ask_at((at, lane), request).await {
                 Ok(replies) => {
                     self.0.at.store(at, Ordering::Relaxed);
                     return Ok(replies);
@@ -148,13 +148,13 @@ impl Line {
     ///
     /// # Errors
     /// When the member does not respond. It may still have executed the request.
-    pub async fn ask_once(&self, lane: usize, question: Bytes) -> Result<ReplyStream, AskError> {
+    pub async fn ask_once(&self, lane: usize, request: Bytes) -> Result<ReplyStream, AskError> {
         let at = self.0.at.load(Ordering::Relaxed);
-        let question = Question {
-            bytes: question,
+        let request = Question {
+            bytes: request,
             guest: None,
         };
-        let asked = self.ask_at((at, lane), question).await;
+        let asked = self.ask_at((at, lane), request).await;
         asked.map_err(|why| AskError(format!("{}: {why}", self.0.seeds[at])))
     }
 
@@ -170,14 +170,15 @@ impl Line {
         self.0.at.store(next, Ordering::Relaxed);
     }
 
-    /// The group that was last given to [`Line::accept_group`], also in an earlier run.
+    /// The group that was last given to [`UpstreamLink::accept_group`], also in an earlier run.
     #[must_use]
     pub fn followed_group(&self) -> Option<Uuid> {
         *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that the cache copies its files or keys from `group`, and clears the alarm of
-    /// [`Line::refuse_empty_group`]. `group` is `None` if the member runs an older version that does not report it.
+    /// [`UpstreamLink::refuse_empty_group`]. `group` is `None` if the member runs an older version that does not report
+    /// it.
     pub fn accept_group(&self, group: Option<Uuid>) {
         self.0.cache.health.well(FOLLOWED);
         let former = self.followed_group();
@@ -208,10 +209,10 @@ impl Line {
     ///
     /// # Errors
     /// When it does not respond, or runs another service.
-    pub async fn introduce(&self, seed: &str) -> Result<Host, String> {
+    pub async fn introduce(&self, seed: &str) -> Result<UpstreamMember, String> {
         let channel = self.dial(seed)?;
         let mut client = BootstrapClient::new(channel);
-        let answer = timeout(ANSWER_MAX, client.introduce(Introduction::default()));
+        let answer = timeout(RESPONSE_TIMEOUT, client.introduce(Introduction::default()));
         let host = answer
             .await
             .map_err(|_| late())?
@@ -223,29 +224,29 @@ impl Line {
                 host.service, self.0.cache.service
             ));
         }
-        Ok(Host {
+        Ok(UpstreamMember {
             name: host.name,
             admin_address: host.admin_address,
         })
     }
 
-    async fn ask_at(&self, place: Place, question: Question) -> Result<ReplyStream, String> {
-        let channel = match self.channels().get(&place) {
+    async fn ask_at(&self, key: ConnectionKey, request: Question) -> Result<ReplyStream, String> {
+        let channel = match self.channels().get(&key) {
             Some(channel) => channel.clone(),
-            None => self.dial(&self.0.seeds[place.0])?,
+            None => self.dial(&self.0.seeds[key.0])?,
         };
         let mut client = BootstrapClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let answered = timeout(ANSWER_MAX, client.ask(question)).await;
+        let answered = timeout(RESPONSE_TIMEOUT, client.ask(request)).await;
         let answered = answered
             .map_err(|_| late())
             .and_then(|answered| answered.map_err(|status| why(&status)));
-        let replies = answered.inspect_err(|_| self.hang_up(place))?.into_inner();
-        self.channels().entry(place).or_insert(channel);
+        let replies = answered.inspect_err(|_| self.disconnect(key))?.into_inner();
+        self.channels().entry(key).or_insert(channel);
         let line = self.clone();
         Ok(replies
             .map(move |part| {
                 part.map(|part| part.bytes).map_err(|status| {
-                    line.hang_up(place);
+                    line.disconnect(key);
                     AskError(why(&status))
                 })
             })
@@ -258,24 +259,24 @@ impl Line {
             true => connection_window(stream),
             false => stream,
         };
-        let dialled = dial_far(seed, self.0.cache.certificates.clone(), (stream, connection));
+        let dialled = dial_wan(seed, self.0.cache.certificates.clone(), (stream, connection));
         dialled.map_err(|error| format!("{seed} is not a valid address: {error}"))
     }
 
     /// Makes the next request open a new connection. Responses in progress on the old one continue.
-    fn hang_up(&self, place: Place) {
-        self.channels().remove(&place);
+    fn disconnect(&self, key: ConnectionKey) {
+        self.channels().remove(&key);
     }
 
-    fn channels(&self) -> MutexGuard<'_, BTreeMap<Place, Channel>> {
+    fn channels(&self) -> MutexGuard<'_, BTreeMap<ConnectionKey, Channel>> {
         self.0.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn late() -> String {
-    format!("no response within {} s", ANSWER_MAX.as_secs())
+    format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())
 }
 
 fn why(status: &Status) -> String {
-    plain(reason(status))
+    with_secret_hint(reason(status))
 }

@@ -15,8 +15,9 @@ use crate::contract::group::Identity;
 use crate::contract::lineage::replaces;
 use crate::contract::options::Seeds;
 
-/// How long a started seed listens for an existing group before it takes part in a bootstrap. It covers a connection attempt
-/// that times out (1 s), the longest election pause, and the next attempt. Tests of this crate have no lost packets.
+/// How long a started seed listens for an existing group before it takes part in a bootstrap. It covers a connection
+/// attempt that times out (1 s), the longest election pause, and the next attempt. Tests of this crate have no lost
+/// packets.
 const LISTEN_FOR: Duration = Duration::from_millis(if cfg!(test) { 1500 } else { 3000 });
 /// How long a sighting stays valid. Gossip renews its sightings every 10 s.
 const KEPT_FOR: Duration = Duration::from_secs(15);
@@ -24,14 +25,14 @@ const KEPT_FOR: Duration = Duration::from_secs(15);
 const SIGHTINGS_MAX: usize = 64;
 
 /// The state of a member that was started with seeds.
-pub(crate) struct Bootstrap {
+pub(crate) struct SeedDiscovery {
     pub(crate) seeds: Seeds,
     /// Why the member is in no group yet.
     waiting: Mutex<Option<String>>,
     pub(crate) sightings: Sightings,
 }
 
-impl Bootstrap {
+impl SeedDiscovery {
     pub(crate) fn new(seeds: Seeds) -> Self {
         Self {
             seeds,
@@ -44,12 +45,12 @@ impl Bootstrap {
     /// contact this member.
     pub(crate) fn alarm(&self, group: Option<Uuid>) -> Option<String> {
         match group {
-            None => self.held().clone(),
+            None => self.waiting_reason().clone(),
             Some(group) => self.sightings.other_group(group),
         }
     }
 
-    pub(crate) fn held(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+    pub(crate) fn waiting_reason(&self) -> std::sync::MutexGuard<'_, Option<String>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,7 +11,7 @@ use wal::{Durability, Wal};
 use crate::contract::errors::{StartError, start_error};
 use crate::contract::group::NodeId;
 use crate::member::Member;
-use crate::storage::data_dir::{DataDir, Stored};
+use crate::storage::data_dir::{DataDir, StoredIdentity};
 use crate::storage::snapshot::SnapshotFile;
 
 /// Refuses a directory that holds the state of another service.
@@ -51,7 +51,7 @@ impl Member {
 
     /// The stored identity, if there is one and its log can be trusted. Else the data directory is cleared, unless
     /// it is in quarantine.
-    pub(crate) async fn usable_identity(&self) -> Result<Option<Stored>, StartError> {
+    pub(crate) async fn usable_identity(&self) -> Result<Option<StoredIdentity>, StartError> {
         let Some(stored) = self
             .data
             .identity()
@@ -64,7 +64,7 @@ impl Member {
             return Ok(None);
         };
         self.data
-            .forget_founding()
+            .forget_bootstrap_plan()
             .map_err(start_error("cannot remove founding.json"))?;
         if let Some(alarm) = self.quarantine_alarm(stored.identity) {
             self.set_alarm(alarm);
@@ -76,7 +76,7 @@ impl Member {
             .map_err(start_error("cannot read boot.json"))?;
         let distrust = if may_be_short {
             "the machine went down and its log was not synced (relaxed durability)"
-        } else if !stored.founding && !self.data.log().is_dir() {
+        } else if !stored.is_bootstrapping && !self.data.log().is_dir() {
             "its log is missing"
         } else {
             return Ok(Some(stored));
@@ -87,7 +87,7 @@ impl Member {
 
     /// Opens the log. If it is corrupt, or there is a gap between the snapshot and the log, discards the identity and
     /// returns `None`.
-    pub(crate) async fn open_log(&self, stored: &Stored) -> Result<Option<Wal>, StartError> {
+    pub(crate) async fn open_log(&self, stored: &StoredIdentity) -> Result<Option<Wal>, StartError> {
         let durability = self.durability_of_this_run()?;
         let options = wal::Options {
             durability,
@@ -117,7 +117,8 @@ impl Member {
         Ok(None)
     }
 
-    /// The configured durability, unless the disk has no room for the note in `boot.json` that relaxed durability needs.
+    /// The configured durability, unless the disk has no room for the note in `boot.json` that relaxed durability
+    /// needs.
     fn durability_of_this_run(&self) -> Result<Durability, StartError> {
         if self.options.durability == Durability::Strict {
             return Ok(Durability::Strict);

@@ -8,7 +8,7 @@ use wal::Durability;
 use crate::contract::options::{PeerTls, Timing};
 use crate::storage::backup::RestoreFrom;
 
-/// The options of [`Node::start`].
+/// The options of [`Node::start`](crate::Node::start).
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     /// The member's name, unique in its group and stable over restarts.

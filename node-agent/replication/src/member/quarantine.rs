@@ -18,7 +18,7 @@ use crate::contract::lineage::replaces;
 use crate::member::Member;
 use crate::raft::running::Running;
 use crate::storage::data_dir::QUARANTINE;
-use crate::transport::dial::{NOBODY, dial};
+use crate::transport::dial::{UNKNOWN_NODE, dial};
 use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::Empty;
 use crate::transport::proto::peer_client::PeerClient;
@@ -154,7 +154,7 @@ impl Member {
         let Some(running) = self.running() else {
             return;
         };
-        let is_uncalled = || !self.lease.is_valid() && running.leader_silent_for() >= UNCALLED_FOR;
+        let is_uncalled = || !self.lease.is_valid() && running.since_leader_contact() >= UNCALLED_FOR;
         if is_uncalled() && self.has_twin_at(running.identity, address).await && is_uncalled() {
             let evidence = format!("the group uses the one at {address}");
             self.quarantine(running.identity, Cause::Cloned, &evidence);
@@ -169,7 +169,7 @@ impl Member {
         let mut request = Request::new(Empty {});
         for (key, value) in [
             (GROUP, identity.group_id.to_string()),
-            (FROM, NOBODY.to_string()),
+            (FROM, UNKNOWN_NODE.to_string()),
             (TO, identity.node_id.to_string()),
             (PROBE, self.process_id.to_string()),
         ] {

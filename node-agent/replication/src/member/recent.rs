@@ -9,7 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use wal::Wal;
 
 use crate::contract::group::NodeId;
-use crate::contract::summary::Words;
+use crate::contract::summary::EntrySummary;
 use crate::member::Member;
 use crate::raft::state_machine::Machine;
 use crate::storage::codec;
@@ -28,7 +28,7 @@ pub struct RecentEntry {
     /// When the leader wrote it, in milliseconds since the Unix epoch. Only a service's commands have a time.
     pub unix_ms: Option<u64>,
     /// What the entry does.
-    pub words: Words,
+    pub words: EntrySummary,
 }
 
 /// Summarises up to `entries_max` entries of the member's log, newest first.
@@ -62,7 +62,7 @@ fn read(
             EntryPayload::Blank => {
                 let leader = names.get(&entry.position.node);
                 let leader = leader.map_or_else(|| format!("node {}", entry.position.node), Clone::clone);
-                (None, Words::of([("new leader", Some(leader))]))
+                (None, EntrySummary::of([("new leader", Some(leader))]))
             }
             EntryPayload::Membership(membership) => (None, members(&membership)),
             EntryPayload::Normal(proposal) => {
@@ -80,14 +80,14 @@ fn read(
     entries.iter().rev().map(describe).collect()
 }
 
-fn members(membership: &Membership) -> Words {
+fn members(membership: &Membership) -> EntrySummary {
     // Two voter sets mean joint consensus (Raft paper, §6).
     let what = match membership.get_joint_config().len() {
         0 | 1 => "members are",
         _ => "voters change among",
     };
     let voters: Vec<NodeId> = membership.voter_ids().collect();
-    Words::of([(
+    EntrySummary::of([(
         what,
         Some(
             membership

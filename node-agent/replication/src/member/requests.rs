@@ -19,13 +19,16 @@ pub(crate) async fn answer(
     member: &Member,
     question: Bytes,
 ) -> Result<impl Stream<Item = Result<proto::Message, Status>> + Send + use<>, Status> {
-    let answerer = member
-        .answerer()
+    let request_handler = member
+        .request_handler()
         .ok_or_else(|| Status::unavailable("the service of this member is not up yet"))?;
     let mut is_busy = member.applied.is_busy().subscribe();
     // This cannot fail, because the member holds the sender.
     is_busy.wait_for(|is_busy| !is_busy).await.ok();
-    let (mut parts, mut changes) = (answerer(question), WatchStream::from_changes(is_busy.clone()));
+    let (mut parts, mut changes) = (
+        request_handler(question),
+        WatchStream::from_changes(is_busy.clone()),
+    );
     let parts = futures::stream::poll_fn(move |context| {
         while *is_busy.borrow() && ready!(changes.poll_next_unpin(context)).is_some() {}
         parts.poll_next_unpin(context)

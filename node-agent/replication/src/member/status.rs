@@ -40,9 +40,9 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     let leader = metrics.current_leader.filter(|leader| {
         let silence = if *leader == metrics.id {
             // If no quorum has responded to this leader yet, count from the previous leader's last RPC.
-            quorum_silent_for(&metrics).unwrap_or_else(|| running.leader_silent_for())
+            since_quorum_contact(&metrics).unwrap_or_else(|| running.since_leader_contact())
         } else {
-            running.leader_silent_for()
+            running.since_leader_contact()
         };
         silence < patience
     });
@@ -72,7 +72,7 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
         serving: member.lease.is_valid(),
         ready,
         cut_off: leader.is_none()
-            && running.leader_silent_for() >= patience
+            && running.since_leader_contact() >= patience
             && applied_index >= commit_index
             && membership.voter_ids().any(|voter| voter == own_id),
         members: members(&metrics, &running.peers),
@@ -117,12 +117,12 @@ const fn role(state: ServerState) -> Role {
 }
 
 fn succession(member: &Member, metrics: &Metrics) -> Option<Succession> {
-    let succession = member.past().of(metrics.current_term);
+    let succession = member.leader_history().of(metrics.current_term);
     succession.filter(|_| metrics.state == ServerState::Leader)
 }
 
 /// Time since a quorum last responded to this leader; `None` before the first response. Zero for the only voter.
-fn quorum_silent_for(metrics: &Metrics) -> Option<Duration> {
+fn since_quorum_contact(metrics: &Metrics) -> Option<Duration> {
     let membership = metrics.membership_config.membership();
     if membership.voter_ids().eq([metrics.id]) {
         return Some(Duration::ZERO);

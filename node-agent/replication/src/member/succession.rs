@@ -6,12 +6,12 @@ use crate::contract::group::{NodeId, Succession};
 
 /// The previous leader, and this member's last takeover.
 #[derive(Debug, Default)]
-pub(crate) struct Past {
+pub(crate) struct LeaderHistory {
     former: Option<NodeId>,
     succession: Option<Succession>,
 }
 
-impl Past {
+impl LeaderHistory {
     /// Records that another member is the leader.
     pub(crate) const fn led_by(&mut self, leader: NodeId) {
         self.former = Some(leader);
@@ -41,19 +41,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn former_leader_is_told_in_the_term_that_follows_it() {
-        let mut past = Past::default();
-        past.led_by(2);
-        past.led_by(3);
-        past.serves(7, true, Duration::from_millis(40));
-        past.serves(7, false, Duration::from_secs(9));
-        let first = past.of(7).unwrap();
+    fn previous_leader_is_reported_for_the_following_term() {
+        let mut leader_history = LeaderHistory::default();
+        leader_history.led_by(2);
+        leader_history.led_by(3);
+        leader_history.serves(7, true, Duration::from_millis(40));
+        leader_history.serves(7, false, Duration::from_secs(9));
+        let first = leader_history.of(7).unwrap();
         assert_eq!(
             (first.former, first.handed_over, first.pause.as_millis()),
             (Some(3), true, 40)
         );
-        past.serves(9, false, Duration::from_secs(60));
-        assert_eq!(past.of(9).unwrap().former, None, "it led last itself");
-        assert_eq!(past.of(7), None);
+        leader_history.serves(9, false, Duration::from_secs(60));
+        assert_eq!(leader_history.of(9).unwrap().former, None, "it led last itself");
+        assert_eq!(leader_history.of(7), None);
     }
 }

@@ -40,7 +40,7 @@ pub(crate) async fn backup(
         }
     }
     let (applied, name) = (member.applied.clone(), member.options.name.clone());
-    let secret = member.keeper().and_then(|keeper| keeper.secret());
+    let secret = member.backup_hook().and_then(|backup_hook| backup_hook.secret());
     let take = move || {
         let view = applied.view();
         let header = BackupHeader {

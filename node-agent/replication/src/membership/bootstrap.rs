@@ -4,7 +4,7 @@
 //! seed is in a group, the member asks that group's leader to admit it. If none is and all seeds respond, the first
 //! seed bootstraps the group in two phases:
 //!
-//! 1. Every seed stores the [`Founding`](crate::storage::bootstrap_plan::Founding): the group's UUID and each seed's
+//! 1. Every seed stores the [`BootstrapPlan`](crate::storage::bootstrap_plan::BootstrapPlan): the group's UUID and each seed's
 //!    node id.
 //! 2. The first seed starts Raft under that plan. The others see this, and do the same.
 //!
@@ -41,14 +41,14 @@ use crate::contract::group::{Identity, NodeId};
 use crate::contract::options::Seeds;
 use crate::edge::identity::is_cache;
 use crate::member::Member;
-use crate::member::discovery::Bootstrap;
+use crate::member::discovery::SeedDiscovery;
 use crate::membership::bootstrap::announce::call_seeds;
 use crate::membership::bootstrap::client::{Client, call_seed, introduction};
 use crate::membership::bootstrap::next::{Next, next};
 use crate::membership::initialize::initialize;
 use crate::membership::join::become_member;
 use crate::raft::running::Running;
-use crate::storage::data_dir::Stored;
+use crate::storage::data_dir::StoredIdentity;
 use crate::storage::space::no_space_to_join;
 use crate::transport::dial::{Lane, reason};
 use crate::transport::proto::{self, Introduction, Place};
@@ -57,7 +57,7 @@ use crate::transport::proto::{self, Introduction, Place};
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// After this long without contact from a leader, a member checks whether it has been removed, and repeats the check at
 /// this interval.
-const PLACE_LOOK: Duration = Duration::from_secs(3);
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Bootstraps a group with the other seeds, or joins theirs. Resolves once this member is in a group, or shuts down.
 pub(crate) async fn find_group(member: &Arc<Member>, seeds: Seeds) {
@@ -79,11 +79,11 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
         member
             .tasks
             .spawn(member.stop.clone().run_until_cancelled_owned(calling));
-        Bootstrap::new(seeds)
+        SeedDiscovery::new(seeds)
     });
     while member.running().is_none() {
         if let Err(why) = round(member, bootstrap).await {
-            let mut waiting = bootstrap.held();
+            let mut waiting = bootstrap.waiting_reason();
             if waiting.as_ref() != Some(&why) {
                 info!(why, "this member has not joined a group yet");
                 *waiting = Some(why);
@@ -96,7 +96,7 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
 }
 
 /// Introduces this member to the seeds, and acts on their responses. An error says what the member is waiting for.
-async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String> {
+async fn round(member: &Arc<Member>, bootstrap: &SeedDiscovery) -> Result<(), String> {
     // Otherwise each round would have the leader admit a member that cannot join.
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
         return Err(why);
@@ -112,9 +112,9 @@ async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String
         let sighted = introduce(member, &own, sighted).await;
         answers.extend(sighted.into_iter().filter(|(_, answer)| is_member(answer)));
     }
-    let stored = member.data.founding().map_err(|error| error.to_string())?;
-    let step = next(&own, stored.as_ref().map(|founding| founding.group_id), &answers);
-    if step == Next::Found {
+    let stored = member.data.bootstrap_plan().map_err(|error| error.to_string())?;
+    let step = next(&own, stored.as_ref().map(|plan| plan.group_id), &answers);
+    if step == Next::Bootstrap {
         bootstrap.sightings.allow_bootstrap()?;
         member.may_enter(None)?;
     }
@@ -122,15 +122,15 @@ async fn round(member: &Arc<Member>, bootstrap: &Bootstrap) -> Result<(), String
         Next::Wait(why) => Err(why),
         Next::Join { at, group } => join(member, own, at, group).await,
         Next::Begin { group } => two_phase::begin(member, group).await,
-        Next::Found if member.options.restore.is_some() => {
-            let founded = initialize(member, Uuid::new_v4()).await;
-            founded.map(drop).map_err(|error| error.to_string())
+        Next::Bootstrap if member.options.restore.is_some() => {
+            let initialized = initialize(member, Uuid::new_v4()).await;
+            initialized.map(drop).map_err(|error| error.to_string())
         }
-        Next::Found => {
+        Next::Bootstrap => {
             let others = answers
                 .into_iter()
                 .filter_map(|(seed, answer)| Some((seed, answer.ok()?)));
-            two_phase::found(member, own, others.collect()).await
+            two_phase::bootstrap(member, own, others.collect()).await
         }
     }
 }
@@ -168,28 +168,28 @@ async fn join(member: &Arc<Member>, own: Introduction, seed: String, group: Uuid
             .map_err(|why| format!("{seed}: {why}"))
     };
     let Place { leader, .. } = match ask(&seed).await? {
-        place if place.leader.is_empty() => return take_place(member, &place, group).await,
+        place if place.leader.is_empty() => return accept_admission(member, &place, group).await,
         place => place,
     };
     match ask(&leader).await? {
-        place if place.leader.is_empty() => take_place(member, &place, group).await,
+        place if place.leader.is_empty() => accept_admission(member, &place, group).await,
         _ => Err("the group is electing a leader".to_owned()),
     }
 }
 
-async fn take_place(member: &Arc<Member>, place: &Place, group: Uuid) -> Result<(), String> {
+async fn accept_admission(member: &Arc<Member>, place: &Place, group: Uuid) -> Result<(), String> {
     if place.group != group.to_string() {
         return Err(format!(
             "the leader admitted this member to the group {} instead of {group}",
             place.group
         ));
     }
-    let stored = Stored {
+    let stored = StoredIdentity {
         identity: Identity {
             group_id: group,
             node_id: place.node,
         },
-        founding: false,
+        is_bootstrapping: false,
     };
     become_member(member, stored, None)
         .await
@@ -201,12 +201,13 @@ async fn take_place(member: &Arc<Member>, place: &Place, group: Uuid) -> Result<
 pub(crate) async fn end_when_removed(member: &Arc<Member>) {
     let looking = async {
         loop {
-            sleep(PLACE_LOOK).await;
+            sleep(REMOVAL_CHECK_INTERVAL).await;
             let Some(running) = member.running() else {
                 continue;
             };
             // A leader receives no heartbeats, so check the lease, too.
-            let is_alone = !member.lease.is_valid() && running.leader_silent_for() >= PLACE_LOOK;
+            let is_alone =
+                !member.lease.is_valid() && running.since_leader_contact() >= REMOVAL_CHECK_INTERVAL;
             if is_alone && is_removed(member, running.identity).await {
                 return running.identity;
             }
@@ -252,17 +253,17 @@ async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -
 }
 
 /// Asks the leader to promote this member to a voter.
-pub(crate) async fn ask_for_vote(member: &Arc<Member>) -> Result<(), MembershipError> {
+pub(crate) async fn request_promotion(member: &Arc<Member>) -> Result<(), MembershipError> {
     use openraft::async_runtime::watch::WatchReceiver as _;
-    let nobody = MembershipError::NotLeader {
+    let no_leader = MembershipError::NotLeader {
         leader_admin_address: None,
     };
     let Some(running) = member.running() else {
-        return Err(nobody);
+        return Err(no_leader);
     };
     let leader: Option<NodeId> = running.raft.metrics().borrow_watched().current_leader;
     let Some((leader, node)) = leader.and_then(|leader| Some((leader, running.node(leader)?))) else {
-        return Err(nobody);
+        return Err(no_leader);
     };
     let invalid = |why: String| MembershipError::Invalid(why);
     let client = running.peers.client(leader, &node.peer_address, Lane::Bulk);

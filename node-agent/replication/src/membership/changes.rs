@@ -45,7 +45,7 @@ pub(crate) async fn admit(member: &Member, node: MemberNode) -> Step<Identity> {
 
 pub(crate) async fn promote(member: &Arc<Member>, id: NodeId) -> Step<()> {
     // Catching up is slow and changes nothing, so it runs outside the lock that serialises changes.
-    if catch_up(running(member)?, id).await? == Part::Voter {
+    if catch_up(running(member)?, id).await? == Suffrage::Voter {
         return Ok(());
     }
     take(member, move |member| async move {
@@ -58,13 +58,13 @@ pub(crate) async fn promote(member: &Arc<Member>, id: NodeId) -> Step<()> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum Suffrage {
     Learner,
     Voter,
 }
 
 /// Waits until a member's log is close to the leader's. Returns whether the member is a voter already.
-async fn catch_up(running: &Running, id: NodeId) -> Step<Part> {
+async fn catch_up(running: &Running, id: NodeId) -> Step<Suffrage> {
     // RPCs to the learner failed before it had joined, so replication to it may be backing off.
     running
         .raft
@@ -88,7 +88,7 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Part> {
                 let now = metrics.borrow_and_update();
                 let membership = now.membership_config.membership();
                 if membership.voter_ids().any(|voter| voter == id) {
-                    return Ok(Part::Voter);
+                    return Ok(Suffrage::Voter);
                 }
                 let Some(replication) = &now.replication else {
                     return Err(not_leader(&now));
@@ -98,7 +98,7 @@ async fn catch_up(running: &Running, id: NodeId) -> Step<Part> {
                     .and_then(|id| id.as_ref())
                     .map_or(0, |id| id.index);
                 if matched > 0 && matched + PROMOTE_LAG_MAX >= now.last_log_index.unwrap_or(0) {
-                    return Ok(Part::Learner);
+                    return Ok(Suffrage::Learner);
                 }
             }
             metrics.changed().await.map_err(|_| MembershipError::Stopping)?;

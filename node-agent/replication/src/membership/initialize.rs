@@ -15,37 +15,38 @@ use crate::contract::state::Frozen;
 use crate::member::Member;
 use crate::membership::join::become_member;
 use crate::raft::state_machine::Machine;
-use crate::storage::backup::{Backup, BackupHeader, Fetched, Keeper, RestoreFrom};
-use crate::storage::data_dir::Stored;
-use crate::storage::snapshot::View;
+use crate::storage::backup::{Backup, BackupHeader, BackupHook, Fetched, RestoreFrom};
+use crate::storage::data_dir::StoredIdentity;
+use crate::storage::snapshot::StateView;
 
 /// The node id of the first member of an empty group. All other node ids are indexes of later log entries, which are
 /// greater.
-const FOUNDER: NodeId = 1;
+const FIRST_NODE_ID: NodeId = 1;
 
 /// Makes this member the only voter of a new group.
 pub(crate) async fn initialize(member: &Arc<Member>, group_id: Uuid) -> Result<Identity, MembershipError> {
     let (group_id, node_id, snapshot) = match fetch_backup(member).await? {
-        None => (group_id, FOUNDER, None),
+        None => (group_id, FIRST_NODE_ID, None),
         Some(from) => {
             let now = member.platform.unix_ms();
-            let (header, state) = read(member.applied.clone(), member.keeper(), from.clone(), now).await?;
+            let (header, state) =
+                read(member.applied.clone(), member.backup_hook(), from.clone(), now).await?;
             info!(
                 file = %from.file.display(),
                 from_group = %header.group_id,
                 index = header.index,
                 "restoring a group from a backup"
             );
-            let voters = BTreeMap::from([(header.founder(), member.own_node())]);
-            let snapshot = View::of_new_group(header.index, header.unix_ms, state, voters)
+            let voters = BTreeMap::from([(header.first_node_id(), member.own_node())]);
+            let snapshot = StateView::of_new_group(header.index, header.unix_ms, state, voters)
                 .map_err(|error| MembershipError::Invalid(format!("the backup cannot be used: {error}")))?;
             let group_id = in_lineage_of(header.group_id, group_id);
-            (group_id, header.founder(), Some(snapshot))
+            (group_id, header.first_node_id(), Some(snapshot))
         }
     };
-    let stored = Stored {
+    let stored = StoredIdentity {
         identity: Identity { group_id, node_id },
-        founding: true,
+        is_bootstrapping: true,
     };
     become_member(member, stored, snapshot).await?;
     if let Some(source) = member.backup_source.get() {
@@ -72,7 +73,7 @@ async fn fetch_backup(member: &Member) -> Result<Option<&RestoreFrom>, Membershi
 /// group's, and the new group's members can read it.
 async fn read(
     machine: Arc<dyn Machine>,
-    keeper: Option<Arc<dyn Keeper>>,
+    backup_hook: Option<Arc<dyn BackupHook>>,
     from: RestoreFrom,
     now_ms: u64,
 ) -> Result<(BackupHeader, Frozen), MembershipError> {
@@ -86,12 +87,12 @@ async fn read(
         header.index = header.next_index(now_ms);
         let state = machine.renumber(&state, header.index);
         let state = state.map_err(|error| unusable(&error))?;
-        let Some(keeper) = keeper else {
+        let Some(backup_hook) = backup_hook else {
             return Ok((header, state));
         };
         let mut bytes = Vec::new();
         state(&mut bytes).map_err(|error| unusable(&error))?;
-        let adopted = keeper.adopt(bytes.into(), header.secret.as_deref());
+        let adopted = backup_hook.adopt(bytes.into(), header.secret.as_deref());
         let adopted = adopted.map_err(|why| unusable(&why))?;
         let state: Frozen = Box::new(move |to| to.write_all(&adopted));
         Ok((header, state))

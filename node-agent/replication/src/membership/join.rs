@@ -11,12 +11,16 @@ use crate::member::Member;
 use crate::membership::recovery::disk::set_aside;
 use crate::membership::start::start_raft;
 use crate::membership::step::{Step, take};
-use crate::storage::data_dir::Stored;
-use crate::storage::snapshot::{SnapshotFile, View};
+use crate::storage::data_dir::StoredIdentity;
+use crate::storage::snapshot::{SnapshotFile, StateView};
 use crate::storage::space::no_space_to_join;
 
 /// Stores an identity durably and starts Raft under it. `snapshot`, if given, is the initial state.
-pub(crate) async fn become_member(member: &Arc<Member>, stored: Stored, snapshot: Option<View>) -> Step<()> {
+pub(crate) async fn become_member(
+    member: &Arc<Member>,
+    stored: StoredIdentity,
+    snapshot: Option<StateView>,
+) -> Step<()> {
     take(member, |member| async move {
         adopt_identity(&member, stored, snapshot).await
     })
@@ -24,7 +28,11 @@ pub(crate) async fn become_member(member: &Arc<Member>, stored: Stored, snapshot
 }
 
 /// Like [`become_member`], for a caller that already runs inside [`take`].
-pub(crate) async fn adopt_identity(member: &Arc<Member>, stored: Stored, snapshot: Option<View>) -> Step<()> {
+pub(crate) async fn adopt_identity(
+    member: &Arc<Member>,
+    stored: StoredIdentity,
+    snapshot: Option<StateView>,
+) -> Step<()> {
     if let Some(running) = member.running() {
         return if running.identity == stored.identity {
             Ok(())
@@ -42,7 +50,7 @@ pub(crate) async fn adopt_identity(member: &Arc<Member>, stored: Stored, snapsho
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
         return Err(failed(why));
     }
-    let joined = (!stored.founding).then_some(stored.identity.group_id);
+    let joined = (!stored.is_bootstrapping).then_some(stored.identity.group_id);
     member.may_enter(joined).map_err(failed)?;
     member.begin_rebuilding();
     match member.quarantined() {
@@ -74,7 +82,7 @@ pub(crate) async fn adopt_identity(member: &Arc<Member>, stored: Stored, snapsho
         .map_err(|error| failed(error.to_string()))?;
     member
         .data
-        .forget_founding()
+        .forget_bootstrap_plan()
         .map_err(|error| failed(error.to_string()))?;
     start_raft(member, stored)
         .await

@@ -1,6 +1,6 @@
 //! Disaster recovery: one surviving member of a group that has lost its quorum becomes a new group with its data.
 //!
-//! 1. [`recover`] stores a [`Pending`] step and fails the member.
+//! 1. [`recover`] stores a [`RecoveryStep`] step and fails the member.
 //! 2. The next start runs that step before Raft (`disk.rs`). The member applies its whole log and becomes the only
 //!    voter of a new group. Members with empty disks then join it as usual.
 //! 3. When a member of the old group calls a member of the new one, the error names the new group. The caller exits,
@@ -28,7 +28,7 @@ use crate::edge::identity::is_cache;
 use crate::member::Member;
 use crate::member::status::status;
 use crate::raft::running::Running;
-use crate::storage::data_dir::Pending;
+use crate::storage::data_dir::RecoveryStep;
 use crate::transport::dial::Lane;
 use crate::transport::peers::GROUP;
 use crate::transport::proto;
@@ -67,7 +67,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
     if status.leader.is_some() {
         return refuse("this member had a leader a moment ago: its group may still have a quorum".to_owned());
     }
-    let pending = Pending::Recover { member: identity };
+    let pending = RecoveryStep::Recover { member: identity };
     if let Err(error) = member.data.set_pending(&pending) {
         return refuse(format!("cannot write recovery.json: {error}"));
     }
@@ -91,7 +91,10 @@ pub(crate) async fn end_if_replaced(member: &Member) -> bool {
     };
     let identity = running.identity;
     // If the file cannot be written, the member still exits, and detects the replacement again at its next start.
-    if let Err(error) = member.data.set_pending(&Pending::SetAside { member: identity }) {
+    if let Err(error) = member
+        .data
+        .set_pending(&RecoveryStep::SetAside { member: identity })
+    {
         warn!(%error, "cannot write recovery.json");
     }
     let reason = format!(
@@ -149,6 +152,6 @@ async fn other_group(running: &Running, id: NodeId, address: String) -> Option<U
 }
 
 fn end(member: &Member, reason: String) {
-    member.lease.give_away(u64::MAX);
+    member.lease.revoke(u64::MAX);
     member.failure.send_replace(Some(reason));
 }

@@ -16,7 +16,7 @@ use crate::member::Member;
 use crate::member::quarantine::watch_for_original;
 use crate::membership::joint::finish_changes;
 use crate::raft::capabilities::Capabilities;
-use crate::raft::elections::{self, Rhythm};
+use crate::raft::elections::{self, FailureDetector};
 use crate::raft::leadership;
 use crate::raft::network::Network;
 use crate::raft::promise::Promise;
@@ -24,7 +24,7 @@ use crate::raft::running::Running;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::timers::{Timers, config, timers};
 use crate::storage::compaction::Compaction;
-use crate::storage::data_dir::Stored;
+use crate::storage::data_dir::StoredIdentity;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::SnapshotFile;
 use crate::storage::space::DiskSpace;
@@ -32,7 +32,7 @@ use crate::storage::types::TypeConfig;
 use crate::transport::peers::Peers;
 
 /// Starts Raft under a stored identity.
-pub(crate) async fn start_raft(member: &Arc<Member>, stored: Stored) -> Result<(), StartError> {
+pub(crate) async fn start_raft(member: &Arc<Member>, stored: StoredIdentity) -> Result<(), StartError> {
     let Some(wal) = member.open_log(&stored).await? else {
         return Ok(());
     };
@@ -81,12 +81,12 @@ pub(crate) async fn start_raft(member: &Arc<Member>, stored: Stored) -> Result<(
         freshness: Arc::default(),
         is_log_confirmed: watch::Sender::new(false),
         heard_leader: Arc::new(Mutex::new(Instant::now())),
-        rhythm: Rhythm::new(&timers),
+        detector: FailureDetector::new(&timers),
         promise,
         space,
     };
     spawn_elections(member, &running, timers);
-    if stored.founding {
+    if stored.is_bootstrapping {
         write_first_entry(member, &running).await?;
     }
     info!(node = identity.node_id, group = %identity.group_id, "joined");
@@ -120,12 +120,12 @@ async fn refuse_copy(
 }
 
 fn spawn_elections(member: &Member, running: &Running, timers: Timers) {
-    let (raft, rhythm) = (running.raft.clone(), running.rhythm.clone());
-    let stand = elections::stand(raft.clone(), running.promise, rhythm.clone(), timers);
-    keep(member, stand);
+    let (raft, detector) = (running.raft.clone(), running.detector.clone());
+    let campaign = elections::campaign(raft.clone(), running.promise, detector.clone(), timers);
+    keep(member, campaign);
     keep(
         member,
-        elections::lead(raft, rhythm, timers, running.capabilities.clone()),
+        elections::lead(raft, detector, timers, running.capabilities.clone()),
     );
 }
 
@@ -152,9 +152,9 @@ async fn write_first_entry(member: &Member, running: &Running) -> Result<(), Sta
             .await
             .map_err(|error| fail(error.to_string()))?;
     }
-    let stored = Stored {
+    let stored = StoredIdentity {
         identity: running.identity,
-        founding: false,
+        is_bootstrapping: false,
     };
     member
         .data
@@ -204,7 +204,7 @@ async fn watch_metrics(member: Arc<Member>, running: Running) {
                 running.capabilities.retain(|id| members.contains(&id));
             }
             if let Some(leader) = metrics.current_leader.filter(|leader| *leader != metrics.id) {
-                member.past().led_by(leader);
+                member.leader_history().led_by(leader);
             }
             running.seen(&metrics)
         };

@@ -20,17 +20,21 @@ use crate::storage::types::TypeConfig;
 /// How long a transfer of leadership may take before the next candidate is tried.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A transfer is abandoned when no quorum has responded for this long. A shorter time would trip over busy members.
-const ALONE_TIMEOUT: Duration = Duration::from_millis(200);
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a transfer checks whether a quorum still responds.
-const ALONE_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 type MetricsReceiver = openraft::alias::WatchReceiverOf<TypeConfig, Metrics>;
 
 pub(crate) async fn transfer(member: &Arc<Member>, to: Option<NodeId>) -> Step<()> {
-    take(member, move |member| async move { hand_over(&member, to).await }).await
+    take(
+        member,
+        move |member| async move { transfer_now(&member, to).await },
+    )
+    .await
 }
 
-pub(crate) async fn hand_over(member: &Member, to: Option<NodeId>) -> Step<()> {
+pub(crate) async fn transfer_now(member: &Member, to: Option<NodeId>) -> Step<()> {
     let running = running(member)?;
     let me = running.identity.node_id;
     let mut metrics = running.raft.metrics();
@@ -59,7 +63,7 @@ pub(crate) async fn hand_over(member: &Member, to: Option<NodeId>) -> Step<()> {
     let mut term = 0;
     for candidate in candidates {
         info!(to = candidate, "transferring leadership");
-        term = give_away(member, running, candidate).await?;
+        term = trigger_transfer(member, running, candidate).await?;
         if is_over_within(TRANSFER_TIMEOUT, running, &mut metrics, term).await? {
             return Ok(());
         }
@@ -92,10 +96,10 @@ fn candidates(metrics: &Metrics) -> Vec<NodeId> {
 }
 
 /// Stops serving clients and triggers the transfer to `to`. Returns the term in which this member was the leader.
-async fn give_away(member: &Member, running: &Running, to: NodeId) -> Step<u64> {
+async fn trigger_transfer(member: &Member, running: &Running, to: NodeId) -> Step<u64> {
     // Stop serving first, so that two leaders never serve clients at the same time. Raft may be in a later term than
     // its metrics show, so revoke the lease for all terms until the transferred term is known.
-    member.lease.give_away(u64::MAX);
+    member.lease.revoke(u64::MAX);
     member
         .leadership
         .send_replace(Leadership::Follower { leader: None });
@@ -118,7 +122,7 @@ async fn give_away(member: &Member, running: &Running, to: NodeId) -> Step<u64> 
         }
     });
     let term = led.await.map_err(stopping)?;
-    member.lease.give_away(term);
+    member.lease.revoke(term);
     Ok(term)
 }
 
@@ -138,17 +142,17 @@ async fn is_over_within(
     }
 }
 
-/// Resolves when this member has been unable to reach a quorum for [`ALONE_TIMEOUT`].
+/// Resolves when this member has been unable to reach a quorum for [`NO_QUORUM_TIMEOUT`].
 async fn is_alone(running: &Running) {
     let mut since = None;
     loop {
         let now = Instant::now();
         if reaches_quorum(running) {
             since = None;
-        } else if now.duration_since(*since.get_or_insert(now)) >= ALONE_TIMEOUT {
+        } else if now.duration_since(*since.get_or_insert(now)) >= NO_QUORUM_TIMEOUT {
             return;
         }
-        sleep(ALONE_LOOK_INTERVAL).await;
+        sleep(QUORUM_CHECK_INTERVAL).await;
     }
 }
 

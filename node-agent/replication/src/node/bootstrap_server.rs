@@ -14,12 +14,12 @@ use uuid::Uuid;
 use crate::contract::errors::MembershipError;
 use crate::contract::group::NodeId;
 use crate::member::Member;
-use crate::member::discovery::Bootstrap;
+use crate::member::discovery::SeedDiscovery;
 use crate::member::requests::{ReplyStreamOf, answer};
 use crate::membership::bootstrap::client::introduction;
 use crate::membership::changes::{admit, dismiss};
 use crate::membership::step::{invalid, not_leader, running, take};
-use crate::storage::bootstrap_plan::Founding;
+use crate::storage::bootstrap_plan::BootstrapPlan;
 use crate::storage::types::MemberNode;
 use crate::transport::proto::{self, Introduction, Place, Verdict, bootstrap_server};
 
@@ -35,7 +35,7 @@ impl BootstrapServer {
         Self { member }
     }
 
-    fn bootstrap(&self) -> Result<&Bootstrap, Status> {
+    fn bootstrap(&self) -> Result<&SeedDiscovery, Status> {
         let bootstrap = self.member.bootstrap.get();
         bootstrap.ok_or_else(|| Status::failed_precondition("this member was started without seeds"))
     }
@@ -62,10 +62,10 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
 
     async fn prepare(&self, request: Request<proto::Founding>) -> Result<Response<proto::Empty>, Status> {
         let seeds = &self.bootstrap()?.seeds;
-        let founding = Founding::try_from(request.into_inner())
+        let plan = BootstrapPlan::try_from(request.into_inner())
             .map_err(|error| Status::invalid_argument(format!("invalid group UUID: {error}")))?;
-        let is_ours = founding.node_id(&self.member.own_node()).is_some();
-        if !is_ours || !founding.is_sound() || seeds.addresses().len() != founding.founders() {
+        let is_ours = plan.node_id(&self.member.own_node()).is_some();
+        if !is_ours || !plan.is_sound() || seeds.addresses().len() != plan.member_count() {
             return Err(Status::invalid_argument(
                 "the bootstrap plan does not match this seed's name, address or seed list",
             ));
@@ -88,7 +88,7 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
             }
             member
                 .data
-                .set_founding(&founding)
+                .set_bootstrap_plan(&plan)
                 .map_err(|error| invalid(&error))
         });
         stored.await.map_err(refused)?;
@@ -145,12 +145,12 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
         if certificates.is_none_or(|certificates| certificates.are_optional) {
             self.bootstrap()?;
         }
-        let proto::Question { bytes, guest } = request.into_inner();
+        let proto::Question { bytes, guest: report } = request.into_inner();
         let parts = answer(&self.member, bytes).await?;
-        let visit = guest.and_then(|guest| self.member.guests.receive(guest.into()));
+        let active = report.and_then(|report| self.member.edge_caches.receive(report.into()));
         let parts = parts.map(move |part| {
             // Hold the guard until the response ends.
-            let _ = &visit;
+            let _ = &active;
             part
         });
         Ok(Response::new(Box::pin(parts)))

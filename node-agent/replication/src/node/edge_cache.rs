@@ -8,8 +8,8 @@ use crate::contract::errors::StartError;
 use crate::contract::group::Identity;
 use crate::contract::options::Seeds;
 use crate::edge::identity::{CACHE, cache_id, is_cache};
-use crate::edge::registry::Guest;
-use crate::edge::upstream::{Line, LocalCache};
+use crate::edge::registry::EdgeCacheReport;
+use crate::edge::upstream::{LocalCache, UpstreamLink};
 use crate::member::Member;
 use crate::membership::initialize::initialize;
 
@@ -20,7 +20,7 @@ pub(crate) async fn follow(
     seeds: &Seeds,
     client_address: String,
     window: u32,
-) -> Result<Line, StartError> {
+) -> Result<UpstreamLink, StartError> {
     let own = match member.running().map(|running| running.identity) {
         Some(Identity { group_id, .. }) if is_cache(group_id) => group_id,
         Some(Identity { group_id, node_id }) => {
@@ -37,14 +37,14 @@ pub(crate) async fn follow(
             group
         }
     };
-    let guest = Guest {
+    let report = EdgeCacheReport {
         name: member.options.name.clone(),
         admin_address: member.options.admin_advertise.clone(),
         client_address,
         lacks: 0,
     };
     let cache = LocalCache {
-        guest,
+        report,
         cache_id: cache_id(own),
         service: member.service,
         certificates: member.certificates.clone(),
@@ -52,5 +52,10 @@ pub(crate) async fn follow(
         health: member.health.clone(),
     };
     let followed = member.data.followed_group().unwrap_or_default();
-    Ok(Line::new(cache, seeds.addresses().to_vec(), window, followed))
+    Ok(UpstreamLink::new(
+        cache,
+        seeds.addresses().to_vec(),
+        window,
+        followed,
+    ))
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::contract::group::NodeId;
-use crate::contract::messages::Told;
+use crate::contract::messages::PeerMessage;
 use crate::contract::options::Seeds;
 use crate::member::Member;
 use crate::member::quarantine::Cause;
@@ -25,9 +25,9 @@ use crate::membership::bootstrap::note_foreign_call;
 use crate::membership::changes::promote;
 use crate::raft::elections::caught_up;
 use crate::raft::running::Running;
-use crate::storage::snapshot::{Arriving, Snapshot, SnapshotFile};
+use crate::storage::snapshot::{IncomingSnapshot, Snapshot, SnapshotFile};
 use crate::storage::types::TypeConfig;
-use crate::transport::address_book::Source;
+use crate::transport::address_book::AddressSource;
 use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::{self, Appended, peer_server};
 
@@ -84,7 +84,7 @@ impl PeerServer {
             .parse()
             .map_err(|_| Status::invalid_argument("the caller's node id is not a number"))?;
         if let Some(address) = request.remote_addr() {
-            running.peers.heard(from, Source::Call, address.ip());
+            running.peers.heard(from, AddressSource::Call, address.ip());
         }
         Ok((running, from))
     }
@@ -130,8 +130,8 @@ fn with_capabilities<T>(running: &Running, reply: T) -> Response<T> {
 }
 
 /// Writes one chunk of a snapshot.
-async fn store(mut arriving: Arriving, part: Bytes) -> Result<Arriving, Status> {
-    let stored = blocking(move || arriving.take(&part).map(|()| arriving));
+async fn store(mut incoming: IncomingSnapshot, part: Bytes) -> Result<IncomingSnapshot, Status> {
+    let stored = blocking(move || incoming.take(&part).map(|()| incoming));
     stored.await.flatten().map_err(unwritten)
 }
 
@@ -150,7 +150,7 @@ impl peer_server::Peer for PeerServer {
         running.hear_leader();
         running.capabilities.read_heartbeat(leader, request.metadata());
         // Only heartbeats use this RPC; entries arrive through `append_stream`.
-        running.rhythm.heard(Instant::now());
+        running.detector.heard(Instant::now());
         let request = AppendEntriesRequest::try_from(request.into_inner())?;
         running.hear_committed(&request);
         let _reserved = running
@@ -206,7 +206,8 @@ impl peer_server::Peer for PeerServer {
         let replies = replies.then(move |reply| {
             let mut confirmed = confirmed.clone();
             async move {
-                // A leader must never see a conflict at an entry that was acknowledged. The first heartbeat rules that out.
+                // A leader must never see a conflict at an entry that was acknowledged. The first heartbeat rules that
+                // out.
                 if matches!(reply, Ok(Err(StreamAppendError::Conflict { .. }))) {
                     confirmed
                         .wait_for(|is_confirmed| *is_confirmed)
@@ -255,10 +256,10 @@ impl peer_server::Peer for PeerServer {
             .vote
             .ok_or_else(|| Status::invalid_argument("the snapshot stream has no vote"))?;
         let file = SnapshotFile::new(self.member.data.path());
-        let mut arriving = file.receive().map_err(unwritten)?;
+        let mut incoming = file.receive().map_err(unwritten)?;
         let mut next = Some(first);
         while let Some(part) = next {
-            if !arriving.has_room_for(part.bytes.len()) {
+            if !incoming.has_room_for(part.bytes.len()) {
                 return Err(Status::out_of_range(
                     "the snapshot exceeds this member's size limit",
                 ));
@@ -266,15 +267,15 @@ impl peer_server::Peer for PeerServer {
             if !running.space.has_room_for(part.bytes.len() as u64) {
                 return Err(disk_full());
             }
-            arriving = store(arriving, part.bytes).await?;
+            incoming = store(incoming, part.bytes).await?;
             next = parts.message().await?;
         }
         // Reject a corrupt or unsupported snapshot here, before Raft sees it.
         let applied = self.member.applied.clone();
         let checked = blocking(move || {
-            let snapshot = arriving.end().map_err(|error| error.to_string())?;
-            let take_over = applied.prepare(&snapshot).map_err(|error| error.to_string())?;
-            snapshot.prepare(take_over);
+            let snapshot = incoming.end().map_err(|error| error.to_string())?;
+            let install = applied.prepare(&snapshot).map_err(|error| error.to_string())?;
+            snapshot.prepare(install);
             Ok::<_, String>(snapshot)
         });
         let snapshot = checked.await.map_err(stopped)?.map_err(Status::data_loss)?;
@@ -314,7 +315,7 @@ impl peer_server::Peer for PeerServer {
         let (_, from) = self.accept(&request)?;
         let mut messages = request.into_inner();
         while let Some(message) = messages.message().await? {
-            self.member.hear(Told {
+            self.member.hear(PeerMessage {
                 from,
                 term: message.term,
                 message: message.bytes,

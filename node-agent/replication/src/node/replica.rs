@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use crate::contract::errors::{MembershipError, ProposeError, ReadError};
 use crate::contract::group::{Leadership, NodeId, Peer};
 use crate::contract::health::Health;
-use crate::contract::messages::{Answerer, AskError, ReplyStream, Told};
+use crate::contract::messages::{AskError, PeerMessage, ReplyStream, RequestHandler};
 use crate::contract::state::State;
 use crate::member::Member;
 use crate::member::status::status;
@@ -25,7 +25,7 @@ use crate::raft::capabilities::UNSTATED_FORMAT;
 use crate::raft::leadership::Lease;
 use crate::raft::running::Running;
 use crate::raft::state_machine::{Applied, Machine as _};
-use crate::storage::backup::Keeper;
+use crate::storage::backup::BackupHook;
 use crate::storage::codec;
 use crate::storage::log_store::stored;
 use crate::transport::proto::Message;
@@ -391,8 +391,8 @@ impl<S: State> Replica<S> {
 
     /// The messages that other members sent with [`Replica::tell`]. Only the first call gets the receiver.
     #[must_use]
-    pub fn told(&self) -> Option<mpsc::Receiver<Told>> {
-        self.member.take_told()
+    pub fn told(&self) -> Option<mpsc::Receiver<PeerMessage>> {
+        self.member.take_inbox()
     }
 
     /// Sends a request to the service on one peer. The response is a stream of chunks; an error ends it.
@@ -408,13 +408,13 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// Installs the service's [`Keeper`]. Call it at most once, and before the group is bootstrapped.
-    pub fn keep_with(&self, keeper: Arc<dyn Keeper>) {
-        self.member.set_keeper(keeper);
+    /// Installs the service's [`BackupHook`]. Call it at most once, and before the group is bootstrapped.
+    pub fn set_backup_hook(&self, backup_hook: Arc<dyn BackupHook>) {
+        self.member.set_backup_hook(backup_hook);
     }
 
     /// Installs the handler for requests that other members send with [`Replica::ask`]. Call it at most once.
-    pub fn answer_with(&self, answerer: Answerer) {
-        self.member.set_answerer(answerer);
+    pub fn set_request_handler(&self, request_handler: RequestHandler) {
+        self.member.set_request_handler(request_handler);
     }
 }

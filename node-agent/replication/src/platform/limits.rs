@@ -8,14 +8,14 @@ pub(crate) const KEEP_BYTES: u64 = if cfg!(test) { 256 << 10 } else { 8 << 20 };
 
 /// Thresholds of log compaction. Simulated members use lower ones, so that they compact sooner.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct CompactionLimits {
     /// See [`LOG_ENTRIES_MAX`].
     pub(crate) entries_max: u64,
     /// See [`KEEP_BYTES`].
     pub(crate) keep_bytes: u64,
 }
 
-impl Default for Limits {
+impl Default for CompactionLimits {
     fn default() -> Self {
         Self {
             entries_max: LOG_ENTRIES_MAX,

@@ -10,7 +10,7 @@ pub(crate) use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Handle, Runtime};
 use wal::Wal;
 
-use crate::platform::limits::Limits;
+use crate::platform::limits::CompactionLimits;
 
 /// Access to the machine on which a member runs.
 #[derive(Clone)]
@@ -55,8 +55,8 @@ impl Platform {
     }
 
     /// The thresholds of log compaction.
-    pub(crate) fn log_limits(&self) -> Limits {
-        Limits::default()
+    pub(crate) fn log_limits(&self) -> CompactionLimits {
+        CompactionLimits::default()
     }
 }
 

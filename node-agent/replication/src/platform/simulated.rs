@@ -18,7 +18,7 @@ use wal::Wal;
 use wal::planted::is_planted;
 use wal::simulation::{Completion, Disk};
 
-use crate::platform::limits::Limits;
+use crate::platform::limits::CompactionLimits;
 
 /// openraft draws its random numbers from the seed.
 pub(crate) type AsyncRuntime =
@@ -47,7 +47,7 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 const KEEP_BYTES: u64 = 4 << 10;
 
 impl Platform {
-    /// Runs `start`, in which [`Node::start`] starts a member on this machine.
+    /// Runs `start`, in which [`Node::start`](crate::Node::start) starts a member on this machine.
     pub async fn run<T>(self, start: impl Future<Output = T>) -> T {
         CURRENT.scope(self, start).await
     }
@@ -106,8 +106,8 @@ impl Platform {
         if self.disk.is_full() { 0 } else { u64::MAX }
     }
 
-    pub(crate) fn log_limits(&self) -> Limits {
-        Limits {
+    pub(crate) fn log_limits(&self) -> CompactionLimits {
+        CompactionLimits {
             entries_max: self.snapshot_every,
             keep_bytes: KEEP_BYTES,
         }

@@ -31,12 +31,12 @@ const FORMATS: &str = "quorate-formats";
 pub(crate) struct Capabilities {
     own_id: NodeId,
     own_promise: Duration,
-    peers: Mutex<Learned>,
+    peers: Mutex<PeerCapabilities>,
 }
 
 /// One entry for each member at most: see [`Capabilities::retain`].
 #[derive(Debug, Default)]
-struct Learned {
+struct PeerCapabilities {
     formats: BTreeMap<NodeId, u32>,
     promises: BTreeMap<NodeId, Duration>,
 }
@@ -50,7 +50,7 @@ impl Capabilities {
         }
     }
 
-    fn peers(&self) -> MutexGuard<'_, Learned> {
+    fn peers(&self) -> MutexGuard<'_, PeerCapabilities> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

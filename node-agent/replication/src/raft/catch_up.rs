@@ -14,19 +14,19 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// The number of heartbeats from one leader after which the commit index is known to be newer than this member's start.
 /// A leader sends them one at a time: the first may have been in flight before the start, and the second queued behind
 /// it.
-const TELLING: u8 = 3;
+const HEARTBEATS_NEEDED: u8 = 3;
 
 #[derive(Clone)]
 pub(crate) struct CatchUp {
     started: Instant,
-    heard: watch::Sender<Heard>,
+    heard: watch::Sender<Heartbeats>,
 }
 
 /// What this process has learned from the current leader's heartbeats.
 #[derive(Default)]
-struct Heard {
+struct Heartbeats {
     leader: Option<Vote>,
-    /// The number of heartbeats received, up to [`TELLING`].
+    /// The number of heartbeats received, up to [`HEARTBEATS_NEEDED`].
     times: u8,
     /// The highest commit index in those heartbeats.
     committed: u64,
@@ -46,14 +46,14 @@ impl CatchUp {
     pub(crate) fn hear(&self, heartbeat: &AppendEntriesRequest<TypeConfig>, term: impl FnOnce() -> u64) {
         // A leader's commit index covers the writes of earlier leaders only once it has committed an entry of its own
         // term.
-        if self.heard.borrow().times < TELLING
+        if self.heard.borrow().times < HEARTBEATS_NEEDED
             && let Some(committed) = heartbeat.leader_commit
             && committed.leader_id == heartbeat.vote.leader_id
             && committed.leader_id.term >= term()
         {
             self.heard.send_modify(|heard| {
                 if heard.leader != Some(heartbeat.vote) {
-                    *heard = Heard::default();
+                    *heard = Heartbeats::default();
                     heard.leader = Some(heartbeat.vote);
                 }
                 heard.times += 1;
@@ -66,7 +66,7 @@ impl CatchUp {
     pub(crate) async fn index(&self) -> u64 {
         let mut heard = self.heard.subscribe();
         // This cannot fail, because `self` holds the sender.
-        let heard = heard.wait_for(|heard| heard.times >= TELLING).await;
+        let heard = heard.wait_for(|heard| heard.times >= HEARTBEATS_NEEDED).await;
         heard.map_or(0, |heard| heard.committed)
     }
 

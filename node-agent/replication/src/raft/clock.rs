@@ -19,9 +19,9 @@ use std::time::Duration;
 /// The log's time may be faster or slower than real time by one part in this many.
 const CORRECTION: u32 = 100;
 /// The wall clock is compared with the member's time at most this often.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SLEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The correction is computed for at most this much elapsed time, even after a longer gap.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(10);
+const SLEW_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// A larger offset of the wall clock is not drift: the clock is set wrong, or was at startup.
 const FAR_OFF: Duration = Duration::from_secs(600);
 /// How long the offset must exceed [`FAR_OFF`] before the member's time is stepped to the wall clock.
@@ -29,10 +29,10 @@ const FAR_OFF_FOR: Duration = Duration::from_secs(600);
 
 /// A member's estimate of the log's time.
 #[derive(Debug, Default)]
-pub(crate) struct Clock(Mutex<Known>);
+pub(crate) struct Clock(Mutex<ClockState>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct ClockState {
     /// This member's time since the Unix epoch, and the uptime at which it was sampled.
     own: Option<(Duration, Duration)>,
     /// The last time stamp of the log that was ahead of this member's time, and the uptime when it was seen.
@@ -52,12 +52,12 @@ impl Clock {
     }
 }
 
-impl Known {
+impl ClockState {
     fn own(&mut self, now: Duration, wall: Duration) -> Duration {
         let (time, at) = *self.own.get_or_insert((wall, now));
         let passed = now.saturating_sub(at);
         let time = time + passed;
-        if passed < LOOK_EVERY {
+        if passed < SLEW_INTERVAL {
             return time;
         }
         let is_far_off = wall.abs_diff(time) > FAR_OFF;
@@ -65,7 +65,7 @@ impl Known {
         let is_believed = self
             .far_off
             .is_some_and(|since| now.saturating_sub(since) >= FAR_OFF_FOR);
-        let most = passed.min(LOOK_EVERY_MAX) / CORRECTION;
+        let most = passed.min(SLEW_INTERVAL_MAX) / CORRECTION;
         let time = if is_believed {
             wall
         } else {
@@ -76,11 +76,11 @@ impl Known {
     }
 
     fn log(&mut self, now: Duration, applied: Duration, own: Duration) -> Duration {
-        let goes_on = |(time, at): (Duration, Duration)| {
+        let advance = |(time, at): (Duration, Duration)| {
             let passed = now.saturating_sub(at);
             time + passed - passed / CORRECTION
         };
-        let log = self.log.map_or(Duration::ZERO, goes_on);
+        let log = self.log.map_or(Duration::ZERO, advance);
         if applied > own.max(log) {
             self.log = Some((applied, now));
             return applied;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn time_goes_on_from_a_log_that_is_ahead_until_both_meet() {
+    fn time_continues_from_a_log_that_is_ahead_until_both_meet() {
         let ahead = 100 * DAY + 60_000;
         let steps = [(0, 0), (10_000, 0), (90_000, 0), (DAY, 0)];
         assert_eq!(times(&steps, ahead), [60_000, 69_900, 159_000, DAY + 100_000]);

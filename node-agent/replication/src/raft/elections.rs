@@ -44,12 +44,12 @@ pub(crate) async fn caught_up() {
 
 /// A phi accrual failure detector: it extends the election timeout when the leader's heartbeats arrive irregularly.
 #[derive(Debug, Clone)]
-pub(crate) struct Rhythm(Arc<Mutex<Gaps>>);
+pub(crate) struct FailureDetector(Arc<Mutex<Intervals>>);
 
 /// Exponential moving averages of the intervals between heartbeats, in seconds. Each new interval has the weight
-/// [`Gaps::SHARE`].
+/// [`Intervals::SHARE`].
 #[derive(Debug)]
-struct Gaps {
+struct Intervals {
     last: Option<Instant>,
     mean: f64,
     mean_square: f64,
@@ -57,7 +57,7 @@ struct Gaps {
     longest: f64,
 }
 
-impl Gaps {
+impl Intervals {
     /// The averages cover about 15 seconds of heartbeats, yet react within a second when the CPUs get busy.
     const SHARE: f64 = 1.0 / 500.0;
     /// The leader is suspected after an interval this many standard deviations above the mean. That is phi = 8: one
@@ -78,11 +78,11 @@ impl Gaps {
     }
 }
 
-impl Rhythm {
+impl FailureDetector {
     /// Creates a detector that initially assumes regular heartbeats.
     pub(crate) fn new(timers: &Timers) -> Self {
         let regular = timers.heartbeat().as_secs_f64();
-        Self(Arc::new(Mutex::new(Gaps {
+        Self(Arc::new(Mutex::new(Intervals {
             last: None,
             mean: regular,
             mean_square: regular * regular,
@@ -90,7 +90,7 @@ impl Rhythm {
         })))
     }
 
-    fn gaps(&self) -> MutexGuard<'_, Gaps> {
+    fn gaps(&self) -> MutexGuard<'_, Intervals> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -111,7 +111,7 @@ impl Rhythm {
     }
 
     /// The time without heartbeats after which this member campaigns. `pause` is the randomised part of the timeout.
-    pub(crate) fn bearable(&self, pause: Duration, timers: &Timers) -> Duration {
+    pub(crate) fn election_timeout(&self, pause: Duration, timers: &Timers) -> Duration {
         let apart = pause.saturating_sub(timers.pause_min());
         (timers.promise() + pause).max(self.suspicious() + apart)
     }
@@ -121,13 +121,18 @@ impl Rhythm {
 ///
 /// A restarted member first waits out its [`Promise`], plus a random delay. Members that started together would
 /// otherwise campaign at the same moment and split the vote.
-pub(crate) async fn stand(raft: Core, promise: Promise, rhythm: Rhythm, timers: Timers) -> Ended {
+pub(crate) async fn campaign(
+    raft: Core,
+    promise: Promise,
+    detector: FailureDetector,
+    timers: Timers,
+) -> Ended {
     if promise.is_binding() {
         promise.is_over().await;
         sleep(timers.pause().saturating_sub(timers.pause_min())).await;
     }
     let mut role = raft.server_metrics();
-    let mut attempt = Attempt {
+    let mut attempt = CampaignTimer {
         pause: timers.pause(),
         last: None,
     };
@@ -138,14 +143,14 @@ pub(crate) async fn stand(raft: Core, promise: Promise, rhythm: Rhythm, timers: 
             }
             continue;
         }
-        let mut left = attempt.left(&raft, &rhythm, &timers).await?;
+        let mut left = attempt.left(&raft, &detector, &timers).await?;
         if left.is_zero() {
             caught_up().await;
-            left = attempt.left(&raft, &rhythm, &timers).await?;
+            left = attempt.left(&raft, &detector, &timers).await?;
         }
         if left.is_zero() {
             raft.trigger().elect(true).await?;
-            attempt = Attempt {
+            attempt = CampaignTimer {
                 pause: timers.pause(),
                 last: Some(Instant::now()),
             };
@@ -156,18 +161,18 @@ pub(crate) async fn stand(raft: Core, promise: Promise, rhythm: Rhythm, timers: 
 }
 
 /// The timer for a member's next campaign.
-struct Attempt {
+struct CampaignTimer {
     /// The randomised wait after the leader's lease has expired, and after the last campaign.
     pause: Duration,
     last: Option<Instant>,
 }
 
-impl Attempt {
+impl CampaignTimer {
     /// The time left until the member campaigns, unless a heartbeat arrives first.
     async fn left(
         &self,
         raft: &Core,
-        rhythm: &Rhythm,
+        detector: &FailureDetector,
         timers: &Timers,
     ) -> Result<Duration, Fatal<TypeConfig>> {
         let heard = raft.with_raft_state(|state| {
@@ -180,8 +185,10 @@ impl Attempt {
         let since_heard = match heard.await? {
             None => Duration::ZERO,
             // This member has voted. The candidate needs time to become the leader, and more on a slow system.
-            Some((silence, false)) => self.pause.max(rhythm.suspicious()).saturating_sub(silence),
-            Some((silence, true)) => rhythm.bearable(self.pause, timers).saturating_sub(silence),
+            Some((silence, false)) => self.pause.max(detector.suspicious()).saturating_sub(silence),
+            Some((silence, true)) => detector
+                .election_timeout(self.pause, timers)
+                .saturating_sub(silence),
         };
         Ok(since_heard.max(since_last))
     }
@@ -190,7 +197,7 @@ impl Attempt {
 /// Sends heartbeats while this member is the leader. Returns when Raft shuts down.
 pub(crate) async fn lead(
     raft: Core,
-    rhythm: Rhythm,
+    detector: FailureDetector,
     timers: Timers,
     capabilities: Arc<Capabilities>,
 ) -> Ended {
@@ -205,11 +212,11 @@ pub(crate) async fn lead(
             continue;
         }
         if since.is_none() {
-            rhythm.leads();
+            detector.leads();
         }
         let led_for = since.get_or_insert_with(Instant::now).elapsed();
         let unheard = unheard_for(&raft.metrics().borrow_watched()).unwrap_or(led_for);
-        if speaks(unheard, timers.promise()) {
+        if sends_heartbeats(unheard, timers.promise()) {
             raft.trigger().heartbeat().await?;
         }
         let members = role.borrow_watched().membership_config.clone();
@@ -230,7 +237,7 @@ fn unheard_for(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
 }
 
 /// Whether a leader sends heartbeats when no quorum has responded for `unheard`; see [`UNHEARD_MAX`].
-fn speaks(unheard: Duration, promise: Duration) -> bool {
+fn sends_heartbeats(unheard: Duration, promise: Duration) -> bool {
     let phase = promise * UNHEARD_MAX;
     (unheard.as_nanos() / phase.as_nanos()).is_multiple_of(2)
 }
@@ -242,24 +249,24 @@ mod tests {
     use crate::raft::timers::timers;
 
     #[test]
-    fn a_leader_that_nobody_answers_falls_silent_in_turn() {
-        let speaks_after = |ms| speaks(Duration::from_millis(ms), Duration::from_millis(200));
+    fn a_leader_without_responses_pauses_its_heartbeats_periodically() {
+        let speaks_after = |ms| sends_heartbeats(Duration::from_millis(ms), Duration::from_millis(200));
         assert!(speaks_after(0) && speaks_after(999));
         assert!(!speaks_after(1000) && !speaks_after(1999));
         assert!(speaks_after(2000));
     }
 
     #[test]
-    fn a_silence_is_judged_by_those_before_it() {
+    fn the_election_timeout_adapts_to_irregular_heartbeats() {
         let timers = timers(Timing::Lan);
-        let rhythm = Rhythm::new(&timers);
+        let detector = FailureDetector::new(&timers);
         let mut now = Instant::now();
         let mut hear = |gaps_ms: &[u64]| {
             for gap in gaps_ms {
                 now += Duration::from_millis(*gap);
-                rhythm.heard(now);
+                detector.heard(now);
             }
-            rhythm.suspicious()
+            detector.suspicious()
         };
         let free_to_vote = timers.promise();
         assert!(hear(&[30; 1000]) < free_to_vote);
@@ -277,14 +284,14 @@ mod tests {
     #[test]
     fn a_member_that_has_led_is_as_patient_as_before() {
         let timers = timers(Timing::Lan);
-        let rhythm = Rhythm::new(&timers);
+        let detector = FailureDetector::new(&timers);
         let mut now = Instant::now();
         for _ in 0..20 {
-            rhythm.heard(now);
-            rhythm.leads();
+            detector.heard(now);
+            detector.leads();
             now += Duration::from_secs(60);
         }
-        rhythm.heard(now);
-        assert!(rhythm.suspicious() < timers.promise());
+        detector.heard(now);
+        assert!(detector.suspicious() < timers.promise());
     }
 }

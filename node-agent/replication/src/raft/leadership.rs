@@ -33,7 +33,7 @@ pub struct Lease {
     term: Arc<AtomicU64>,
     /// The last term in which this member started a leadership transfer. It serves no more clients in that term, even
     /// if the transfer fails, because Raft cannot cancel one.
-    given_away: Arc<AtomicU64>,
+    revoked_term: Arc<AtomicU64>,
 }
 
 impl Lease {
@@ -48,7 +48,7 @@ impl Lease {
             epoch: Instant::now(),
             until_us: Arc::default(),
             term: Arc::default(),
-            given_away: Arc::default(),
+            revoked_term: Arc::default(),
         }
     }
 
@@ -57,14 +57,14 @@ impl Lease {
     pub fn is_valid(&self) -> bool {
         let until = self.until_us.load(Ordering::Acquire);
         until != 0
-            && self.given_away.load(Ordering::Acquire) < self.term.load(Ordering::Acquire)
+            && self.revoked_term.load(Ordering::Acquire) < self.term.load(Ordering::Acquire)
             && micros(self.epoch.elapsed()) < until
     }
 
     /// Revokes the lease for all terms up to and including `term`. Later terms are not affected, so this need not be
     /// undone.
-    pub(crate) fn give_away(&self, term: u64) {
-        self.given_away.store(term, Ordering::Release);
+    pub(crate) fn revoke(&self, term: u64) {
+        self.revoked_term.store(term, Ordering::Release);
     }
 
     /// Sets when the lease for `term` expires; `None` if this member may not serve.
@@ -192,7 +192,7 @@ mod tests {
         let soon = Some(Instant::now() + Duration::from_secs(3600));
         lease.set_until(soon, 5);
         assert!(lease.is_valid());
-        lease.give_away(5);
+        lease.revoke(5);
         assert!(!lease.is_valid());
         // Late responses from a quorum must not renew the lease.
         lease.set_until(soon, 5);

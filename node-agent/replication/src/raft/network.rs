@@ -22,7 +22,7 @@ use wal::Wal;
 
 use crate::contract::group::NodeId;
 use crate::raft::capabilities::Capabilities;
-use crate::raft::pipeline::{APPEND_STALL, NoAnswer, Requests};
+use crate::raft::pipeline::{APPEND_STALL, NoResponse, Requests};
 use crate::storage::snapshot::{Snapshot, SnapshotData};
 use crate::storage::types::{MemberNode, TypeConfig, Vote};
 use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
@@ -55,8 +55,8 @@ impl Network {
         }
     }
 
-    fn link(&self, target: NodeId, node: &MemberNode, lane: Lane) -> Link {
-        Link {
+    fn link(&self, target: NodeId, node: &MemberNode, lane: Lane) -> RaftConnection {
+        RaftConnection {
             peers: self.peers.clone(),
             capabilities: self.capabilities.clone(),
             from: self.from,
@@ -69,23 +69,23 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Link;
+    type Network = RaftConnection;
 
-    async fn new_client(&mut self, target: NodeId, node: &MemberNode) -> Link {
+    async fn new_client(&mut self, target: NodeId, node: &MemberNode) -> RaftConnection {
         self.link(target, node, Lane::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: NodeId, node: &MemberNode) -> Link {
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &MemberNode) -> RaftConnection {
         self.link(target, node, Lane::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: NodeId, node: &MemberNode) -> Link {
+    async fn new_snapshot_client(&mut self, target: NodeId, node: &MemberNode) -> RaftConnection {
         self.link(target, node, Lane::Snapshot)
     }
 }
 
 /// One of openraft's connections to one member.
-pub(crate) struct Link {
+pub(crate) struct RaftConnection {
     peers: Arc<Peers>,
     capabilities: Arc<Capabilities>,
     from: NodeId,
@@ -95,7 +95,7 @@ pub(crate) struct Link {
     lane: Lane,
 }
 
-impl Link {
+impl RaftConnection {
     fn client(&self) -> Result<Client, RpcError> {
         self.peers
             .client(self.target, &self.address, self.lane)
@@ -113,7 +113,7 @@ impl Link {
         self.judge(outcome.ok(), &self.timed_out(action, deadline))
     }
 
-    /// Like [`Link::call`], for an append: its response states the follower's capabilities.
+    /// Like [`RaftConnection::call`], for an append: its response states the follower's capabilities.
     async fn call_append<T>(
         &self,
         deadline: Duration,
@@ -222,7 +222,7 @@ fn converted<T>(value: Result<T, Status>) -> Result<T, RpcError> {
     value.map_err(|status| sort(&status))
 }
 
-impl RaftNetworkV2<TypeConfig> for Link {
+impl RaftNetworkV2<TypeConfig> for RaftConnection {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(
@@ -272,10 +272,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
                     let (mut answers, mut replies) = under_way?;
                     let error = match answers.next(&mut replies).await {
                         Ok(answer) => return Some((Ok(answer), Some((answers, replies)))),
-                        Err(NoAnswer::Closed) => return None,
-                        Err(why @ NoAnswer::Purged) => NetworkError::from_string(why).into(),
-                        Err(NoAnswer::Failed(status)) => sort(&status),
-                        Err(NoAnswer::Stalled) => stalled.into(),
+                        Err(NoResponse::Closed) => return None,
+                        Err(why @ NoResponse::Purged) => NetworkError::from_string(why).into(),
+                        Err(NoResponse::Failed(status)) => sort(&status),
+                        Err(NoResponse::Stalled) => stalled.into(),
                     };
                     Some((Err(error), None))
                 }

@@ -29,14 +29,14 @@ const APPEND_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
 /// The state that the request stream and the response stream share.
 #[derive(Clone, Default)]
-struct Shared(Arc<Mutex<UnderWay>>);
+struct SharedPipeline(Arc<Mutex<PipelineState>>);
 
 #[derive(Default)]
-struct UnderWay {
+struct PipelineState {
     /// The requests in flight, oldest first. Raft bounds their number.
-    unanswered: VecDeque<Sent>,
+    unanswered: VecDeque<SentRequest>,
     /// Whether openraft is handling a response.
-    is_dealing: bool,
+    is_handling: bool,
     /// Wakes the request stream when openraft has handled the response.
     waiting: Option<Waker>,
     /// Whether the requests have ended.
@@ -46,29 +46,29 @@ struct UnderWay {
 }
 
 /// A request in flight.
-struct Sent {
+struct SentRequest {
     /// Bytes of its entries.
     bytes: u64,
     /// The log id that the follower's log ends with once it has stored the request.
     last: Option<LogId>,
 }
 
-impl Shared {
-    fn held(&self) -> MutexGuard<'_, UnderWay> {
+impl SharedPipeline {
+    fn state(&self) -> MutexGuard<'_, PipelineState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets openraft produce requests again.
-    fn go_on(&self) {
-        let mut held = self.held();
-        held.is_dealing = false;
-        if let Some(waiting) = held.waiting.take() {
+    fn resume(&self) {
+        let mut state = self.state();
+        state.is_handling = false;
+        if let Some(waiting) = state.waiting.take() {
             waiting.wake();
         }
     }
 }
 
-impl UnderWay {
+impl PipelineState {
     /// The timeout for the next response.
     fn patience(&self) -> Duration {
         let bytes: u64 = self.unanswered.iter().map(|sent| sent.bytes).sum();
@@ -79,8 +79,8 @@ impl UnderWay {
     fn answered(&mut self, answer: &Appended) -> bool {
         self.unanswered.pop_front();
         let says_the_same = |stored| self.unanswered.front().is_some_and(|next| next.last <= stored);
-        self.is_dealing = !answer.as_ref().is_ok_and(|stored| says_the_same(*stored));
-        self.is_dealing
+        self.is_handling = !answer.as_ref().is_ok_and(|stored| says_the_same(*stored));
+        self.is_handling
     }
 }
 
@@ -95,7 +95,7 @@ fn lacks_what_follows(request: &AppendEntriesRequest<TypeConfig>, purged: Option
 pub(super) struct Requests<S, P> {
     input: S,
     purged: P,
-    shared: Shared,
+    shared: SharedPipeline,
 }
 
 impl<S, P: Fn() -> Option<wal::Position>> Requests<S, P> {
@@ -104,13 +104,13 @@ impl<S, P: Fn() -> Option<wal::Position>> Requests<S, P> {
         Self {
             input,
             purged,
-            shared: Shared::default(),
+            shared: SharedPipeline::default(),
         }
     }
 
     /// Returns the response side of this pipeline.
-    pub(super) fn answers(&self) -> Answers {
-        Answers(self.shared.clone())
+    pub(super) fn answers(&self) -> Responses {
+        Responses(self.shared.clone())
     }
 }
 
@@ -124,28 +124,28 @@ where
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         // openraft records a request as in flight when it produces it. Holding the lock keeps that from happening
-        // between the check in `UnderWay::answered` and the handling of that response.
-        let mut held = this.shared.held();
-        if held.has_ended {
+        // between the check in `PipelineState::answered` and the handling of that response.
+        let mut state = this.shared.state();
+        if state.has_ended {
             return Poll::Ready(None);
         }
-        if held.is_dealing {
-            held.waiting = Some(context.waker().clone());
+        if state.is_handling {
+            state.waiting = Some(context.waker().clone());
             return Poll::Pending;
         }
         let request = ready!(this.input.poll_next_unpin(context));
-        held.is_lacking = request
+        state.is_lacking = request
             .as_ref()
             .is_some_and(|request| lacks_what_follows(request, (this.purged)()));
-        let Some(request) = request.filter(|_| !held.is_lacking) else {
-            held.has_ended = true;
+        let Some(request) = request.filter(|_| !state.is_lacking) else {
+            state.has_ended = true;
             return Poll::Ready(None);
         };
         let last = request.entries.last().map(|entry| entry.log_id);
         let last = last.or(request.prev_log_id);
         let request = proto::AppendRequest::from(request);
         let bytes = request.entries.iter().map(|entry| entry.payload.len() as u64);
-        held.unanswered.push_back(Sent {
+        state.unanswered.push_back(SentRequest {
             bytes: bytes.sum(),
             last,
         });
@@ -154,11 +154,11 @@ where
 }
 
 /// The follower's responses to [`Requests`].
-pub(super) struct Answers(Shared);
+pub(super) struct Responses(SharedPipeline);
 
 /// Why no response was received.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoAnswer {
+pub(super) enum NoResponse {
     #[error("the follower closed the stream")]
     Closed,
     #[error("the next entries were purged: the follower needs a snapshot")]
@@ -169,43 +169,43 @@ pub(super) enum NoAnswer {
     Stalled,
 }
 
-impl Answers {
+impl Responses {
     /// Whether the requests ended because the next entries were purged.
     pub(super) fn are_lacking(&self) -> bool {
-        self.0.held().is_lacking
+        self.0.state().is_lacking
     }
 
     /// Returns the next response for openraft. Calling this implies that openraft has handled the previous one.
     pub(super) async fn next(
         &mut self,
         replies: &mut (impl Stream<Item = Result<proto::AppendReply, Status>> + Unpin),
-    ) -> Result<Appended, NoAnswer> {
-        self.0.go_on();
+    ) -> Result<Appended, NoResponse> {
+        self.0.resume();
         loop {
-            let patience = self.0.held().patience();
+            let patience = self.0.state().patience();
             let reply = tokio::time::timeout(patience, replies.next()).await;
-            let mut held = self.0.held();
+            let mut state = self.0.state();
             match reply {
                 Ok(Some(Ok(reply))) => {
-                    let answer = Appended::try_from(reply).map_err(NoAnswer::Failed)?;
-                    if held.answered(&answer) {
+                    let answer = Appended::try_from(reply).map_err(NoResponse::Failed)?;
+                    if state.answered(&answer) {
                         return Ok(answer);
                     }
                 }
-                Ok(None) if held.is_lacking => return Err(NoAnswer::Purged),
-                Ok(None) => return Err(NoAnswer::Closed),
-                Ok(Some(Err(status))) => return Err(NoAnswer::Failed(status)),
+                Ok(None) if state.is_lacking => return Err(NoResponse::Purged),
+                Ok(None) => return Err(NoResponse::Closed),
+                Ok(Some(Err(status))) => return Err(NoResponse::Failed(status)),
                 // Keep waiting if no request is in flight, or if more were sent since the timeout started.
-                Err(_) if held.unanswered.is_empty() || held.patience() > patience => {}
-                Err(_) => return Err(NoAnswer::Stalled),
+                Err(_) if state.unanswered.is_empty() || state.patience() > patience => {}
+                Err(_) => return Err(NoResponse::Stalled),
             }
         }
     }
 }
 
-impl Drop for Answers {
+impl Drop for Responses {
     fn drop(&mut self) {
-        self.0.go_on();
+        self.0.resume();
     }
 }
 
@@ -257,7 +257,10 @@ mod tests {
         assert!(requests.next().await.is_some());
         assert!(requests.next().await.is_some());
         let mut replies = stored(&[9]);
-        assert!(matches!(answers.next(&mut replies).await, Err(NoAnswer::Closed)));
+        assert!(matches!(
+            answers.next(&mut replies).await,
+            Err(NoResponse::Closed)
+        ));
         let mut replies = stored(&[9, 10]);
         assert_eq!(answers.next(&mut replies).await.unwrap().unwrap(), Some(id(9)));
         // openraft is handling the response: a request produced now would count as acknowledged, too.
@@ -270,9 +273,9 @@ mod tests {
 
     #[test]
     fn large_entries_have_time_to_arrive() {
-        let mut under_way = UnderWay::default();
+        let mut under_way = PipelineState::default();
         assert_eq!(under_way.patience(), APPEND_STALL);
-        let sent = [8 << 20, 0].map(|bytes| Sent { bytes, last: None });
+        let sent = [8 << 20, 0].map(|bytes| SentRequest { bytes, last: None });
         under_way.unanswered.extend(sent);
         // A megabit a second is enough for the largest entry.
         assert!(under_way.patience() > Duration::from_secs(64));

@@ -14,11 +14,11 @@ use wal::Wal;
 use crate::contract::group::{Identity, NodeId};
 use crate::raft::capabilities::Capabilities;
 use crate::raft::catch_up::CatchUp;
-use crate::raft::elections::Rhythm;
+use crate::raft::elections::FailureDetector;
 use crate::raft::freshness::Freshness;
 use crate::raft::promise::Promise;
 use crate::raft::state_machine::StateMachine;
-use crate::storage::compaction::{Seen, Step};
+use crate::storage::compaction::{CompactionStep, LogProgress};
 use crate::storage::space::DiskSpace;
 use crate::storage::types::{LogId, MemberNode, TypeConfig};
 use crate::transport::peers::Peers;
@@ -41,7 +41,7 @@ pub(crate) struct Running {
     /// When the last RPC from a leader arrived.
     pub(crate) heard_leader: Arc<Mutex<Instant>>,
     /// Adapts the election timeout to the regularity of heartbeats.
-    pub(crate) rhythm: Rhythm,
+    pub(crate) detector: FailureDetector,
     /// Keeps this member from voting while the leader's lease from before its restart may be valid.
     pub(crate) promise: Promise,
     pub(crate) space: DiskSpace,
@@ -85,7 +85,7 @@ impl Running {
     }
 
     /// Time since the last RPC from a leader.
-    pub(crate) fn leader_silent_for(&self) -> Duration {
+    pub(crate) fn since_leader_contact(&self) -> Duration {
         let heard = self.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
         heard.elapsed()
     }
@@ -116,9 +116,9 @@ impl Running {
             .cloned()
     }
 
-    pub(crate) fn seen(&self, metrics: &RaftMetrics<TypeConfig>) -> Seen {
+    pub(crate) fn seen(&self, metrics: &RaftMetrics<TypeConfig>) -> LogProgress {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-        Seen {
+        LogProgress {
             snapshot: index(metrics.snapshot),
             applied: index(metrics.last_applied),
             written: self.wal.stats().bytes_written,
@@ -127,11 +127,11 @@ impl Running {
     }
 
     /// Triggers a snapshot or a purge in Raft.
-    pub(crate) async fn compact(&self, step: Step) {
+    pub(crate) async fn compact(&self, step: CompactionStep) {
         let trigger = self.raft.trigger();
         let asked = match step {
-            Step::Fold => trigger.snapshot().await,
-            Step::Purge { upto, keep } => {
+            CompactionStep::Snapshot => trigger.snapshot().await,
+            CompactionStep::Purge { upto, keep } => {
                 let upto = self.wal.before_youngest(upto, keep);
                 trigger.purge_log(upto).await
             }

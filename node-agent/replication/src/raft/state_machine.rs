@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use crate::contract::state::{Frozen, LogTime, RestoreError, State};
-use crate::contract::summary::Words;
+use crate::contract::summary::EntrySummary;
 use crate::raft::clock::Clock;
 use crate::storage::codec;
 use crate::storage::envelope::StateBytes;
-use crate::storage::snapshot::{Snapshot, SnapshotData, SnapshotFile, TakeOver, View};
+use crate::storage::snapshot::{InstallState, Snapshot, SnapshotData, SnapshotFile, StateView};
 use crate::storage::types::{EntryPayload, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// How long the builder waits before it retries a snapshot for which there was no space. The pause doubles up to the
@@ -56,24 +56,24 @@ pub(crate) trait Machine: Send + Sync {
     /// Publishes the applied index to the receivers of [`Machine::index`].
     fn publish(&self);
     /// Captures the current state, so that it can be written while further entries are applied.
-    fn view(&self) -> View;
+    fn view(&self) -> StateView;
     /// Converts a backup's state into that of a new group, whose counters continue from `number`.
     fn renumber(&self, state: &StateBytes, number: u64) -> Result<Frozen, RestoreError>;
     /// Decodes a snapshot. The returned callback installs it as the current state.
-    fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<TakeOver, RestoreError>;
+    fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<InstallState, RestoreError>;
     /// Summarises an encoded command for administrators.
-    fn describe(&self, command: &[u8]) -> Words;
+    fn describe(&self, command: &[u8]) -> EntrySummary;
 }
 
 /// The applied state of one member, shared with its readers.
 pub(crate) struct Applied<S> {
-    held: RwLock<Held<S>>,
+    held: RwLock<VersionedState<S>>,
     clock: Clock,
     index: watch::Sender<u64>,
     is_busy: watch::Sender<bool>,
 }
 
-struct Held<S> {
+struct VersionedState<S> {
     state: S,
     last: Option<LogId>,
     membership: StoredMembership,
@@ -82,7 +82,7 @@ struct Held<S> {
 
 impl<S: State> Applied<S> {
     pub(crate) fn new() -> Arc<Self> {
-        let held = Held {
+        let held = VersionedState {
             state: S::default(),
             last: None,
             membership: StoredMembership::default(),
@@ -98,13 +98,13 @@ impl<S: State> Applied<S> {
 
     // A panic inside `apply` is a bug that stops the process, since the state may be half changed. So a
     // poisoned lock is only ever seen while the process ends.
-    fn read_held(&self) -> RwLockReadGuard<'_, Held<S>> {
+    fn read_lock(&self) -> RwLockReadGuard<'_, VersionedState<S>> {
         self.held
             .read()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    fn write_held(&self) -> RwLockWriteGuard<'_, Held<S>> {
+    fn write_lock(&self) -> RwLockWriteGuard<'_, VersionedState<S>> {
         self.held
             .write()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -112,24 +112,24 @@ impl<S: State> Applied<S> {
 
     /// Reads the state under the lock.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&S) -> T) -> T {
-        read(&self.read_held().state)
+        read(&self.read_lock().state)
     }
 
     /// Makes the state's counters continue from `number`; see [`State::count_from`].
     pub(crate) fn count_from(&self, number: u64) {
-        self.write_held().state.count_from(number);
+        self.write_lock().state.count_from(number);
     }
 
     /// The timestamp for an entry that is proposed now; see [`Clock::unix_ms`].
     pub(crate) fn unix_ms(&self, uptime: Duration, wall_ms: u64) -> u64 {
-        let log_ms = self.read_held().clock_ms;
+        let log_ms = self.read_lock().clock_ms;
         self.clock.unix_ms(uptime, wall_ms, log_ms)
     }
 }
 
 impl<S: State> Machine for Applied<S> {
     fn position(&self) -> (Option<LogId>, StoredMembership) {
-        let held = self.read_held();
+        let held = self.read_lock();
         (held.last, held.membership.clone())
     }
 
@@ -146,7 +146,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn apply(&self, id: LogId, payload: &EntryPayload) -> io::Result<Reply> {
-        let mut held = self.write_held();
+        let mut held = self.write_lock();
         let command = held.decode(id, payload)?;
         Ok(held.apply(id, payload, command))
     }
@@ -159,9 +159,9 @@ impl<S: State> Machine for Applied<S> {
         self.index.subscribe()
     }
 
-    fn view(&self) -> View {
-        let held = self.read_held();
-        View {
+    fn view(&self) -> StateView {
+        let held = self.read_lock();
+        StateView {
             meta: SnapshotMeta {
                 last_log_id: held.last,
                 last_membership: held.membership.clone(),
@@ -172,7 +172,7 @@ impl<S: State> Machine for Applied<S> {
     }
 
     fn publish(&self) {
-        let last = self.read_held().last.map_or(0, |id| id.index);
+        let last = self.read_lock().last.map_or(0, |id| id.index);
         self.index
             .send_if_modified(|index| mem::replace(index, last) != last);
     }
@@ -183,23 +183,23 @@ impl<S: State> Machine for Applied<S> {
         Ok(state.freeze())
     }
 
-    fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<TakeOver, RestoreError> {
-        let held = Held {
+    fn prepare(self: Arc<Self>, snapshot: &SnapshotData) -> Result<InstallState, RestoreError> {
+        let held = VersionedState {
             state: S::read(&mut *snapshot.state.open())?,
             last: snapshot.meta.last_log_id,
             membership: snapshot.meta.last_membership.clone(),
             clock_ms: snapshot.clock_ms,
         };
         Ok(Box::new(move || {
-            let former = mem::replace(&mut *self.write_held(), held);
+            let former = mem::replace(&mut *self.write_lock(), held);
             // Freeing a large state takes a while. Others read the new one meanwhile.
             drop(former);
         }))
     }
 
-    fn describe(&self, command: &[u8]) -> Words {
+    fn describe(&self, command: &[u8]) -> EntrySummary {
         postcard::from_bytes(command).map_or_else(
-            |error| Words {
+            |error| EntrySummary {
                 what: format!("unreadable: {error}").into(),
                 names: String::new(),
             },
@@ -208,7 +208,7 @@ impl<S: State> Machine for Applied<S> {
     }
 }
 
-impl<S: State> Held<S> {
+impl<S: State> VersionedState<S> {
     /// The command of the next entry, with its time; none for Raft's own entries.
     fn decode(&self, id: LogId, payload: &EntryPayload) -> io::Result<Option<(LogTime, S::Command)>> {
         let EntryPayload::Normal(proposal) = payload else {
@@ -231,7 +231,7 @@ impl<S: State> Held<S> {
         Ok(Some((at, command)))
     }
 
-    /// Applies an entry. `command` is the result of [`Held::decode`] for its payload.
+    /// Applies an entry. `command` is the result of [`VersionedState::decode`] for its payload.
     fn apply(&mut self, id: LogId, payload: &EntryPayload, command: Option<(LogTime, S::Command)>) -> Reply {
         self.last = Some(id);
         if let EntryPayload::Membership(membership) = payload {
@@ -286,7 +286,7 @@ impl StateMachine {
 /// A snapshot that still has to be written to its file.
 pub(crate) struct SnapshotBuilder {
     applied: Arc<dyn Machine>,
-    view: Option<View>,
+    view: Option<StateView>,
     file: SnapshotFile,
 }
 
@@ -354,14 +354,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let (applied, file) = (self.applied.clone(), self.file.clone());
         self.change_apart(move || {
-            let take_over = match snapshot.prepared() {
-                Some(take_over) => take_over,
+            let install = match snapshot.prepared() {
+                Some(install) => install,
                 None => applied
                     .prepare(&snapshot)
                     .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
             };
             file.place(&snapshot)?;
-            take_over();
+            install();
             Ok(())
         })
         .await?;

@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
-use crate::storage::envelope::{Check, Content, STATE_BYTES_MAX, StateBytes};
+use crate::storage::envelope::{ChecksumVerifier, Content, STATE_BYTES_MAX, StateBytes};
 
 /// The header of a backup: what it holds and where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,14 +44,14 @@ pub struct BackupHeader {
     pub index: u64,
     /// The newest time stamp that was applied, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
-    /// The secret that members need to read the state, from [`Keeper::secret`]; `None` if the service has none.
+    /// The secret that members need to read the state, from [`BackupHook::secret`]; `None` if the service has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
 
 /// Lets a service add to backups and restores what its members share outside the replicated state, such as a secret
 /// without which a part of the state is unreadable.
-pub trait Keeper: Send + Sync {
+pub trait BackupHook: Send + Sync {
     /// The secret to store in a backup beside the state, if there is one.
     fn secret(&self) -> Option<String>;
 
@@ -89,7 +89,7 @@ impl BackupHeader {
 
     /// The node id of the member that restores a group from this backup: the backup's last index plus one. Later
     /// members get the indexes of later entries, which are greater.
-    pub(crate) const fn founder(&self) -> NodeId {
+    pub(crate) const fn first_node_id(&self) -> NodeId {
         self.index + 1
     }
 }
@@ -153,7 +153,7 @@ impl TakenBackup {
 
 /// Verifies a backup file incrementally, from chunks of any length.
 #[derive(Debug, Default)]
-pub struct BackupCheck(Check);
+pub struct BackupCheck(ChecksumVerifier);
 
 impl BackupCheck {
     /// Feeds the next chunk.

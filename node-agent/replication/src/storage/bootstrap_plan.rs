@@ -16,50 +16,51 @@ pub(crate) const FIRST_INDEX: u64 = Seeds::MAX as u64;
 /// The UUID and initial voters of a new group. Every seed stores this in `founding.json` before the group exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Founding {
+pub(crate) struct BootstrapPlan {
     pub(crate) group_id: Uuid,
-    pub(crate) founders: Vec<Founder>,
+    #[serde(rename = "founders")]
+    pub(crate) members: Vec<InitialMember>,
 }
 
 /// One of the initial voters of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Founder {
+pub(crate) struct InitialMember {
     pub(crate) node_id: NodeId,
     pub(crate) name: String,
     pub(crate) peer_address: String,
     pub(crate) admin_address: String,
 }
 
-impl Founding {
+impl BootstrapPlan {
     /// The node id of the initial member with this name and address, if there is one.
     pub(crate) fn node_id(&self, own: &MemberNode) -> Option<NodeId> {
-        let mut founders = self.founders.iter();
-        let founder =
-            founders.find(|founder| founder.name == own.name && founder.peer_address == own.peer_address);
-        founder.map(|founder| founder.node_id)
+        let mut members = self.members.iter();
+        let initial =
+            members.find(|initial| initial.name == own.name && initial.peer_address == own.peer_address);
+        initial.map(|initial| initial.node_id)
     }
 
     /// The number of initial members.
-    pub(crate) fn founders(&self) -> usize {
-        self.founders.len()
+    pub(crate) fn member_count(&self) -> usize {
+        self.members.len()
     }
 
     /// Whether the initial members have distinct node ids that no later member can get.
     pub(crate) fn is_sound(&self) -> bool {
-        let ids = self.founders.iter().map(|founder| founder.node_id);
-        self.founders.len() <= Seeds::MAX && ids.eq(1..=self.founders.len() as u64)
+        let ids = self.members.iter().map(|initial| initial.node_id);
+        self.members.len() <= Seeds::MAX && ids.eq(1..=self.members.len() as u64)
     }
 
     pub(crate) fn voters(&self) -> BTreeMap<NodeId, MemberNode> {
-        let founders = self.founders.iter().cloned().map(|founder| {
+        let members = self.members.iter().cloned().map(|initial| {
             let node = MemberNode {
-                name: founder.name,
-                peer_address: founder.peer_address,
-                admin_address: founder.admin_address,
+                name: initial.name,
+                peer_address: initial.peer_address,
+                admin_address: initial.admin_address,
             };
-            (founder.node_id, node)
+            (initial.node_id, node)
         });
-        founders.collect()
+        members.collect()
     }
 }

@@ -4,7 +4,7 @@
 //! service a single one. Counting entries would either let the log fill the disk, or write a snapshot every few
 //! kilobytes.
 
-use crate::platform::limits::Limits;
+use crate::platform::limits::CompactionLimits;
 
 /// The log may grow to this many bytes before a snapshot is taken, however small the state is. Tests use less, so that
 /// they compact sooner.
@@ -19,14 +19,14 @@ const SNAPSHOT_BYTES_PER_LOG_ENTRY: u64 = 16 << 10;
 /// When the disk has no room for another segment, a snapshot is taken as soon as the log has this many bytes. That
 /// frees a segment for reuse.
 const TIGHT_LOG_BYTES: u64 = 1 << 20;
-/// Replaces [`Limits::keep_bytes`] when the disk has no room for another segment.
+/// Replaces [`CompactionLimits::keep_bytes`] when the disk has no room for another segment.
 const TIGHT_KEEP_BYTES: u64 = 256 << 10;
 
 /// The next compaction action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum CompactionStep {
     /// Take a snapshot.
-    Fold,
+    Snapshot,
     /// Purge entries that the snapshot covers.
     Purge {
         /// The last entry of the snapshot.
@@ -38,7 +38,7 @@ pub(crate) enum Step {
 
 /// The current positions of a member's log and snapshot: the input of [`Compaction`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seen {
+pub(crate) struct LogProgress {
     /// The last entry that the snapshot covers; 0 without one.
     pub(crate) snapshot: u64,
     /// The last entry that is applied.
@@ -55,11 +55,11 @@ pub(crate) struct Compaction {
     snapshot: u64,
     snapshot_bytes: u64,
     /// The applied index when the last snapshot was requested, or the last index of an installed snapshot.
-    folded: u64,
-    /// The value of [`Seen::written`] at `folded`. It starts negative, so that the bytes already in the log at startup
-    /// count.
+    snapshotted: u64,
+    /// The value of [`LogProgress::written`] at `snapshotted`. It starts negative, so that the bytes already in the log
+    /// at startup count.
     written: i128,
-    limits: Limits,
+    limits: CompactionLimits,
 }
 
 impl Compaction {
@@ -69,27 +69,31 @@ impl Compaction {
         Self {
             snapshot,
             snapshot_bytes,
-            folded: snapshot,
+            snapshotted: snapshot,
             written: -i128::from(found),
-            limits: Limits::default(),
+            limits: CompactionLimits::default(),
         }
     }
 
     /// Overrides the default limits.
-    pub(crate) fn with_limits(self, limits: Limits) -> Self {
+    pub(crate) fn with_limits(self, limits: CompactionLimits) -> Self {
         Self { limits, ..self }
     }
 
     /// Returns the next action, if any. `snapshot_bytes` returns the size of the current snapshot.
-    pub(crate) fn step(&mut self, seen: Seen, snapshot_bytes: impl FnOnce() -> u64) -> Option<Step> {
+    pub(crate) fn step(
+        &mut self,
+        seen: LogProgress,
+        snapshot_bytes: impl FnOnce() -> u64,
+    ) -> Option<CompactionStep> {
         let written = i128::from(seen.written);
         if seen.snapshot != self.snapshot {
             self.snapshot = seen.snapshot;
             self.snapshot_bytes = snapshot_bytes();
-            if seen.snapshot > self.folded {
-                (self.folded, self.written) = (seen.snapshot, written);
+            if seen.snapshot > self.snapshotted {
+                (self.snapshotted, self.written) = (seen.snapshot, written);
             }
-            return Some(Step::Purge {
+            return Some(CompactionStep::Purge {
                 upto: seen.snapshot,
                 keep: if seen.is_tight {
                     TIGHT_KEEP_BYTES
@@ -98,7 +102,7 @@ impl Compaction {
                 },
             });
         }
-        let entries = seen.applied.saturating_sub(self.folded);
+        let entries = seen.applied.saturating_sub(self.snapshotted);
         let bytes_max = if seen.is_tight {
             TIGHT_LOG_BYTES
         } else {
@@ -110,8 +114,8 @@ impl Compaction {
         if entries == 0 || !is_large {
             return None;
         }
-        (self.folded, self.written) = (seen.applied, written);
-        Some(Step::Fold)
+        (self.snapshotted, self.written) = (seen.applied, written);
+        Some(CompactionStep::Snapshot)
     }
 }
 
@@ -123,8 +127,8 @@ mod tests {
     /// A sixteenth of the bytes that the log may have before a snapshot is taken.
     const PART: u64 = LOG_BYTES_MIN / 16;
 
-    fn seen(snapshot: u64, applied: u64, written: u64) -> Seen {
-        Seen {
+    fn seen(snapshot: u64, applied: u64, written: u64) -> LogProgress {
+        LogProgress {
             snapshot,
             applied,
             written,
@@ -132,39 +136,48 @@ mod tests {
         }
     }
 
-    const fn purge(upto: u64) -> Step {
-        Step::Purge {
+    const fn purge(upto: u64) -> CompactionStep {
+        CompactionStep::Purge {
             upto,
             keep: KEEP_BYTES,
         }
     }
 
-    fn step(compaction: &mut Compaction, seen: Seen) -> Option<Step> {
+    fn step(compaction: &mut Compaction, seen: LogProgress) -> Option<CompactionStep> {
         compaction.step(seen, || 20 * PART)
     }
 
     #[test]
-    fn a_log_is_folded_once_when_it_is_large_and_then_purged() {
+    fn a_large_log_is_snapshotted_once_and_then_purged() {
         let mut log = Compaction::new(0, 0, 0);
         assert_eq!(step(&mut log, seen(0, 10, 16 * PART)), None);
-        assert_eq!(step(&mut log, seen(0, 11, 17 * PART)), Some(Step::Fold));
+        assert_eq!(
+            step(&mut log, seen(0, 11, 17 * PART)),
+            Some(CompactionStep::Snapshot)
+        );
         assert_eq!(step(&mut log, seen(0, 12, 18 * PART)), None);
         assert_eq!(step(&mut log, seen(11, 12, 18 * PART)), Some(purge(11)));
         // The snapshot's size is 20 parts, so the log may grow to 40 parts after entry 11.
         assert_eq!(step(&mut log, seen(11, 13, 57 * PART)), None);
-        assert_eq!(step(&mut log, seen(11, 14, 58 * PART)), Some(Step::Fold));
+        assert_eq!(
+            step(&mut log, seen(11, 14, 58 * PART)),
+            Some(CompactionStep::Snapshot)
+        );
     }
 
     #[test]
-    fn many_small_entries_are_folded_too() {
+    fn many_small_entries_trigger_a_snapshot_too() {
         let mut log = Compaction::new(5, 0, 0);
         assert_eq!(step(&mut log, seen(5, 5 + LOG_ENTRIES_MAX, 1)), None);
-        assert_eq!(step(&mut log, seen(5, 6 + LOG_ENTRIES_MAX, 1)), Some(Step::Fold));
+        assert_eq!(
+            step(&mut log, seen(5, 6 + LOG_ENTRIES_MAX, 1)),
+            Some(CompactionStep::Snapshot)
+        );
         let mut log = Compaction::new(5, 2 * LOG_ENTRIES_MAX * SNAPSHOT_BYTES_PER_LOG_ENTRY, 0);
         assert_eq!(step(&mut log, seen(5, 5 + 2 * LOG_ENTRIES_MAX, 1)), None);
         assert_eq!(
             step(&mut log, seen(5, 6 + 2 * LOG_ENTRIES_MAX, 1)),
-            Some(Step::Fold)
+            Some(CompactionStep::Snapshot)
         );
     }
 
@@ -174,23 +187,26 @@ mod tests {
         assert_eq!(step(&mut log, seen(900, 900, PART)), Some(purge(900)));
         assert_eq!(step(&mut log, seen(900, 901, 2 * PART)), None);
         let mut log = Compaction::new(5, 0, 16 * PART);
-        assert_eq!(step(&mut log, seen(5, 6, 1)), Some(Step::Fold));
+        assert_eq!(step(&mut log, seen(5, 6, 1)), Some(CompactionStep::Snapshot));
     }
 
     #[test]
-    fn without_room_for_another_segment_the_log_is_folded_early_and_little_is_kept() {
+    fn a_nearly_full_disk_snapshots_early_and_keeps_little() {
         let mut log = Compaction::new(5, 0, 0);
-        let tight = |snapshot| Seen {
+        let tight = |snapshot| LogProgress {
             is_tight: true,
             ..seen(snapshot, 6, TIGHT_LOG_BYTES + 1)
         };
-        assert_eq!(step(&mut log, tight(5)), Some(Step::Fold));
+        assert_eq!(step(&mut log, tight(5)), Some(CompactionStep::Snapshot));
         let keep = TIGHT_KEEP_BYTES;
-        assert_eq!(step(&mut log, tight(6)), Some(Step::Purge { upto: 6, keep }));
+        assert_eq!(
+            step(&mut log, tight(6)),
+            Some(CompactionStep::Purge { upto: 6, keep })
+        );
     }
 
     #[test]
-    fn nothing_new_is_not_folded() {
+    fn no_snapshot_is_taken_without_new_entries() {
         let mut log = Compaction::new(5, 0, 99 * PART);
         assert_eq!(step(&mut log, seen(5, 5, 1)), None);
     }

@@ -12,19 +12,19 @@ use uuid::Uuid;
 use wal::Durability;
 
 use crate::contract::group::Identity;
-use crate::storage::bootstrap_plan::Founding;
+use crate::storage::bootstrap_plan::BootstrapPlan;
 
 /// The content of `identity.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Stored {
+pub(crate) struct StoredIdentity {
     #[serde(flatten)]
     pub(crate) identity: Identity,
     /// True while this member is bootstrapping the group and has not written the first log entry; a restart then
     /// completes that. Afterwards it stays false, so that a member that lost its log can never bootstrap the group
     /// again.
-    #[serde(default)]
-    pub(crate) founding: bool,
+    #[serde(default, rename = "founding")]
+    pub(crate) is_bootstrapping: bool,
 }
 
 /// The content of `boot.json`: how the last run ended. It decides whether an unsynced log can be trusted.
@@ -39,7 +39,7 @@ struct Boot {
 /// The content of `recovery.json`: a disaster recovery step that needs Raft stopped, and so runs at the next start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "camelCase")]
-pub(crate) enum Pending {
+pub(crate) enum RecoveryStep {
     /// The member with this identity becomes the only voter of a new group.
     Recover { member: Identity },
     /// A recovered group has replaced the group of the member with this identity.
@@ -89,12 +89,12 @@ impl DataDir {
     }
 
     /// Reads the stored identity; none on an empty disk.
-    pub(crate) fn identity(&self) -> io::Result<Option<Stored>> {
+    pub(crate) fn identity(&self) -> io::Result<Option<StoredIdentity>> {
         self.read("identity.json")
     }
 
     /// Stores the identity and syncs it.
-    pub(crate) fn set_identity(&self, stored: &Stored) -> io::Result<()> {
+    pub(crate) fn set_identity(&self, stored: &StoredIdentity) -> io::Result<()> {
         self.write("identity.json", stored)
     }
 
@@ -123,18 +123,18 @@ impl DataDir {
 
     /// The bootstrap plan that this member has accepted; `None` if there is none, or the member has joined a group
     /// since.
-    pub(crate) fn founding(&self) -> io::Result<Option<Founding>> {
+    pub(crate) fn bootstrap_plan(&self) -> io::Result<Option<BootstrapPlan>> {
         self.read("founding.json")
     }
 
     /// Stores the bootstrap plan durably.
-    pub(crate) fn set_founding(&self, founding: &Founding) -> io::Result<()> {
-        self.write("founding.json", founding)
+    pub(crate) fn set_bootstrap_plan(&self, plan: &BootstrapPlan) -> io::Result<()> {
+        self.write("founding.json", plan)
     }
 
     /// Removes the bootstrap plan. This must happen before the identity from that plan is ever discarded: a member that
     /// has voted must not start from the plan a second time.
-    pub(crate) fn forget_founding(&self) -> io::Result<()> {
+    pub(crate) fn forget_bootstrap_plan(&self) -> io::Result<()> {
         self.forget("founding.json")
     }
 
@@ -150,12 +150,12 @@ impl DataDir {
     }
 
     /// The disaster recovery step to run at the next start, if any.
-    pub(crate) fn pending(&self) -> io::Result<Option<Pending>> {
+    pub(crate) fn pending(&self) -> io::Result<Option<RecoveryStep>> {
         self.read("recovery.json")
     }
 
     /// Stores the step and syncs it.
-    pub(crate) fn set_pending(&self, pending: &Pending) -> io::Result<()> {
+    pub(crate) fn set_pending(&self, pending: &RecoveryStep) -> io::Result<()> {
         self.write("recovery.json", pending)
     }
 
@@ -255,15 +255,23 @@ fn current_boot_id() -> String {
 mod tests {
     use super::*;
 
-    fn stored() -> Stored {
+    fn stored() -> StoredIdentity {
         let identity = Identity {
             group_id: Uuid::from_u128(7),
             node_id: 3,
         };
-        Stored {
+        StoredIdentity {
             identity,
-            founding: false,
+            is_bootstrapping: false,
         }
+    }
+
+    #[test]
+    fn identity_has_a_stable_format() {
+        assert_eq!(
+            serde_json::to_string(&stored()).unwrap(),
+            r#"{"groupId":"00000000-0000-0000-0000-000000000007","nodeId":3,"founding":false}"#
+        );
     }
 
     #[test]
@@ -343,8 +351,8 @@ mod tests {
         };
         let identity = r#"{"groupId":"00000000-0000-0000-0000-000000000007","nodeId":3}"#;
         for (pending, step) in [
-            (Pending::Recover { member }, "recover"),
-            (Pending::SetAside { member }, "setAside"),
+            (RecoveryStep::Recover { member }, "recover"),
+            (RecoveryStep::SetAside { member }, "setAside"),
         ] {
             let text = format!(r#"{{"step":"{step}","member":{identity}}}"#);
             assert_eq!(serde_json::to_string(&pending).unwrap(), text);

@@ -34,10 +34,10 @@ pub const STATE_BYTES_MAX: u64 = 12 << 30;
 
 /// A serialised state, in memory or at the end of an immutable file. Clones share the bytes.
 #[derive(Debug, Clone)]
-pub struct StateBytes(Place);
+pub struct StateBytes(StateLocation);
 
 #[derive(Debug, Clone)]
-enum Place {
+enum StateLocation {
     Memory(Bytes),
     File { file: Arc<File>, from: u64 },
 }
@@ -45,16 +45,16 @@ enum Place {
 impl StateBytes {
     /// The bytes of `file` from the offset `from` to its end.
     pub(crate) const fn in_file(file: Arc<File>, from: u64) -> Self {
-        Self(Place::File { file, from })
+        Self(StateLocation::File { file, from })
     }
 
     /// Returns a reader that starts at the first byte.
     #[must_use]
     pub fn open(&self) -> Box<dyn Read + Send + '_> {
         match &self.0 {
-            Place::Memory(bytes) => Box::new(&bytes[..]),
-            Place::File { file, from } => {
-                let rest = Rest { file, at: *from };
+            StateLocation::Memory(bytes) => Box::new(&bytes[..]),
+            StateLocation::File { file, from } => {
+                let rest = PositionalReader { file, at: *from };
                 Box::new(BufReader::with_capacity(PART_BYTES, rest))
             }
         }
@@ -63,17 +63,17 @@ impl StateBytes {
 
 impl<T: Into<Bytes>> From<T> for StateBytes {
     fn from(bytes: T) -> Self {
-        Self(Place::Memory(bytes.into()))
+        Self(StateLocation::Memory(bytes.into()))
     }
 }
 
 /// Reads a file from an offset. It keeps its own position, so several readers can share one file.
-struct Rest<'a> {
+struct PositionalReader<'a> {
     file: &'a File,
     at: u64,
 }
 
-impl Read for Rest<'_> {
+impl Read for PositionalReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read_at(into, self.at)?;
         self.at += read as u64;
@@ -83,14 +83,14 @@ impl Read for Rest<'_> {
 
 /// Verifies a snapshot or backup file incrementally, and captures its header.
 #[derive(Debug, Default)]
-pub(crate) struct Check {
+pub(crate) struct ChecksumVerifier {
     /// The prefix and the header, as far as they have been received.
     head: Vec<u8>,
     crc: u32,
     length: u64,
 }
 
-impl Check {
+impl ChecksumVerifier {
     /// Feeds the next chunk.
     pub(crate) fn take(&mut self, part: &[u8]) {
         let before = usize::try_from(self.length).unwrap_or(usize::MAX);
@@ -112,7 +112,7 @@ impl Check {
 
     /// Feeds a whole file.
     pub(crate) fn take_file(&mut self, file: &File) -> io::Result<()> {
-        let (mut part, mut file) = (vec![0; PART_BYTES], Rest { file, at: 0 });
+        let (mut part, mut file) = (vec![0; PART_BYTES], PositionalReader { file, at: 0 });
         loop {
             match file.read(&mut part)? {
                 0 => return Ok(()),
@@ -162,12 +162,12 @@ impl Check {
 }
 
 /// A writer that computes the checksum of everything written.
-struct Watched<W> {
+struct ChecksumWriter<W> {
     to: W,
-    check: Check,
+    check: ChecksumVerifier,
 }
 
-impl<W: Write> Write for Watched<W> {
+impl<W: Write> Write for ChecksumWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.write(bytes)?;
         self.check.take(&bytes[..written]);
@@ -205,12 +205,12 @@ impl Write for KeepsError<'_> {
 
 /// A file that is fsynced periodically while it grows: see [`SYNC_BYTES`].
 #[derive(Debug)]
-pub(crate) struct Steady {
+pub(crate) struct SyncingFile {
     file: File,
     unsynced: usize,
 }
 
-impl Steady {
+impl SyncingFile {
     pub(crate) const fn new(file: File) -> Self {
         Self { file, unsynced: 0 }
     }
@@ -222,7 +222,7 @@ impl Steady {
     }
 }
 
-impl Write for Steady {
+impl Write for SyncingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.unsynced += written;
@@ -259,23 +259,23 @@ impl Content<'_> {
 
     /// Computes the checksum and the total length in bytes, without writing anything.
     pub(crate) fn measure(&self) -> io::Result<(u32, u64)> {
-        let (_, check) = self.write_watched(io::sink())?;
+        let (_, check) = self.write_checksummed(io::sink())?;
         Ok((check.crc, check.length))
     }
 
     /// Writes everything into an empty file, and syncs it. Returns it with its length.
     pub(crate) fn write_file(&self, file: File) -> io::Result<(File, u64)> {
-        let (file, check) = self.write_watched(Steady::new(file))?;
+        let (file, check) = self.write_checksummed(SyncingFile::new(file))?;
         file.file.write_all_at(&check.crc.to_le_bytes(), CRC_AT as u64)?;
         Ok((file.end()?, check.length))
     }
 
     /// Writes everything with 0 in the checksum field. Returns the writer and the computed checksum.
-    fn write_watched<W: Write>(&self, to: W) -> io::Result<(W, Check)> {
-        let check = Check::default();
-        let mut to = BufWriter::with_capacity(PART_BYTES, Watched { to, check });
+    fn write_checksummed<W: Write>(&self, to: W) -> io::Result<(W, ChecksumVerifier)> {
+        let check = ChecksumVerifier::default();
+        let mut to = BufWriter::with_capacity(PART_BYTES, ChecksumWriter { to, check });
         self.write(0, &mut to)?;
-        let Watched { to, check } = to.into_inner().map_err(io::IntoInnerError::into_error)?;
+        let ChecksumWriter { to, check } = to.into_inner().map_err(io::IntoInnerError::into_error)?;
         Ok((to, check))
     }
 }
@@ -317,7 +317,7 @@ mod tests {
         let (file, written) = content.write_file(file).unwrap();
         assert_eq!(written, length);
         for part in 1..=bytes.len() {
-            let mut check = Check::default();
+            let mut check = ChecksumVerifier::default();
             for part in bytes.chunks(part) {
                 check.take(part);
             }
@@ -329,7 +329,7 @@ mod tests {
             place.open().read_to_string(&mut state).unwrap();
             assert_eq!(state, "state");
         }
-        let mut check = Check::default();
+        let mut check = ChecksumVerifier::default();
         check.take_file(&file).unwrap();
         assert!(check.is_whole());
         check.take(b"more");

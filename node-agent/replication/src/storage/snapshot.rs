@@ -23,7 +23,9 @@ use tracing::info;
 use crate::contract::group::NodeId;
 use crate::contract::state::Frozen;
 use crate::storage::codec;
-use crate::storage::envelope::{Check, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, Steady};
+use crate::storage::envelope::{
+    ChecksumVerifier, Content, PART_BYTES, STATE_BYTES_MAX, StateBytes, SyncingFile,
+};
 use crate::storage::types::{
     LeaderId, LogId, MemberNode, Membership, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -43,7 +45,7 @@ struct HeaderV1 {
 }
 
 /// A member's state at one log index, ready to be written.
-pub(crate) struct View {
+pub(crate) struct StateView {
     pub(crate) meta: SnapshotMeta,
     pub(crate) clock_ms: u64,
     pub(crate) state: Frozen,
@@ -52,7 +54,7 @@ pub(crate) struct View {
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// A callback that replaces the live state with a decoded snapshot.
-pub(crate) type TakeOver = Box<dyn FnOnce() + Send>;
+pub(crate) type InstallState = Box<dyn FnOnce() + Send>;
 
 /// An open, verified snapshot file. It stays readable while a clone exists, even after a newer snapshot has replaced
 /// it.
@@ -65,7 +67,7 @@ pub(crate) struct SnapshotData {
     /// The temporary file, until it is renamed to `snapshot`.
     staged: Arc<Mutex<Option<StagedFile>>>,
     /// The decoded state, if it was decoded before installation.
-    ready: Arc<Mutex<Option<TakeOver>>>,
+    ready: Arc<Mutex<Option<InstallState>>>,
 }
 
 fn to_tuple(id: &LogId) -> (u64, NodeId, u64) {
@@ -76,7 +78,7 @@ fn to_log_id((term, node_id, index): (u64, NodeId, u64)) -> LogId {
     LogId::new(LeaderId { term, node_id }, index)
 }
 
-impl View {
+impl StateView {
     /// The initial snapshot of a new group: a state as of the log index `last`, and the initial voters. Its term is 0,
     /// which is below that of any future leader.
     pub(crate) fn of_new_group(
@@ -112,7 +114,7 @@ impl View {
 
 impl SnapshotData {
     /// Wraps a file whose bytes have all been fed to `check`. Fails if the snapshot is invalid.
-    fn new(file: File, check: &Check, staged: Option<StagedFile>) -> io::Result<Self> {
+    fn new(file: File, check: &ChecksumVerifier, staged: Option<StagedFile>) -> io::Result<Self> {
         if !check.begins_with(MAGIC) {
             return Err(unknown(check.head()));
         }
@@ -156,12 +158,12 @@ impl SnapshotData {
     }
 
     /// Stores the decoded state for the installation.
-    pub(crate) fn prepare(&self, take_over: TakeOver) {
-        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some(take_over);
+    pub(crate) fn prepare(&self, install: InstallState) {
+        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = Some(install);
     }
 
     /// Takes the decoded state that [`SnapshotData::prepare`] stored.
-    pub(crate) fn prepared(&self) -> Option<TakeOver> {
+    pub(crate) fn prepared(&self) -> Option<InstallState> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -197,13 +199,13 @@ fn last_index(head: &[u8]) -> Option<u64> {
 }
 
 /// A snapshot that is being received from the leader.
-pub(crate) struct Arriving {
-    file: Steady,
+pub(crate) struct IncomingSnapshot {
+    file: SyncingFile,
     staged: StagedFile,
-    check: Check,
+    check: ChecksumVerifier,
 }
 
-impl Arriving {
+impl IncomingSnapshot {
     /// Whether this many more bytes keep the snapshot within the size limit.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
         self.check.length() + bytes as u64 <= STATE_BYTES_MAX
@@ -274,23 +276,23 @@ impl SnapshotFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        let mut check = Check::default();
+        let mut check = ChecksumVerifier::default();
         check.take_file(&file)?;
         SnapshotData::new(file, &check, None).map(Some)
     }
 
     /// Starts to receive a snapshot.
-    pub(crate) fn receive(&self) -> io::Result<Arriving> {
+    pub(crate) fn receive(&self) -> io::Result<IncomingSnapshot> {
         let (staged, file) = self.create()?;
-        Ok(Arriving {
-            file: Steady::new(file),
+        Ok(IncomingSnapshot {
+            file: SyncingFile::new(file),
             staged,
-            check: Check::default(),
+            check: ChecksumVerifier::default(),
         })
     }
 
     /// Stores a snapshot, unless the current one is newer.
-    pub(crate) fn write(&self, view: &View) -> io::Result<SnapshotData> {
+    pub(crate) fn write(&self, view: &StateView) -> io::Result<SnapshotData> {
         let written = self
             .write_staged(view)
             .and_then(|data| self.place(&data).map(|()| data));
@@ -304,7 +306,7 @@ impl SnapshotFile {
         self.lacks_space.load(Ordering::Relaxed)
     }
 
-    fn write_staged(&self, view: &View) -> io::Result<SnapshotData> {
+    fn write_staged(&self, view: &StateView) -> io::Result<SnapshotData> {
         let (staged, file) = self.create()?;
         let header = view.header();
         let content = Content {
@@ -346,7 +348,7 @@ impl SnapshotFile {
     }
 
     /// Stores a snapshot, even if the current one is newer. On failure the current one remains.
-    pub(crate) fn replace(&self, view: &View) -> io::Result<()> {
+    pub(crate) fn replace(&self, view: &StateView) -> io::Result<()> {
         let data = self.write_staged(view)?;
         data.take_staged()
             .map_or(Ok(()), |staged| staged.commit(&self.path(), Fsync::Yes))
@@ -371,8 +373,8 @@ const STAGED_PREFIX: &str = "snapshot.";
 mod tests {
     use super::*;
 
-    fn view(index: u64) -> View {
-        View {
+    fn view(index: u64) -> StateView {
+        StateView {
             meta: SnapshotMeta {
                 last_log_id: Some(to_log_id((2, 1, index))),
                 last_membership: StoredMembership::default(),
@@ -389,11 +391,11 @@ mod tests {
 
     /// Delivers the bytes of a snapshot in chunks, as a leader does.
     fn send(bytes: &[u8], file: &SnapshotFile) -> io::Result<SnapshotData> {
-        let mut arriving = file.receive().unwrap();
+        let mut incoming = file.receive().unwrap();
         for part in bytes.chunks(7) {
-            arriving.take(part).unwrap();
+            incoming.take(part).unwrap();
         }
-        arriving.end()
+        incoming.end()
     }
 
     #[test]

@@ -88,8 +88,8 @@ impl DiskSpace {
         self.reserve(bytes as u64 + ENTRY_OVERHEAD_BYTES, true)
     }
 
-    /// Reserves log space for a leader's entries; `None` if the disk is too full. Raft's own entries may use the space that
-    /// commands must leave, because a new leader serves reads only after it has committed one.
+    /// Reserves log space for a leader's entries; `None` if the disk is too full. Raft's own entries may use the space
+    /// that commands must leave, because a new leader serves reads only after it has committed one.
     pub(crate) fn reserve_entries(&self, entries: &[Entry]) -> Option<Reservation> {
         let payload_bytes = |entry: &Entry| match &entry.payload {
             EntryPayload::Blank => 0,

@@ -448,7 +448,7 @@ async fn members_of_another_group_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_and_questions_reach_the_peers() {
+async fn messages_and_requests_reach_the_peers() {
     let group = Group::new().of_three().await;
     let leader = group.leader().await;
     let peer = group
@@ -456,7 +456,7 @@ async fn messages_and_questions_reach_the_peers() {
         .values()
         .find(|member| member.replica.id() != leader.replica.id())
         .unwrap();
-    peer.replica.answer_with(Arc::new(|question| {
+    peer.replica.set_request_handler(Arc::new(|question| {
         let parts = [Ok(question), Ok(Bytes::from_static(b"!"))];
         Box::pin(futures::stream::iter(parts))
     }));

@@ -29,7 +29,7 @@ const PEERS_MAX: usize = 64;
 
 /// How a peer's address became known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
+pub(crate) enum AddressSource {
     /// The source address of an RPC from the peer.
     Call,
     /// Gossip between the members.
@@ -38,14 +38,14 @@ pub(crate) enum Source {
 
 /// The last known address of each peer, for each source.
 #[derive(Debug, Default)]
-pub(crate) struct Whereabouts(Mutex<BTreeMap<NodeId, Sightings>>);
+pub(crate) struct AddressBook(Mutex<BTreeMap<NodeId, LastSeen>>);
 
 /// A peer's last address from each source, and when it was seen.
-type Sightings = BTreeMap<Source, (IpAddr, Instant)>;
+type LastSeen = BTreeMap<AddressSource, (IpAddr, Instant)>;
 
-impl Whereabouts {
+impl AddressBook {
     /// Records a peer's current address.
-    pub(crate) fn heard(&self, peer: NodeId, source: Source, address: IpAddr) {
+    pub(crate) fn heard(&self, peer: NodeId, source: AddressSource, address: IpAddr) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() < PEERS_MAX || all.contains_key(&peer) {
             let known = all.entry(peer).or_default();
@@ -58,7 +58,7 @@ impl Whereabouts {
     fn recent(&self, peer: NodeId, has_name: bool, now: Instant) -> Option<IpAddr> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.get(&peer)?.iter();
-        let counting = known.filter(|(source, _)| has_name || **source == Source::Gossip);
+        let counting = known.filter(|(source, _)| has_name || **source == AddressSource::Gossip);
         let (address, at) = counting.map(|(_, known)| *known).max_by_key(|(_, at)| *at)?;
         (now.duration_since(at) < RECENT).then_some(address)
     }
@@ -105,50 +105,50 @@ mod tests {
 
     const PEER: NodeId = 7;
 
-    async fn connects(whereabouts: &Whereabouts, recorded: &str, listener: &TcpListener) -> Option<IpAddr> {
+    async fn connects(address_book: &AddressBook, recorded: &str, listener: &TcpListener) -> Option<IpAddr> {
         let port = listener.local_addr().unwrap().port();
         let to = format!("http://{recorded}:{port}").parse().unwrap();
-        let stream = whereabouts.connect(PEER, &to).await.ok()?;
+        let stream = address_book.connect(PEER, &to).await.ok()?;
         Some(stream.peer_addr().unwrap().ip())
     }
 
     #[tokio::test]
     async fn a_peer_is_found_where_it_is_although_its_name_leads_elsewhere() {
         let moved = TcpListener::bind("127.0.0.2:0").await.unwrap();
-        let whereabouts = Whereabouts::default();
-        assert_eq!(connects(&whereabouts, "localhost", &moved).await, None);
+        let address_book = AddressBook::default();
+        assert_eq!(connects(&address_book, "localhost", &moved).await, None);
         let address = moved.local_addr().unwrap().ip();
-        whereabouts.heard(PEER + 1, Source::Call, address);
-        assert_eq!(connects(&whereabouts, "localhost", &moved).await, None);
-        whereabouts.heard(PEER, Source::Call, address);
-        assert_eq!(connects(&whereabouts, "localhost", &moved).await, Some(address));
-        whereabouts.retain(|peer| peer != PEER);
-        assert_eq!(connects(&whereabouts, "localhost", &moved).await, None);
+        address_book.heard(PEER + 1, AddressSource::Call, address);
+        assert_eq!(connects(&address_book, "localhost", &moved).await, None);
+        address_book.heard(PEER, AddressSource::Call, address);
+        assert_eq!(connects(&address_book, "localhost", &moved).await, Some(address));
+        address_book.retain(|peer| peer != PEER);
+        assert_eq!(connects(&address_book, "localhost", &moved).await, None);
     }
 
     #[tokio::test]
     async fn a_peer_that_is_recorded_by_an_address_is_found_where_the_others_say() {
         let moved = TcpListener::bind("127.0.0.2:0").await.unwrap();
-        let whereabouts = Whereabouts::default();
+        let address_book = AddressBook::default();
         let address = moved.local_addr().unwrap().ip();
-        whereabouts.heard(PEER, Source::Call, address);
-        assert_eq!(connects(&whereabouts, "127.0.0.1", &moved).await, None);
-        whereabouts.heard(PEER, Source::Gossip, address);
-        whereabouts.heard(PEER, Source::Call, "127.0.0.3".parse().unwrap());
-        assert_eq!(connects(&whereabouts, "127.0.0.1", &moved).await, Some(address));
+        address_book.heard(PEER, AddressSource::Call, address);
+        assert_eq!(connects(&address_book, "127.0.0.1", &moved).await, None);
+        address_book.heard(PEER, AddressSource::Gossip, address);
+        address_book.heard(PEER, AddressSource::Call, "127.0.0.3".parse().unwrap());
+        assert_eq!(connects(&address_book, "127.0.0.1", &moved).await, Some(address));
     }
 
     #[tokio::test]
     async fn a_peer_that_is_gone_from_there_is_found_by_its_name() {
         let named = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let whereabouts = Whereabouts::default();
-        whereabouts.heard(PEER, Source::Call, "127.0.0.3".parse().unwrap());
+        let address_book = AddressBook::default();
+        address_book.heard(PEER, AddressSource::Call, "127.0.0.3".parse().unwrap());
         let address = named.local_addr().unwrap().ip();
-        assert_eq!(connects(&whereabouts, "localhost", &named).await, Some(address));
+        assert_eq!(connects(&address_book, "localhost", &named).await, Some(address));
         // The cached address expires.
-        whereabouts.heard(PEER, Source::Call, address);
+        address_book.heard(PEER, AddressSource::Call, address);
         let now = Instant::now();
-        assert_eq!(whereabouts.recent(PEER, true, now), Some(address));
-        assert_eq!(whereabouts.recent(PEER, true, now + RECENT), None);
+        assert_eq!(address_book.recent(PEER, true, now), Some(address));
+        assert_eq!(address_book.recent(PEER, true, now + RECENT), None);
     }
 }

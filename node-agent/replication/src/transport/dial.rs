@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::contract::group::NodeId;
-use crate::transport::address_book::Whereabouts;
+use crate::transport::address_book::AddressBook;
 use crate::transport::tls::Certificates;
 
 /// The largest message between peers: one read of the log plus one large entry fits.
@@ -20,12 +20,12 @@ pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 /// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Extra time for the TLS handshake, in which both sides have to sign.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Connect timeout over a WAN link, including the TLS handshake. It allows for two lost packets.
-const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+const WAN_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// An edge cache that waits for a response sends an HTTP/2 ping after this much idle time, and waits as long for its
 /// acknowledgement.
-const FAR_KEEP_ALIVE: Duration = Duration::from_secs(10);
+const WAN_KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// The interval and the timeout of HTTP/2 pings between members.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 
 /// Stands for a peer whose node id is unknown. No member has this id, so no address is ever cached for it.
-pub(crate) const NOBODY: NodeId = 0;
+pub(crate) const UNKNOWN_NODE: NodeId = 0;
 
 /// Selects one of the connections to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,8 +60,9 @@ impl Lane {
     }
 }
 
-/// The HTTP/2 window of a connection whose streams carry small messages. h2 counts up to 255 bytes for each small DATA frame
-/// that is not read yet, and sends GOAWAY once these reach half of this window. With this size, flow control stops a stream first.
+/// The HTTP/2 window of a connection whose streams carry small messages. h2 counts up to 255 bytes for each small DATA
+/// frame that is not read yet, and sends GOAWAY once these reach half of this window. With this size, flow control
+/// stops a stream first.
 pub(crate) fn connection_window(stream_window: u32) -> u32 {
     // RFC 9113 §6.9.1: no window is larger.
     stream_window.saturating_mul(512).min(i32::MAX.cast_unsigned())
@@ -69,35 +70,35 @@ pub(crate) fn connection_window(stream_window: u32) -> u32 {
 
 /// Creates a channel to a member whose node id is unknown. It connects on the first RPC.
 pub(crate) fn dial(address: &str, tls: Option<Certificates>) -> Result<Channel, tonic::transport::Error> {
-    channel(address, Lane::Bulk, NOBODY, Arc::default(), tls)
+    channel(address, Lane::Bulk, UNKNOWN_NODE, Arc::default(), tls)
 }
 
 /// Creates a channel from an edge cache to a member, over a WAN link that may be slow, lossy or down. It connects on
 /// the first RPC. The HTTP/2 windows limit the bytes in flight to the caller.
-pub(crate) fn dial_far(
+pub(crate) fn dial_wan(
     address: &str,
     tls: Option<Certificates>,
     (stream_window, connection_window): (u32, u32),
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(FAR_CONNECT_TIMEOUT)
+        .connect_timeout(WAN_CONNECT_TIMEOUT)
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
-        .http2_keep_alive_interval(FAR_KEEP_ALIVE)
-        .keep_alive_timeout(FAR_KEEP_ALIVE);
-    Ok(lazily(&endpoint, NOBODY, Arc::default(), tls))
+        .http2_keep_alive_interval(WAN_KEEP_ALIVE)
+        .keep_alive_timeout(WAN_KEEP_ALIVE);
+    Ok(lazily(&endpoint, UNKNOWN_NODE, Arc::default(), tls))
 }
 
 pub(crate) fn channel(
     address: &str,
     lane: Lane,
     to: NodeId,
-    whereabouts: Arc<Whereabouts>,
+    address_book: Arc<AddressBook>,
     tls: Option<Certificates>,
 ) -> Result<Channel, tonic::transport::Error> {
     let connect_timeout = match tls {
         None => CONNECT_TIMEOUT,
-        Some(_) => CONNECT_TIMEOUT + HELLO_TIMEOUT,
+        Some(_) => CONNECT_TIMEOUT + HANDSHAKE_TIMEOUT,
     };
     // Not `https`: tonic would make the TLS connection itself, with certificates that never change.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
@@ -108,26 +109,26 @@ pub(crate) fn channel(
         .keep_alive_timeout(lane.keep_alive_timeout());
     #[cfg(simulation)]
     let endpoint = crate::platform::simulated::adapted(endpoint);
-    Ok(lazily(&endpoint, to, whereabouts, tls))
+    Ok(lazily(&endpoint, to, address_book, tls))
 }
 
 /// Creates a channel that connects on the first RPC.
 fn lazily(
     endpoint: &Endpoint,
     to: NodeId,
-    whereabouts: Arc<Whereabouts>,
+    address_book: Arc<AddressBook>,
     tls: Option<Certificates>,
 ) -> Channel {
     let connector = tower::service_fn(move |uri: Uri| {
-        let (whereabouts, tls) = (whereabouts.clone(), tls.clone());
+        let (address_book, tls) = (address_book.clone(), tls.clone());
         async move {
-            let stream = whereabouts.connect(to, &uri).await?;
+            let stream = address_book.connect(to, &uri).await?;
             let stream = match tls {
                 None => Either::Left(stream),
                 Some(tls) => match tls.connect(stream).await {
                     Ok(stream) => Either::Right(stream),
                     // The peer may have no certificate yet.
-                    Err(_) if tls.are_optional => Either::Left(whereabouts.connect(to, &uri).await?),
+                    Err(_) if tls.are_optional => Either::Left(address_book.connect(to, &uri).await?),
                     Err(refused) => return Err(refused),
                 },
             };
@@ -144,7 +145,7 @@ pub(crate) fn reason(status: &Status) -> String {
 
 /// Adds a hint to TLS errors. Members with seeds derive their certificates from the group's secret, so an untrusted
 /// certificate means that the secrets differ.
-pub(crate) fn plain(why: String) -> String {
+pub(crate) fn with_secret_hint(why: String) -> String {
     if why.contains("certificate") || why.contains("fatal alert") {
         return format!("its secret differs from this machine's ({why})");
     }

@@ -22,14 +22,14 @@ use crate::transport::tls::Certificates;
 const CONNECTIONS_MAX: usize = 256;
 /// A connection is closed after this long without incoming data: the client has missed three pings ([`PING_EVERY`]), or
 /// has sent nothing since it connected.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a quiet connection is pinged.
 pub(crate) const PING_EVERY: Duration = Duration::from_secs(5);
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Timeout of the TLS handshake.
-const HELLO_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One accepted connection.
 pub(crate) struct Connection {
@@ -93,13 +93,13 @@ async fn open(
                 let stream = certificates.accept(stream).await?;
                 io::Result::Ok(Either::Right(Box::new(stream)))
             };
-            tokio::time::timeout(HELLO_MAX, hello).await??
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, hello).await??
         }
     };
     Ok(Connection {
         stream,
         from,
-        silence: Box::pin(tokio::time::sleep(SILENCE_MAX)),
+        silence: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)),
         _slot: slot,
     })
 }
@@ -120,7 +120,7 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if read.is_ready() {
-            let deadline = Instant::now() + SILENCE_MAX;
+            let deadline = Instant::now() + IDLE_TIMEOUT;
             self.silence.as_mut().reset(deadline);
             return read;
         }

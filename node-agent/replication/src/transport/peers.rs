@@ -21,9 +21,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tracing::{debug, info, warn};
 
-use crate::contract::group::{Away, Identity, NodeId};
+use crate::contract::group::{Identity, NodeId, PeerOutage};
 use crate::contract::messages::{AskError, ReplyStream};
-use crate::transport::address_book::{Source, Whereabouts};
+use crate::transport::address_book::{AddressBook, AddressSource};
 use crate::transport::dial::{Lane, MESSAGE_BYTES_MAX, channel};
 use crate::transport::proto::peer_client::PeerClient;
 use crate::transport::proto::{self, Message};
@@ -48,10 +48,10 @@ const ANNOUNCE_AGAIN: Duration = Duration::from_millis(500);
 /// The delay before a broken stream of service messages is reopened.
 const TELL_RETRY: Duration = Duration::from_millis(100);
 
-pub(crate) type Client = PeerClient<InterceptedService<Channel, Stamp>>;
+pub(crate) type Client = PeerClient<InterceptedService<Channel, CallMetadata>>;
 
 /// The failure state of a peer whose last RPC failed.
-struct Trouble {
+struct PeerFailure {
     since: Instant,
     why: String,
     /// True if the peer was unreachable, false if it responded with an error.
@@ -61,13 +61,13 @@ struct Trouble {
 
 /// Adds the group's UUID and both node ids to the metadata of each RPC.
 #[derive(Clone)]
-pub(crate) struct Stamp {
+pub(crate) struct CallMetadata {
     group: AsciiMetadataValue,
     from: AsciiMetadataValue,
     to: AsciiMetadataValue,
 }
 
-impl Interceptor for Stamp {
+impl Interceptor for CallMetadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata: &mut MetadataMap = request.metadata_mut();
         metadata.insert(GROUP, self.group.clone());
@@ -81,22 +81,22 @@ impl Interceptor for Stamp {
 pub(crate) struct Peers {
     identity: Identity,
     tls: Option<Certificates>,
-    links: Mutex<BTreeMap<NodeId, Link>>,
+    links: Mutex<BTreeMap<NodeId, PeerChannels>>,
     /// The peers whose last call failed.
-    troubles: Mutex<BTreeMap<NodeId, Trouble>>,
-    whereabouts: Arc<Whereabouts>,
+    failures: Mutex<BTreeMap<NodeId, PeerFailure>>,
+    address_book: Arc<AddressBook>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-struct Link {
+struct PeerChannels {
     address: String,
     opened: Instant,
     lanes: [Channel; Lane::ALL.len()],
     /// The queue of service messages, the token that cancels their delivery, and the time at which delivery started.
-    teller: mpsc::Sender<Message>,
-    telling: CancellationToken,
-    told_since: Instant,
+    sender: mpsc::Sender<Message>,
+    sending: CancellationToken,
+    sending_since: Instant,
 }
 
 impl Peers {
@@ -110,103 +110,103 @@ impl Peers {
             identity,
             tls,
             links: Mutex::default(),
-            troubles: Mutex::default(),
-            whereabouts: Arc::default(),
+            failures: Mutex::default(),
+            address_book: Arc::default(),
             tasks,
             stop,
         })
     }
 
     /// Records a peer's current IP address.
-    pub(crate) fn heard(&self, peer: NodeId, source: Source, address: IpAddr) {
-        self.whereabouts.heard(peer, source, address);
+    pub(crate) fn heard(&self, peer: NodeId, source: AddressSource, address: IpAddr) {
+        self.address_book.heard(peer, source, address);
     }
 
-    fn troubles(&self) -> MutexGuard<'_, BTreeMap<NodeId, Trouble>> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerFailure>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that an RPC to this peer succeeded.
     pub(crate) fn note_answer(&self, peer: NodeId) {
-        let Some(ended) = self.troubles().remove(&peer) else {
+        let Some(ended) = self.failures().remove(&peer) else {
             return;
         };
         if ended.is_logged {
             info!(peer, "the member is reachable again");
         }
         if ended.since.elapsed() >= STALLED_AFTER {
-            self.tell_anew(peer);
+            self.reopen_message_stream(peer);
         }
     }
 
     /// Replaces the connection for service messages. The messages stuck in the old one are stale, and would delay new
     /// ones. A recently opened connection is kept, so that a busy machine does not reconnect all the time.
-    fn tell_anew(&self, to: NodeId) {
+    fn reopen_message_stream(&self, to: NodeId) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(link) = links.get_mut(&to) else {
             return;
         };
-        if link.told_since.elapsed() >= RECONNECT_AFTER
+        if link.sending_since.elapsed() >= RECONNECT_AFTER
             && let Ok(bulk) = self.channel(&link.address, Lane::Bulk, to)
         {
-            link.telling.cancel();
-            (link.teller, link.telling) = self.teller(bulk.clone(), to);
+            link.sending.cancel();
+            (link.sender, link.sending) = self.sender(bulk.clone(), to);
             link.lanes[Lane::Bulk as usize] = bulk;
-            link.told_since = Instant::now();
+            link.sending_since = Instant::now();
         }
     }
 
     fn channel(&self, address: &str, lane: Lane, to: NodeId) -> Result<Channel, tonic::transport::Error> {
-        channel(address, lane, to, self.whereabouts.clone(), self.tls.clone())
+        channel(address, lane, to, self.address_book.clone(), self.tls.clone())
     }
 
     /// Starts a task that sends service messages on this connection. Returns its queue and the token that cancels it.
-    fn teller(&self, bulk: Channel, to: NodeId) -> (mpsc::Sender<Message>, CancellationToken) {
-        let (teller, queue) = mpsc::channel(TELL_QUEUE_MAX);
-        let telling = self.stop.child_token();
+    fn sender(&self, bulk: Channel, to: NodeId) -> (mpsc::Sender<Message>, CancellationToken) {
+        let (sender, queue) = mpsc::channel(TELL_QUEUE_MAX);
+        let sending = self.stop.child_token();
         let client = self.client_on(bulk, to);
-        self.tasks.spawn(deliver(client, queue, telling.clone()));
-        (teller, telling)
+        self.tasks.spawn(deliver(client, queue, sending.clone()));
+        (sender, sending)
     }
 
     /// Records that an RPC to this peer failed. `is_away` is true if the peer was unreachable.
     pub(crate) fn note_failure(&self, peer: NodeId, is_away: bool, why: &str) {
-        let mut troubles = self.troubles();
-        let trouble = troubles.entry(peer).or_insert_with(|| Trouble {
+        let mut failures = self.failures();
+        let failure = failures.entry(peer).or_insert_with(|| PeerFailure {
             since: Instant::now(),
             why: String::new(),
             is_away,
             is_logged: false,
         });
-        trouble.is_away = is_away;
-        if trouble.why != why {
-            why.clone_into(&mut trouble.why);
+        failure.is_away = is_away;
+        if failure.why != why {
+            why.clone_into(&mut failure.why);
         }
         // Brief failures, such as a restart of the peer, are not logged.
-        if !trouble.is_logged && trouble.since.elapsed() >= LOG_TROUBLE_AFTER {
-            trouble.is_logged = true;
+        if !failure.is_logged && failure.since.elapsed() >= LOG_TROUBLE_AFTER {
+            failure.is_logged = true;
             warn!(peer, why, "a member cannot be reached");
         }
     }
 
     /// Whether this peer was unreachable at the last RPC.
     pub(crate) fn is_away(&self, peer: NodeId) -> bool {
-        self.troubles().get(&peer).is_some_and(|trouble| trouble.is_away)
+        self.failures().get(&peer).is_some_and(|failure| failure.is_away)
     }
 
     /// How long RPCs to this peer have been failing, and the last error; `None` if the last RPC succeeded.
-    pub(crate) fn away(&self, peer: NodeId) -> Option<Away> {
-        self.troubles().get(&peer).map(|trouble| Away {
-            lasts: trouble.since.elapsed(),
-            why: trouble.why.clone(),
+    pub(crate) fn away(&self, peer: NodeId) -> Option<PeerOutage> {
+        self.failures().get(&peer).map(|failure| PeerOutage {
+            lasts: failure.since.elapsed(),
+            why: failure.why.clone(),
         })
     }
 
-    fn stamp(&self, to: NodeId) -> Stamp {
+    fn stamp(&self, to: NodeId) -> CallMetadata {
         let ascii = |text: String| {
             AsciiMetadataValue::try_from(text).expect("a UUID and decimal numbers are valid metadata")
         };
-        Stamp {
+        CallMetadata {
             group: ascii(self.identity.group_id.to_string()),
             from: ascii(self.identity.node_id.to_string()),
             to: ascii(to.to_string()),
@@ -219,7 +219,12 @@ impl Peers {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    fn with_link<T>(&self, to: NodeId, address: &str, with: impl FnOnce(&Link) -> T) -> Result<T, AskError> {
+    fn with_link<T>(
+        &self,
+        to: NodeId,
+        address: &str,
+        with: impl FnOnce(&PeerChannels) -> T,
+    ) -> Result<T, AskError> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         if links.get(&to).is_none_or(|link| link.address != address) {
             let open = |lane| {
@@ -228,16 +233,16 @@ impl Peers {
             };
             let [log, heartbeat, bulk, snapshot] = Lane::ALL.map(open);
             let lanes = [log?, heartbeat?, bulk?, snapshot?];
-            let (teller, telling) = self.teller(lanes[Lane::Bulk as usize].clone(), to);
+            let (sender, sending) = self.sender(lanes[Lane::Bulk as usize].clone(), to);
             links.insert(
                 to,
-                Link {
+                PeerChannels {
                     address: address.to_owned(),
                     opened: Instant::now(),
                     lanes,
-                    teller,
-                    telling,
-                    told_since: Instant::now(),
+                    sender,
+                    sending,
+                    sending_since: Instant::now(),
                 },
             );
         }
@@ -249,10 +254,10 @@ impl Peers {
     /// its node id would reconnect.
     pub(crate) fn reconnect(&self, to: NodeId) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_old = |link: &Link| link.opened.elapsed() >= RECONNECT_AFTER;
+        let is_old = |link: &PeerChannels| link.opened.elapsed() >= RECONNECT_AFTER;
         if links.get(&to).is_some_and(is_old) {
             links.remove(&to);
-            self.whereabouts.retain(|peer| peer != to);
+            self.address_book.retain(|peer| peer != to);
         }
     }
 
@@ -265,7 +270,7 @@ impl Peers {
 
     /// Queues a message for `to`, or drops it when the queue is full.
     pub(crate) fn tell(&self, to: NodeId, address: &str, message: Message) {
-        let told = self.with_link(to, address, |link| link.teller.try_send(message));
+        let told = self.with_link(to, address, |link| link.sender.try_send(message));
         if !matches!(told, Ok(Ok(()))) {
             debug!(to, "dropped a service message: the peer is slow or unreachable");
         }
@@ -325,8 +330,8 @@ impl Peers {
 
     /// Forgets the connections of members that left.
     pub(crate) fn retain(&self, keep: impl Fn(NodeId) -> bool) {
-        self.whereabouts.retain(&keep);
-        self.troubles().retain(|id, _| keep(*id));
+        self.address_book.retain(&keep);
+        self.failures().retain(|id, _| keep(*id));
         self.links
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -414,7 +419,7 @@ mod tests {
     const PEER: NodeId = 2;
 
     #[tokio::test]
-    async fn after_a_break_in_the_line_messages_take_a_new_connection() {
+    async fn messages_use_a_new_connection_after_an_outage() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let identity = Identity {
@@ -422,20 +427,20 @@ mod tests {
             node_id: 1,
         };
         let peers = Peers::new(identity, None, TaskTracker::new(), CancellationToken::new());
-        let telling = || peers.links.lock().unwrap()[&PEER].telling.clone();
+        let sending = || peers.links.lock().unwrap()[&PEER].sending.clone();
         let breaks = || {
             peers.note_failure(PEER, true, "no answer");
-            peers.troubles().get_mut(&PEER).unwrap().since = Instant::now() - STALLED_AFTER;
+            peers.failures().get_mut(&PEER).unwrap().since = Instant::now() - STALLED_AFTER;
             peers.note_answer(PEER);
         };
 
         peers.tell(PEER, &address, Message::default());
-        let young = telling();
+        let young = sending();
         breaks();
         assert!(!young.is_cancelled());
-        peers.links.lock().unwrap().get_mut(&PEER).unwrap().told_since -= RECONNECT_AFTER;
+        peers.links.lock().unwrap().get_mut(&PEER).unwrap().sending_since -= RECONNECT_AFTER;
         breaks();
-        assert!(young.is_cancelled() && !telling().is_cancelled());
+        assert!(young.is_cancelled() && !sending().is_cancelled());
         peers.tell(PEER, &address, Message::default());
     }
 }

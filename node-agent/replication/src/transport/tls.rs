@@ -24,7 +24,7 @@ use crate::platform::TcpStream;
 /// A member's certificate and its trusted CAs, reloaded when their files change.
 #[derive(Clone)]
 pub(crate) struct Certificates {
-    followed: Reloadable<Arc<Usable>>,
+    reloadable: Reloadable<Arc<PeerTlsConfig>>,
     /// Whether to also accept and open plaintext connections.
     pub(crate) are_optional: bool,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Certificates {
 /// `P`.
 const HANDSHAKE: u8 = 22;
 
-struct Usable {
+struct PeerTlsConfig {
     name: ServerName<'static>,
     connector: TlsConnector,
     acceptor: TlsAcceptor,
@@ -51,30 +51,30 @@ impl Certificates {
             files.cert_file.clone(),
             files.key_file.clone(),
         ];
-        let parse = move |contents: &[Vec<u8>]| usable(contents, &name).map(Arc::new);
-        let followed = Reloadable::open("peer certificates", paths, parse).map_err(failed)?;
-        let follow = followed.watch(|alarm| match alarm {
+        let parse = move |contents: &[Vec<u8>]| tls_config(contents, &name).map(Arc::new);
+        let reloadable = Reloadable::open("peer certificates", paths, parse).map_err(failed)?;
+        let watch = reloadable.watch(|alarm| match alarm {
             None => info!("reloaded the peer certificates; new connections use them"),
             Some(alarm) => warn!(alarm, "this member has raised an alarm"),
         });
         let certificates = Self {
-            followed,
+            reloadable,
             are_optional: files.optional,
         };
-        Ok((certificates, follow))
+        Ok((certificates, watch))
     }
 
     /// Performs the TLS handshake on an outgoing connection.
     pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let usable = self.followed.read(Arc::clone);
-        let hello = usable.connector.connect(usable.name.clone(), stream);
+        let tls_config = self.reloadable.read(Arc::clone);
+        let hello = tls_config.connector.connect(tls_config.name.clone(), stream);
         hello.await.map(TlsStream::from)
     }
 
     /// Performs the TLS handshake on an incoming connection.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let usable = self.followed.read(Arc::clone);
-        usable.acceptor.accept(stream).await.map(TlsStream::from)
+        let tls_config = self.reloadable.read(Arc::clone);
+        tls_config.acceptor.accept(stream).await.map(TlsStream::from)
     }
 
     /// Whether an incoming connection is plaintext and TLS is optional. If TLS is optional, this waits for the first
@@ -89,23 +89,23 @@ impl Certificates {
 
     /// The [`digest`] of the CA and certificate files that new connections use, in hexadecimal.
     pub(crate) fn digest(&self) -> String {
-        self.followed.read(|usable| usable.digest.clone())
+        self.reloadable.read(|tls_config| tls_config.digest.clone())
     }
 
     /// Why the last reload failed; `None` if the current files are in use.
     pub(crate) fn alarm(&self) -> Option<String> {
-        self.followed.alarm()
+        self.reloadable.alarm()
     }
 }
 
 /// Builds the TLS configuration. `contents` holds the CA file, the certificate chain and the key, in this order.
-fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, String> {
-    let (authorities, chain, key) = (&contents[0], &contents[1], &contents[2]);
-    let digest = digest(authorities, chain);
+fn tls_config(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<PeerTlsConfig, String> {
+    let (ca_bundle, chain, key) = (&contents[0], &contents[1], &contents[2]);
+    let digest = digest(ca_bundle, chain);
     let mut trusted = RootCertStore::empty();
-    for authority in certificates(authorities, "CA")? {
+    for ca in certificates(ca_bundle, "CA")? {
         trusted
-            .add(authority)
+            .add(ca)
             .map_err(|error| format!("a CA certificate is invalid: {error}"))?;
     }
     let trusted = Arc::new(trusted);
@@ -137,7 +137,7 @@ fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, St
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     client.alpn_protocols = vec![b"h2".to_vec()];
     server.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Usable {
+    Ok(PeerTlsConfig {
         name: name.clone(),
         connector: TlsConnector::from(Arc::new(client)),
         acceptor: TlsAcceptor::from(Arc::new(server)),
@@ -146,9 +146,9 @@ fn usable(contents: &[Vec<u8>], name: &ServerName<'static>) -> Result<Usable, St
 }
 
 /// SHA-256 over both files, each prefixed with its length (64 bits, little-endian).
-fn digest(authorities: &[u8], chain: &[u8]) -> String {
+fn digest(ca_bundle: &[u8], chain: &[u8]) -> String {
     let mut hash = Sha256::new();
-    for file in [authorities, chain] {
+    for file in [ca_bundle, chain] {
         hash.update((file.len() as u64).to_le_bytes());
         hash.update(file);
     }

@@ -25,7 +25,7 @@ struct Slot {
 
 /// The location of an entry on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct DiskLocation {
     pub(crate) position: Position,
     pub(crate) segment: u64,
     pub(crate) offset: u32,
@@ -36,7 +36,7 @@ pub(crate) struct Place {
 #[derive(Debug, Clone)]
 pub(crate) enum Source {
     Memory(Entry),
-    Disk(Place),
+    Disk(DiskLocation),
 }
 
 /// Indexes all entries, without gaps, and caches the payloads of the newest.
@@ -249,7 +249,7 @@ impl Index {
     }
 
     /// Whether the entry is still at this location.
-    pub(crate) fn is_at(&self, expected: &Place) -> bool {
+    pub(crate) fn is_at(&self, expected: &DiskLocation) -> bool {
         self.slot(expected.position.index)
             .is_some_and(|slot| place(slot, expected.position) == *expected)
     }
@@ -260,13 +260,13 @@ impl Index {
     }
 }
 
-fn place(slot: &Slot, at: Position) -> Place {
+fn place(slot: &Slot, at: Position) -> DiskLocation {
     let position = Position {
         term: slot.term,
         node: slot.node,
         index: at.index,
     };
-    Place {
+    DiskLocation {
         position,
         segment: slot.home,
         offset: slot.offset,

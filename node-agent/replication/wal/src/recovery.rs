@@ -15,7 +15,7 @@ use crate::shared::is_full;
 use crate::{ENTRY_BYTES_MAX, Entry, OpenError, Options, Position, Recovered, Vote};
 
 /// The recovered log, ready for appends.
-pub(crate) struct Found {
+pub(crate) struct RecoveredLog {
     pub(crate) replay: Replay,
     /// All segments in use; the last one is written next.
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
@@ -28,7 +28,7 @@ pub(crate) struct Found {
     pub(crate) torn_bytes_cut: u64,
 }
 
-impl Found {
+impl RecoveredLog {
     pub(crate) fn recovered(&self) -> Recovered {
         Recovered {
             vote: self.replay.vote,
@@ -67,7 +67,7 @@ struct Scanned {
     batches: u64,
 }
 
-pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<Found, OpenError> {
+pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<RecoveredLog, OpenError> {
     let names = disk
         .names()
         .map_err(|e| io_error("list the log's directory", e))?;
@@ -101,7 +101,7 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<Found, OpenE
         let segments = BTreeMap::from([(FIRST_SEGMENT, first.clone())]);
         replay.number = Some(0);
         replay.greatest.insert(FIRST_SEGMENT, None);
-        return Ok(Found {
+        return Ok(RecoveredLog {
             replay,
             segments,
             current: first,
@@ -281,7 +281,7 @@ fn finish(
     mut scanned: Vec<Scanned>,
     mut replay: Replay,
     mut spares: Vec<String>,
-) -> Result<Found, OpenError> {
+) -> Result<RecoveredLog, OpenError> {
     let with_batches = scanned
         .iter()
         .rposition(|scanned| scanned.batches > 0)
@@ -326,7 +326,7 @@ fn finish(
         .into_iter()
         .map(|scanned| (scanned.segment.sequence, scanned.segment))
         .collect();
-    Ok(Found {
+    Ok(RecoveredLog {
         replay,
         segments,
         current,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::Disk;
 use crate::index::Index;
-use crate::recovery::Found;
+use crate::recovery::RecoveredLog;
 use crate::segment::{SEGMENT_HEAD, Segment};
 use crate::{Done, Entry, Options, Position, Stats, Vote};
 
@@ -85,7 +85,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(found: &mut Found, options: Options, disk: Arc<dyn Disk>) -> Self {
+    pub(crate) fn new(found: &mut RecoveredLog, options: Options, disk: Arc<dyn Disk>) -> Self {
         let prepared = found.prepared.take();
         let next_sequence = found.current.sequence + 1 + u64::from(prepared.is_some());
         let window = Index::new(options.cache_bytes_max);

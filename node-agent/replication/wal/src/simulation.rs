@@ -33,9 +33,9 @@ pub type Latency = Box<dyn FnMut() -> u64 + Send>;
 
 /// One member's disk; it outlives the member.
 #[derive(Clone)]
-pub struct Disk(Arc<Mutex<Held>>);
+pub struct Disk(Arc<Mutex<DiskState>>);
 
-struct Held {
+struct DiskState {
     sim: SimDisk,
     /// For each sync: how many events there were before it, and when it ends.
     syncs: Vec<(usize, u64)>,
@@ -58,7 +58,7 @@ impl Disk {
     /// An empty disk.
     #[must_use]
     pub fn new(clock: Clock, latency: Latency) -> Self {
-        Self(Arc::new(Mutex::new(Held {
+        Self(Arc::new(Mutex::new(DiskState {
             sim: SimDisk::default(),
             syncs: Vec::new(),
             busy_until: 0,
@@ -69,75 +69,81 @@ impl Disk {
         })))
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Simulates a killed process or a power failure. `keep` decides for each unsynced sector whether it reached the
     /// disk; for a killed process it always returns true.
     pub fn cut(&self, keep: &mut dyn FnMut() -> bool) {
-        let mut held = self.held();
-        let now = (held.clock)();
+        let mut state = self.state();
+        let now = (state.clock)();
         let image = {
-            let sim = held.sim.lock();
-            let unfinished = held.syncs.iter().find(|(_, ends)| *ends > now);
+            let sim = state.sim.lock();
+            let unfinished = state.syncs.iter().find(|(_, ends)| *ends > now);
             let count = unfinished.map_or(sim.events.len(), |(before, _)| *before);
             sim.cut(count, keep)
         };
-        held.sim = SimDisk::new(&image);
-        held.syncs.clear();
-        held.busy_until = now;
+        state.sim = SimDisk::new(&image);
+        state.syncs.clear();
+        state.busy_until = now;
     }
 
     /// Erases the disk.
     pub fn empty(&self) {
-        let mut held = self.held();
-        held.sim = SimDisk::default();
-        held.syncs.clear();
+        let mut state = self.state();
+        state.sim = SimDisk::default();
+        state.syncs.clear();
     }
 
     /// Makes the disk full, or gives it space again.
     pub fn set_full(&self, full: bool) {
-        self.held().sim.lock().bytes_max = full.then_some(0);
+        self.state().sim.lock().bytes_max = full.then_some(0);
     }
 
     /// Whether the disk is full.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.held().sim.lock().bytes_max.is_some()
+        self.state().sim.lock().bytes_max.is_some()
     }
 
     /// Makes each sync take this many nanoseconds longer.
     pub fn set_slower(&self, by_ns: u64) {
-        self.held().slower_ns = by_ns;
+        self.state().slower_ns = by_ns;
     }
 
     /// The newest vote that the member wanted to store, and when; it may not be stored yet.
     #[must_use]
     pub fn vote(&self) -> Option<(Vote, u64)> {
-        self.held().vote
+        self.state().vote
     }
 
     fn note_vote(&self, vote: Vote) {
-        let mut held = self.held();
-        let now = (held.clock)();
-        held.vote = Some((vote, now));
+        let mut state = self.state();
+        let now = (state.clock)();
+        state.vote = Some((vote, now));
     }
 
     /// Makes all syncs fail from the next one on, which ends a running member.
     pub fn fail_syncs(&self) {
-        self.held().sim.lock().fail_sync_in = Some(0);
+        self.state().sim.lock().fail_sync_in = Some(0);
     }
 
     /// Makes fsyncs succeed again. A member that has no log yet survives a failed fsync, and retries.
+    pub fn heal_syncs(&self) {
+        self.state().sim.lock().fail_sync_in = None;
+    }
+
+    /// The former name of [`Disk::heal_syncs`].
+    #[doc(hidden)]
     pub fn mend_syncs(&self) {
-        self.held().sim.lock().fail_sync_in = None;
+        self.heal_syncs();
     }
 
     /// Corrupts one stored byte, chosen by the random number `place`. Returns false if nothing is stored.
     pub fn damage(&self, place: u64) -> bool {
-        let mut held = self.held();
-        let mut image = held.sim.image();
+        let mut state = self.state();
+        let mut image = state.sim.image();
         let used: Vec<String> = image
             .keys()
             .filter(|name| name.ends_with(".wal"))
@@ -160,33 +166,33 @@ impl Disk {
         if let Some(byte) = image.get_mut(name).and_then(|bytes| bytes.get_mut(*at)) {
             *byte ^= 0x10;
         }
-        held.sim = SimDisk::new(&image);
-        held.syncs.clear();
+        state.sim = SimDisk::new(&image);
+        state.syncs.clear();
         true
     }
 
     fn sim(&self) -> SimDisk {
-        self.held().sim.clone()
+        self.state().sim.clone()
     }
 
     fn busy_until(&self) -> u64 {
-        let held = self.held();
-        held.busy_until.max((held.clock)())
+        let state = self.state();
+        state.busy_until.max((state.clock)())
     }
 
     /// The present time of the disk's clock, in nanoseconds.
     #[must_use]
     pub fn now(&self) -> u64 {
-        (self.held().clock)()
+        (self.state().clock)()
     }
 
     fn note_sync(&self, sim: &SimDisk) {
-        let mut held = self.held();
-        let began = held.busy_until.max((held.clock)());
-        held.busy_until = began + (held.latency)() + held.slower_ns;
-        let ends = held.busy_until;
+        let mut state = self.state();
+        let began = state.busy_until.max((state.clock)());
+        state.busy_until = began + (state.latency)() + state.slower_ns;
+        let ends = state.busy_until;
         let events = sim.lock().events.len();
-        held.syncs.push((events.saturating_sub(1), ends));
+        state.syncs.push((events.saturating_sub(1), ends));
     }
 }
 
@@ -273,14 +279,14 @@ pub struct Completion {
     pub done: Box<dyn FnOnce() + Send>,
 }
 
-type Answers = Arc<Mutex<Vec<(io::Result<()>, Done)>>>;
+type CompletedCallbacks = Arc<Mutex<Vec<(io::Result<()>, Done)>>>;
 
 /// Replaces the log's two threads: runs the writer and the preparer on each call of `Wal::step`.
 pub(crate) struct Stepper {
     writer: Mutex<Writer>,
     preparer: Mutex<Preparer>,
     /// The callbacks that the writer completed in this step, with their results.
-    answers: Answers,
+    answers: CompletedCallbacks,
     disk: Disk,
     wake: Box<dyn Fn() + Send + Sync>,
 }

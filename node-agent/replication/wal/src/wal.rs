@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::disk::{Directory, Disk};
 use crate::handle::Handle;
-use crate::index::{Place, Source};
+use crate::index::{DiskLocation, Source};
 use crate::preparer::Preparer;
 use crate::record::{self, RECORD_HEAD, entry_bytes};
 use crate::recovery;
@@ -217,7 +217,7 @@ impl Wal {
     /// Collects entries from memory and from the disk; `None` if they have moved meanwhile.
     fn gather(&self, sources: Vec<Source>) -> io::Result<Option<Vec<Entry>>> {
         let mut entries = Vec::with_capacity(sources.len());
-        let mut places: Vec<Place> = Vec::new();
+        let mut places: Vec<DiskLocation> = Vec::new();
         // Only the newest entries are cached, so all entries from the disk come first.
         for source in sources {
             match source {
@@ -243,7 +243,7 @@ impl Wal {
     }
 
     /// Reads neighbouring entries from the disk with one call; `false` if they have moved meanwhile.
-    fn read(&self, places: &[Place], entries: &mut Vec<Entry>) -> io::Result<bool> {
+    fn read(&self, places: &[DiskLocation], entries: &mut Vec<Entry>) -> io::Result<bool> {
         let (Some(first), Some(last)) = (places.first(), places.last()) else {
             return Ok(true);
         };
@@ -441,7 +441,7 @@ const BATCH_SLACK: u64 = 256;
 /// Entries of one segment are read together if no more than this many bytes lie between them.
 const READ_GAP: u32 = 4096;
 
-fn follows(last: &Place, next: &Place) -> bool {
+fn follows(last: &DiskLocation, next: &DiskLocation) -> bool {
     let end = last.offset as usize + entry_bytes(last.length as usize);
     last.segment == next.segment && (end..end + READ_GAP as usize).contains(&(next.offset as usize))
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, PoisonError};
 
 use crate::record::{self, BATCH_HEAD, Batch, Record};
-use crate::recovery::Found;
+use crate::recovery::RecoveredLog;
 use crate::segment::{self, SEGMENT_HEAD, Segment};
 use crate::shared::{Op, Request, Shared, State, StopGuard, failure, is_full, storage_full};
 use crate::{Done, Durability, Entry, Position, Vote};
@@ -84,7 +84,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(shared: Arc<Shared>, found: &Found) -> io::Result<Self> {
+    pub(crate) fn new(shared: Arc<Shared>, found: &RecoveredLog) -> io::Result<Self> {
         let end = found.current.file.bytes()?;
         shared.lock().room = end - found.at;
         Ok(Self {
@@ -197,7 +197,7 @@ impl Writer {
             Op::Purge(upto) => {
                 self.put(&Record::Purge(upto), false)?;
                 self.purged = Some(upto);
-                self.let_go(upto);
+                self.mark_obsolete(upto);
             }
             // It needs no record; `finish_round` does the rest.
             Op::Flush => {}
@@ -207,7 +207,7 @@ impl Writer {
 
     /// Marks the segments that become obsolete once this purge is stored. These are always the oldest ones, so that a
     /// truncation record is never deleted before the entries that it removes.
-    fn let_go(&mut self, purged: Position) {
+    fn mark_obsolete(&mut self, purged: Position) {
         while let Some(oldest) = self.greatest.first_entry() {
             let empty = oldest.get().is_none_or(|greatest| greatest <= purged.index);
             if !empty || *oldest.key() >= self.segment.sequence {

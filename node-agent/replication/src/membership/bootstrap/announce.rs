@@ -47,6 +47,6 @@ fn is_due(member: &Member, seed: &str) -> bool {
         .running()
         .is_some_and(|running| match member.lease.is_valid() {
             true => !running.peer_addresses().iter().any(|address| address == seed),
-            false => running.leader_silent_for() >= CALL_PAUSE,
+            false => running.since_leader_contact() >= CALL_PAUSE,
         })
 }

@@ -7,7 +7,7 @@ use tonic::{Response, Status};
 
 use crate::contract::options::Seeds;
 use crate::member::Member;
-use crate::transport::dial::{dial, plain, reason};
+use crate::transport::dial::{dial, reason, with_secret_hint};
 use crate::transport::proto::Introduction;
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 
@@ -41,7 +41,7 @@ pub(crate) async fn call_seed<T>(
     let channel = dial(seed, member.certificates.clone()).map_err(|error| error.to_string())?;
     match timeout(CALL_TIMEOUT, call(BootstrapClient::new(channel))).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(plain(reason(&status))),
+        Ok(Err(status)) => Err(with_secret_hint(reason(&status))),
         Err(_) => Err(format!("no response within {} s", CALL_TIMEOUT.as_secs())),
     }
 }

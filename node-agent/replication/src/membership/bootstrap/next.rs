@@ -16,7 +16,7 @@ pub(super) enum Next {
     /// The group from this member's stored plan now exists: start as one of its initial members.
     Begin { group: Uuid },
     /// All seeds respond, none is in a group, and this member is the first seed: bootstrap the group.
-    Found,
+    Bootstrap,
 }
 
 /// Decides the next step. `stored` is the group in this member's stored bootstrap plan. `answers` has the response or
@@ -31,7 +31,7 @@ pub(super) fn next(
             .iter()
             .filter_map(|(seed, answer)| Some((seed, answer.as_ref().ok()?)))
     };
-    if let Some(why) = answered().find_map(|(seed, other)| misfit(own, seed, other)) {
+    if let Some(why) = answered().find_map(|(seed, other)| incompatibility(own, seed, other)) {
         return Next::Wait(why);
     }
     let groups: BTreeSet<&str> = answered()
@@ -73,7 +73,7 @@ pub(super) fn next(
         ));
     }
     match own.seeds.first() {
-        Some(first) if *first == own.peer_address => Next::Found,
+        Some(first) if *first == own.peer_address => Next::Bootstrap,
         first => Next::Wait(format!(
             "waiting for {} to bootstrap the group",
             first.map_or("a seed", String::as_str)
@@ -82,7 +82,7 @@ pub(super) fn next(
 }
 
 /// Why this member and the one at `seed` cannot be in one group; none if they can.
-fn misfit(own: &Introduction, seed: &str, other: &Introduction) -> Option<String> {
+fn incompatibility(own: &Introduction, seed: &str, other: &Introduction) -> Option<String> {
     if other.service != own.service {
         return Some(format!(
             "{seed} runs the service {}, but this member runs {}: check the port",
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_seed_founds_and_only_when_all_are_there() {
+    fn only_the_first_seed_bootstraps_and_only_when_all_respond() {
         assert_eq!(
             decide(1, None, [Ok(member(2, "")), Ok(member(3, ""))]),
-            Next::Found
+            Next::Bootstrap
         );
         waits(
             &decide(2, None, [Ok(member(1, "")), Ok(member(3, ""))]),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_group_is_nobody_founds_another() {
+    fn an_existing_group_prevents_a_second_bootstrap() {
         let group = GROUP.to_string();
         let join = Next::Join {
             at: "m3:1".to_owned(),

@@ -13,60 +13,60 @@ use crate::member::Member;
 use crate::membership::bootstrap::client::{Client, call_seed};
 use crate::membership::join::adopt_identity;
 use crate::membership::step::{invalid, take};
-use crate::storage::bootstrap_plan::{FIRST_INDEX, Founder, Founding};
-use crate::storage::data_dir::Stored;
-use crate::storage::snapshot::View;
+use crate::storage::bootstrap_plan::{BootstrapPlan, FIRST_INDEX, InitialMember};
+use crate::storage::data_dir::StoredIdentity;
+use crate::storage::snapshot::StateView;
 use crate::transport::proto::{self, Introduction};
 
 /// Builds the plan for these seeds. Node ids start at 1, in the order of their addresses.
-fn plan_for(group_id: Uuid, seeds: &BTreeMap<String, Introduction>) -> Founding {
-    let founders = (1..).zip(seeds.values()).map(|(node_id, seed)| Founder {
+fn plan_for(group_id: Uuid, seeds: &BTreeMap<String, Introduction>) -> BootstrapPlan {
+    let members = (1..).zip(seeds.values()).map(|(node_id, seed)| InitialMember {
         node_id,
         name: seed.name.clone(),
         peer_address: seed.peer_address.clone(),
         admin_address: seed.admin_address.clone(),
     });
-    Founding {
+    BootstrapPlan {
         group_id,
-        founders: founders.collect(),
+        members: members.collect(),
     }
 }
 
-impl From<&Founding> for proto::Founding {
-    fn from(founding: &Founding) -> Self {
-        let founders = founding.founders.iter().cloned().map(|founder| proto::Founder {
-            node: founder.node_id,
-            name: founder.name,
-            peer_address: founder.peer_address,
-            admin_address: founder.admin_address,
+impl From<&BootstrapPlan> for proto::Founding {
+    fn from(plan: &BootstrapPlan) -> Self {
+        let members = plan.members.iter().cloned().map(|initial| proto::Founder {
+            node: initial.node_id,
+            name: initial.name,
+            peer_address: initial.peer_address,
+            admin_address: initial.admin_address,
         });
         Self {
-            group: founding.group_id.to_string(),
-            founders: founders.collect(),
+            group: plan.group_id.to_string(),
+            founders: members.collect(),
         }
     }
 }
 
-impl TryFrom<proto::Founding> for Founding {
+impl TryFrom<proto::Founding> for BootstrapPlan {
     type Error = uuid::Error;
 
-    fn try_from(founding: proto::Founding) -> Result<Self, uuid::Error> {
-        let founders = founding.founders.into_iter().map(|founder| Founder {
-            node_id: founder.node,
-            name: founder.name,
-            peer_address: founder.peer_address,
-            admin_address: founder.admin_address,
+    fn try_from(plan: proto::Founding) -> Result<Self, uuid::Error> {
+        let members = plan.founders.into_iter().map(|initial| InitialMember {
+            node_id: initial.node,
+            name: initial.name,
+            peer_address: initial.peer_address,
+            admin_address: initial.admin_address,
         });
         Ok(Self {
-            group_id: Uuid::parse_str(&founding.group)?,
-            founders: founders.collect(),
+            group_id: Uuid::parse_str(&plan.group)?,
+            members: members.collect(),
         })
     }
 }
 
 /// Bootstraps the group: has all seeds store the plan, then starts this member. `others` are the other seeds, by
 /// address.
-pub(super) async fn found(
+pub(super) async fn bootstrap(
     member: &Arc<Member>,
     own: Introduction,
     others: BTreeMap<String, Introduction>,
@@ -76,52 +76,52 @@ pub(super) async fn found(
     let stored = take(member, |member| async move {
         // After a restart, reuse the stored plan, unless a seed has changed its name.
         let of = |group_id| plan_for(group_id, &seeds);
-        let known = member.data.founding().map_err(|error| invalid(&error))?;
-        let founding = match known {
+        let known = member.data.bootstrap_plan().map_err(|error| invalid(&error))?;
+        let plan = match known {
             Some(known) if known == of(known.group_id) => return Ok(known),
             _ => of(Uuid::new_v4()),
         };
         member
             .data
-            .set_founding(&founding)
+            .set_bootstrap_plan(&plan)
             .map_err(|error| invalid(&error))?;
-        Ok(founding)
+        Ok(plan)
     });
-    let founding = stored.await.map_err(|error| error.to_string())?;
-    let sent = &proto::Founding::from(&founding);
+    let plan = stored.await.map_err(|error| error.to_string())?;
+    let sent = &proto::Founding::from(&plan);
     let asked = others.keys().map(|seed| async move {
         let call = async |mut client: Client| client.prepare(sent.clone()).await;
         let stored = call_seed(member, seed, call).await;
         stored.map_err(|why| format!("{seed} cannot take part in the bootstrap: {why}"))
     });
     join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    info!(group = %founding.group_id, "all seeds are ready; bootstrapping the group");
-    begin(member, founding.group_id).await
+    info!(group = %plan.group_id, "all seeds are ready; bootstrapping the group");
+    begin(member, plan.group_id).await
 }
 
 /// Starts as an initial member of `group`, if the stored plan is still for that group.
 pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), String> {
     let begun = take(member, |member| async move {
-        let stored = member.data.founding().map_err(|error| invalid(&error))?;
+        let stored = member.data.bootstrap_plan().map_err(|error| invalid(&error))?;
         let own = member.own_node();
-        let founding = stored.filter(|founding| founding.group_id == group);
-        let Some((founding, node_id)) = founding.and_then(|founding| {
-            let node_id = founding.node_id(&own)?;
-            Some((founding, node_id))
+        let plan = stored.filter(|plan| plan.group_id == group);
+        let Some((plan, node_id)) = plan.and_then(|plan| {
+            let node_id = plan.node_id(&own)?;
+            Some((plan, node_id))
         }) else {
             return Err(MembershipError::Invalid(format!(
                 "this member is no longer part of the bootstrap plan of the group {group}"
             )));
         };
         // Nothing has been applied yet, so this initial state is the same on every member.
-        let View { clock_ms, state, .. } = member.applied.view();
-        let snapshot = View::of_new_group(FIRST_INDEX, clock_ms, state, founding.voters());
-        let stored = Stored {
+        let StateView { clock_ms, state, .. } = member.applied.view();
+        let snapshot = StateView::of_new_group(FIRST_INDEX, clock_ms, state, plan.voters());
+        let stored = StoredIdentity {
             identity: Identity {
                 group_id: group,
                 node_id,
             },
-            founding: true,
+            is_bootstrapping: true,
         };
         adopt_identity(&member, stored, Some(snapshot.map_err(|error| invalid(&error))?)).await
     });
@@ -132,7 +132,7 @@ pub(super) async fn begin(member: &Arc<Member>, group: Uuid) -> Result<(), Strin
 mod tests {
     use super::*;
 
-    fn founding() -> Founding {
+    fn plan() -> BootstrapPlan {
         let seed = |name: &str| Introduction {
             name: name.to_owned(),
             peer_address: format!("{name}:1"),
@@ -146,21 +146,21 @@ mod tests {
     #[test]
     fn stored_text() {
         assert_eq!(
-            serde_json::to_string(&founding()).unwrap(),
+            serde_json::to_string(&plan()).unwrap(),
             r#"{"groupId":"00000000-0000-0000-0000-000000000007","founders":[{"nodeId":1,"name":"a","peerAddress":"a:1","adminAddress":"a:2"},{"nodeId":2,"name":"b","peerAddress":"b:1","adminAddress":"b:2"}]}"#
         );
-        let sent = proto::Founding::from(&founding());
-        assert_eq!(Founding::try_from(sent).unwrap(), founding());
+        let sent = proto::Founding::from(&plan());
+        assert_eq!(BootstrapPlan::try_from(sent).unwrap(), plan());
     }
 
     #[test]
-    fn founders_have_ids_that_no_later_member_gets() {
-        assert!(founding().is_sound());
-        let mut twice = founding();
-        twice.founders[1].node_id = 1;
+    fn initial_members_have_ids_that_no_later_member_gets() {
+        assert!(plan().is_sound());
+        let mut twice = plan();
+        twice.members[1].node_id = 1;
         assert!(!twice.is_sound());
-        let mut late = founding();
-        late.founders[1].node_id = FIRST_INDEX + 1;
+        let mut late = plan();
+        late.members[1].node_id = FIRST_INDEX + 1;
         assert!(!late.is_sound());
     }
 }

@@ -22,8 +22,8 @@ use crate::member::options::NodeOptions;
 use crate::platform::Platform;
 use crate::raft::state_machine::{Applied, Machine};
 use crate::storage::codec;
-use crate::storage::data_dir::{DataDir, Pending, Stored};
-use crate::storage::snapshot::{SnapshotFile, View};
+use crate::storage::data_dir::{DataDir, RecoveryStep, StoredIdentity};
+use crate::storage::snapshot::{SnapshotFile, StateView};
 use crate::storage::types::MemberNode;
 
 /// The folder of a data directory in which a member keeps what it held before its group was replaced. It has a complete
@@ -64,8 +64,8 @@ pub(crate) async fn take_pending_step<S: State>(options: &NodeOptions) -> Result
     let now_ms = Platform::current().unix_ms();
     let step = blocking(move || {
         let alarm = match pending {
-            Pending::Recover { member } => recover::<S>(&data, member, own, now_ms)?,
-            Pending::SetAside { member } => set_aside(&data, member)?,
+            RecoveryStep::Recover { member } => recover::<S>(&data, member, own, now_ms)?,
+            RecoveryStep::SetAside { member } => set_aside(&data, member)?,
         };
         data.forget_pending()?;
         Ok(alarm)
@@ -134,8 +134,8 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
         group_id: recovered_id(old.group_id, start_ms),
         node_id: index + 1,
     };
-    let View { clock_ms, state, .. } = applied.view();
-    let view = View::of_new_group(index, clock_ms, state, BTreeMap::from([(identity.node_id, own)]))?;
+    let StateView { clock_ms, state, .. } = applied.view();
+    let view = StateView::of_new_group(index, clock_ms, state, BTreeMap::from([(identity.node_id, own)]))?;
 
     let new = DataDir::open(to)?;
     SnapshotFile::new(to).replace(&view)?;
@@ -149,9 +149,9 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
     log.save_vote(vote, Box::new(drop))?;
     log.flush()?;
     drop(log);
-    new.set_identity(&Stored {
+    new.set_identity(&StoredIdentity {
         identity,
-        founding: false,
+        is_bootstrapping: false,
     })?;
     warn!(from_group = %old.group_id, last, group = %identity.group_id, "disaster recovery: this member becomes a new group");
     Ok(())
@@ -279,9 +279,9 @@ mod tests {
         log.append(entries.collect(), Box::new(drop)).unwrap();
         log.save_committed(Some(position(0)));
         log.flush().unwrap();
-        let stored = Stored {
+        let stored = StoredIdentity {
             identity: OLD,
-            founding: false,
+            is_bootstrapping: false,
         };
         data.set_identity(&stored).unwrap();
         data

@@ -18,7 +18,7 @@ async fn abandon<T>(step: impl Future<Output = T>, begun: impl Future) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_serves_again_after_a_transfer_that_nobody_waited_for() {
+async fn a_member_serves_again_after_a_transfer_whose_caller_was_cancelled() {
     let group = Group::new().of_three().await;
     let old = group.leader().await;
     let mut leadership = old.replica.leadership();
@@ -45,7 +45,7 @@ async fn a_member_serves_again_after_a_transfer_that_nobody_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_joins_does_so_whoever_waits() {
+async fn a_join_completes_when_its_caller_is_cancelled() {
     let mut group = Group::new().of_three().await;
     group.start(3).await;
     let options = group.members[&3].options.clone();
@@ -68,7 +68,7 @@ async fn a_member_that_joins_does_so_whoever_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transfer_ends_when_nobody_is_left_to_take_over() {
+async fn a_transfer_ends_when_no_member_is_left_to_take_over() {
     let mut group = Group::new().of_three().await;
     let leader = group.leader().await;
     let (id, node) = (leader.replica.id(), leader.node.clone());
@@ -89,7 +89,7 @@ async fn a_transfer_ends_when_nobody_is_left_to_take_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_the_voters_is_finished_by_whoever_leads() {
+async fn the_next_leader_completes_a_joint_consensus() {
     let group = Group::new().of_three().await;
     let raft = &group.leader().await.node.member.running().unwrap().raft;
     let (voters, nodes) = {

@@ -26,7 +26,7 @@ pub(super) async fn backup(node: &Node, service: &str, at_least: u64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_founded_from_a_backup_uses_no_number_of_the_old_group() {
+async fn a_restored_group_uses_no_number_of_the_old_group() {
     let group = Group::new().of_three().await;
     for line in ["one", "two"] {
         group.propose(line).await;
@@ -70,7 +70,7 @@ async fn a_group_founded_from_a_backup_uses_no_number_of_the_old_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_backup_founds_nothing_and_says_why() {
+async fn a_damaged_backup_is_not_restored_and_says_why() {
     let mut group = Group::new();
     group.start(0).await;
     let node = &group.members[&0].node;

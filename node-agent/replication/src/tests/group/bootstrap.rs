@@ -44,7 +44,7 @@ impl Machines {
         let end = self.looking.spawn(async move {
             node.find_group(seeds).await;
             // Initial members are voters already; later ones request promotion.
-            while node.ask_for_vote().await.is_err() {
+            while node.request_promotion().await.is_err() {
                 tokio::task::yield_now().await;
             }
         });
@@ -86,7 +86,7 @@ impl Machines {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn seeds_found_one_group_and_further_members_get_in() {
+async fn seeds_bootstrap_one_group_and_further_members_join() {
     let mut machines = Machines::new(4, 3);
     for number in [3, 1, 2] {
         machines.start(number).await;
@@ -105,7 +105,7 @@ async fn seeds_found_one_group_and_further_members_get_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn group_begins_with_the_backup_of_its_first_seed() {
+async fn group_is_restored_from_the_backup_of_its_first_seed() {
     let mut old = Group::new();
     old.start(0).await;
     old.members[&0].node.initialize(old.group_id).await.unwrap();
@@ -138,7 +138,7 @@ async fn group_begins_with_the_backup_of_its_first_seed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_that_lost_its_disk_gets_a_new_place() {
+async fn member_that_lost_its_disk_gets_a_new_node_id() {
     let mut machines = Machines::new(3, 3);
     for number in 0..3 {
         machines.start(number).await;
@@ -236,7 +236,7 @@ async fn name_of_a_living_member_is_refused() {
 
 /// Members start at random moments, and stop at random moments until the group exists.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_group_comes_of_every_founding() {
+async fn every_bootstrap_yields_exactly_one_group() {
     for seed in 0..8 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut machines = Machines::new(3, 3);

@@ -16,23 +16,23 @@ const NAME: &str = "peer.quorate";
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// A CA and a certificate that it issued, in PEM.
-struct Authority {
-    authority: String,
+struct TestCa {
+    ca: String,
     certificate: String,
     key: String,
 }
 
-impl Authority {
+impl TestCa {
     fn new() -> Self {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let authority = params.self_signed(&key).unwrap();
+        let ca = params.self_signed(&key).unwrap();
         let issuer = rcgen::Issuer::new(params, key);
         let key = rcgen::KeyPair::generate().unwrap();
         let params = rcgen::CertificateParams::new(vec![NAME.to_owned()]).unwrap();
         Self {
-            authority: authority.pem(),
+            ca: ca.pem(),
             certificate: params.signed_by(&key, &issuer).unwrap().pem(),
             key: key.serialize_pem(),
         }
@@ -54,9 +54,9 @@ impl Authority {
     /// Rewrites the files so that the member trusts `trusted` and presents this CA's certificate. The new files are
     /// renamed into place, as a kubelet does.
     fn show(&self, files: &PeerTls, trusted: &[&Self]) {
-        let authorities: String = trusted.iter().map(|one| one.authority.as_str()).collect();
+        let ca_bundle: String = trusted.iter().map(|one| one.ca.as_str()).collect();
         let contents = [
-            (&files.ca_file, &authorities),
+            (&files.ca_file, &ca_bundle),
             (&files.cert_file, &self.certificate),
             (&files.key_file, &self.key),
         ];
@@ -72,7 +72,7 @@ impl Authority {
     async fn call(&self, address: SocketAddr) -> io::Result<CertificateDer<'static>> {
         let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let mut roots = RootCertStore::empty();
-        roots.add(certificate(&self.authority)).unwrap();
+        roots.add(certificate(&self.ca)).unwrap();
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
@@ -139,7 +139,7 @@ async fn alarm(member: &Member, is_wanted: impl Fn(&str) -> bool) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_speak_mutual_tls_and_refuse_plain_callers() {
     let mut group = Group::new();
-    group.tls = Some(Authority::new().begin(group.directory.path()));
+    group.tls = Some(TestCa::new().begin(group.directory.path()));
     let mut group = group.of_three().await;
     group.propose("sealed").await;
     group.everyone_has("sealed").await;
@@ -162,7 +162,7 @@ async fn peers_speak_mutual_tls_and_refuse_plain_callers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn group_gets_its_first_certificates_member_by_member() {
     let mut group = Group::new().of_three().await;
-    let files = Authority::new().begin(group.directory.path());
+    let files = TestCa::new().begin(group.directory.path());
     // TLS is optional at first, until every member has a certificate.
     for optional in [true, false] {
         group.tls = Some(PeerTls {
@@ -179,17 +179,17 @@ async fn group_gets_its_first_certificates_member_by_member() {
         }
     }
     let address = group.members[&1].options.peer_listen;
-    let mut plain = TcpStream::connect(address).await.unwrap();
-    plain.write_all(PREFACE).await.unwrap();
+    let mut with_secret_hint = TcpStream::connect(address).await.unwrap();
+    with_secret_hint.write_all(PREFACE).await.unwrap();
     // Expect a TLS alert or a closed connection, but no HTTP/2.
     let mut answer = Vec::new();
-    plain.read_to_end(&mut answer).await.ok();
+    with_secret_hint.read_to_end(&mut answer).await.ok();
     assert!(answer.len() < 16, "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn authorities_succeed_each_other_underneath_a_group_that_keeps_its_leader() {
-    let (old, new) = (Authority::new(), Authority::new());
+async fn ca_rotation_keeps_the_leader() {
+    let (old, new) = (TestCa::new(), TestCa::new());
     let mut group = Group::new();
     let files = old.begin(group.directory.path());
     group.tls = Some(files.clone());
@@ -241,14 +241,14 @@ async fn authorities_succeed_each_other_underneath_a_group_that_keeps_its_leader
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_that_cannot_be_used_leave_what_was_there_and_are_complained_about() {
-    let good = Authority::new();
+    let good = TestCa::new();
     let mut group = Group::new();
     let files = good.begin(group.directory.path());
     group.tls = Some(files.clone());
     group.start(0).await;
     let member = &group.members[&0];
     assert_eq!(member.node.status().alarm, None);
-    let others_key = Authority::new().key;
+    let others_key = TestCa::new().key;
     for (text, why) in [
         ("oops", "no private key in PEM"),
         (&*others_key, "does not match the certificate"),

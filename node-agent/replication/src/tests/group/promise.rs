@@ -63,7 +63,7 @@ async fn followers_answer_heartbeats_while_their_disks_hang() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_voter_elects_nobody_before_its_promise_is_over() {
+async fn a_restarted_voter_does_not_vote_before_its_promise_expires() {
     let mut group = Group::new().of_three().await;
     let leader = group.leader().await.replica.id();
     let mut others = group

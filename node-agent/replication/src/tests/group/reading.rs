@@ -26,7 +26,7 @@ async fn hold(member: &Member) -> (mpsc::Sender<()>, JoinHandle<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_that_cannot_apply_go_on_storing_entries() {
+async fn followers_that_cannot_apply_keep_storing_entries() {
     let mut group = Group::new();
     group.durability = Durability::Relaxed;
     let group = group.of_three().await;
@@ -70,12 +70,12 @@ async fn who_reads_the_leaders_state_for_long_holds_up_neither_it_nor_its_follow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn heartbeats_go_on_while_a_long_entry_is_applied_and_an_answer_waits_for_the_state() {
+async fn heartbeats_continue_while_a_long_entry_is_applied_and_a_request_waits_for_the_state() {
     let group = Group::new().of_three().await;
     let leader = group.leader().await.replica.clone();
     let (reader, may_read) = (leader.clone(), CancellationToken::new());
     let allowed = may_read.clone();
-    leader.answer_with(Arc::new(move |_| {
+    leader.set_request_handler(Arc::new(move |_| {
         let (reader, allowed) = (reader.clone(), allowed.clone());
         let answer = async move {
             allowed.cancelled().await;
@@ -122,7 +122,7 @@ async fn a_restarted_member_catches_up_with_what_it_had_not_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn youngest_entries_are_told_in_words_on_every_member() {
+async fn every_member_summarises_its_newest_entries() {
     let group = Group::new().of_three().await;
     group.propose("one").await;
     group.propose("two").await;

@@ -3,17 +3,17 @@
 use super::*;
 use crate::State as _;
 use crate::storage::codec;
-use crate::storage::snapshot::{SnapshotFile, View};
+use crate::storage::snapshot::{SnapshotFile, StateView};
 use crate::storage::types::SnapshotMeta;
 
 /// Builds a snapshot of an empty ledger that claims to cover the log up to `index`.
-fn snapshot_of(index: u64) -> View {
+fn snapshot_of(index: u64) -> StateView {
     let last = wal::Position {
         term: 1,
         node: 1,
         index,
     };
-    View {
+    StateView {
         meta: SnapshotMeta {
             last_log_id: Some(codec::log_id(last)),
             ..SnapshotMeta::default()
@@ -49,8 +49,8 @@ async fn a_member_whose_log_begins_after_its_snapshot_gives_its_id_up() {
         assert_eq!(status.node_id, None);
         let alarm = status.alarm.unwrap();
         assert!(alarm.contains(why), "{alarm}");
-        let anew = Uuid::new_v4();
-        group.members[&0].node.initialize(anew).await.unwrap();
-        group.propose("anew").await;
+        let fresh_group = Uuid::new_v4();
+        group.members[&0].node.initialize(fresh_group).await.unwrap();
+        group.propose("again").await;
     }
 }

@@ -3,7 +3,8 @@
 use futures::{TryStreamExt as _, stream};
 
 use super::*;
-use crate::{Guest, Seeds};
+use crate::Seeds;
+use crate::edge::EdgeCacheReport;
 
 /// The window: maximum bytes in flight.
 const WINDOW: u32 = 1 << 16;
@@ -13,26 +14,26 @@ async fn cache_asks_the_member_that_answers_and_is_listed_there() {
     let mut group = Group::new();
     group.start(0).await;
     let member = &group.members[&0];
-    let nobody = free_port().to_string();
-    let seeds = Seeds::try_new(vec![member.options.peer_advertise.clone(), nobody]).unwrap();
+    let unused = free_port().to_string();
+    let seeds = Seeds::try_new(vec![member.options.peer_advertise.clone(), unused]).unwrap();
     let alone = Seeds::try_new(vec![member.options.peer_advertise.clone()]).unwrap();
     member.node.find_group(alone).await;
-    member.replica.answer_with(Arc::new(|question| {
+    member.replica.set_request_handler(Arc::new(|question| {
         stream::iter([Ok(question), Ok("end".into())]).boxed()
     }));
 
     group.start(1).await;
     let (member, cache) = (&group.members[&0], &group.members[&1]);
     let line = cache.node.follow(&seeds, String::new(), WINDOW).await.unwrap();
-    let guest = Guest {
+    let report = EdgeCacheReport {
         name: "m-1".to_owned(),
         admin_address: "admin-1".to_owned(),
         lacks: 3,
-        ..Guest::default()
+        ..EdgeCacheReport::default()
     };
     for _ in 0..2 {
         let replies = line.ask(0, "question".into(), Some(3)).await.unwrap();
-        assert_eq!(member.node.guests()[0].0, guest);
+        assert_eq!(member.node.edge_caches()[0].0, report);
         let replies: Vec<Bytes> = replies.try_collect().await.unwrap();
         assert_eq!(replies.concat(), b"questionend");
         // Switch to the other seed, where no member listens.

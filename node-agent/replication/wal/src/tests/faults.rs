@@ -146,7 +146,7 @@ fn last_segment_of_a_full_disk_still_takes_entries() {
 }
 
 #[test]
-fn full_disk_recovers_when_somebody_else_frees_space() {
+fn full_disk_recovers_when_another_process_frees_space() {
     let disk = SimDisk::default();
     disk.lock().bytes_max = Some(2 * 8192);
     let wal = settled(&disk, small());

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::recovery::Found;
+use crate::recovery::RecoveredLog;
 use crate::{Done, Entry, Options, Position, Vote, Wal};
 
 mod basics;
@@ -158,7 +158,7 @@ impl Content {
         }
     }
 
-    fn found(found: &Found) -> Self {
+    fn found(found: &RecoveredLog) -> Self {
         let sources = found.replay.index.sources(0..u64::MAX, usize::MAX);
         let entries = sources.into_iter().map(|source| match source {
             crate::index::Source::Memory(entry) => entry,

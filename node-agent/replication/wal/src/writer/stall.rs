@@ -45,12 +45,13 @@ impl Writer {
         for request in flushes {
             (request.done)(Err(storage_full(Some(&error.to_string()))));
         }
-        let goes_on = |state: &mut State| !state.stopping && state.failed.is_none();
-        let waited =
-            self.shared
-                .work
-                .wait_timeout_while(self.shared.lock(), self.shared.options.retry_after, goes_on);
+        let is_running = |state: &mut State| !state.stopping && state.failed.is_none();
+        let waited = self.shared.work.wait_timeout_while(
+            self.shared.lock(),
+            self.shared.options.retry_after,
+            is_running,
+        );
         let mut state = waited.map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state);
-        goes_on(&mut state)
+        is_running(&mut state)
     }
 }
