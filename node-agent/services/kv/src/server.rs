@@ -28,33 +28,33 @@ use listener::ClientConnection;
 /// Options of the service. All numbers are greater than 0.
 #[derive(Debug)]
 pub struct Options {
-    /// The TCP address at which clients find the leader, whoever that is.
+    /// The TCP address that only the current leader serves.
     pub listen: SocketAddr,
-    /// A socket bound to it already, held by a parent process so that the port is never closed between two
-    /// leaders.
+    /// A socket that is already bound to `listen`. A parent process holds it, so that the port stays open during a
+    /// failover.
     pub socket: Option<std::net::TcpListener>,
-    /// The TCP address that this member serves, whoever leads.
+    /// The TCP address that this member always serves, whether or not it is the leader.
     pub member_listen: SocketAddr,
-    /// Largest value that is accepted, in bytes.
+    /// Maximum size of a value, in bytes.
     pub value_bytes_max: usize,
-    /// Quota for the whole store, in bytes: a change that would grow it beyond is refused.
+    /// Storage quota, in bytes. A write that would exceed it is refused.
     pub quota_bytes: u64,
-    /// Client connections that are open at a time, on both addresses together.
+    /// Maximum number of client connections, on both addresses together.
     pub connections_max: usize,
-    /// How long a caller whose request is in doubt waits beyond its timeout, before the answer is `unknown`.
+    /// How long past its timeout a client waits for an undecided write before the response is `unknown`.
     pub doubt: Duration,
-    /// Conflict policies by key prefix; the longest prefix that fits counts. A policy decides what happens to
-    /// a remembered write when a quorum wrote the key meanwhile.
+    /// Conflict policies by key prefix; the longest matching prefix applies. A policy decides what happens to a queued
+    /// offline write if a quorum has written the key in the meantime.
     pub policies: Vec<(String, Policy)>,
-    /// File of the outbox: the writes that this member accepted without a quorum.
+    /// The file in which this member queues offline writes.
     pub outbox_file: PathBuf,
-    /// Files with the clients' tokens, and with the certificate of both addresses.
+    /// The files with the client tokens and the TLS certificate for both addresses.
     pub access: AccessFiles,
     /// The registered metrics, which the service updates.
     pub metrics: Metrics,
     /// Filled when the service starts, for the status page and the metrics.
     pub shown: StatusHandle,
-    /// What this process follows if it is a cache.
+    /// The link to the upstream group, if this process is an edge cache.
     pub cache: Option<Cache>,
 }
 

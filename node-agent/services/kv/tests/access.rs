@@ -248,7 +248,7 @@ async fn tokens_are_asked_for_at_every_member_and_changed_ones_count() {
         );
     }
 
-    // The status is for everybody who reaches the admin port, and what journals hold is not.
+    // The status needs no token, so it must not show journal entries.
     let noted = ask(0, "POST", "/v1/journal/diary", OPS, "dear").await;
     assert_eq!(noted.status, 200, "{noted:?}");
     let status = group.detail(0);
@@ -312,7 +312,7 @@ async fn sessions_and_tickets_are_the_tokens_that_made_them() {
         let told = group.send(number, &request("GET", &outcome, OPS, "")).await;
         assert_eq!(told.json["outcome"], "done", "{told:?}");
     }
-    // A renewed token of the same name repeats what the former one asked for; another leader answers it.
+    // A rotated token with the same name retries the old token's request, under a new leader.
     fs::write(file(group.directory()), tokens(NEW)).unwrap();
     let leader = group.leader().await;
     group.stop(leader).await;
@@ -483,7 +483,7 @@ async fn clients_need_a_certificate_and_have_the_rights_of_its_name() {
         assert_eq!(answer.status, 200, "{answer:?}");
     }
 
-    // An edge cache has no token to put in a certificate's place.
+    // An edge cache has no token that it could forward for a certificate.
     group.use_tokens(None);
     let cache = group.start_cache("").await;
     let is_upgraded = |stored: Vec<u8>| stored.ends_with(&[1]);

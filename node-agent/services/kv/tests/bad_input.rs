@@ -26,7 +26,7 @@ async fn send(group: &Group, bytes: &[u8], endless: bool) -> String {
     tokio::select! {
         _ = reader.read_to_end(&mut answer) => {}
         () = sending => {
-            // A broken connection may still have an answer to read.
+            // A reset connection may still have a response to read.
             reader.read_to_end(&mut answer).await.ok();
         }
     }

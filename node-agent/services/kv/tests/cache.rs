@@ -1,4 +1,4 @@
-//! A cache beside its group, on a line that works: what it does by itself, and what a member does for it.
+//! An edge cache with a working WAN link: which requests it serves itself, and which it forwards to a member.
 
 #![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
 
@@ -81,7 +81,7 @@ async fn events_come_through_a_cache() {
     let published = group.ask(1, "POST", "/v1/bus/jobs/publish", "message").await;
     assert_eq!(published.json["delivered"], 1, "{published:?}");
     assert_eq!(messages.data().await["value"], "message");
-    // The cache tells changes of what it holds, and a member those of the rest.
+    // The cache streams the changes of the keys that it holds; a member streams the rest.
     for key in ["held/a", "other"] {
         let mut changes = Events::of(address, &format!("/v1/watch/{key}"), "").await;
         changes.next(": watching").await;

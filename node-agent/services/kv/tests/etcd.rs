@@ -78,7 +78,7 @@ fn all_from(start_revision: i64) -> RequestUnion {
     })
 }
 
-/// What a watch told: the kind, the key, its value and the one before.
+/// Reads events from a watch: each one's type, key, value and previous value.
 async fn told(answers: &mut Streaming<WatchResponse>, events: usize) -> Vec<(i32, String, String, String)> {
     let mut told = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -212,11 +212,11 @@ async fn transactions_and_elections_store_nothing_larger_than_a_put() {
 
 const KEYS: u8 = 40;
 
-/// A group with [`KEYS`] values that are too large for one answer of a watch, and the way to a member.
+/// Starts a group with [`KEYS`] values that are too large for one watch response, and connects to a member.
 async fn with_large_values() -> (Group, Channel) {
     let mut group = Group::of_three().await;
     group.quota_bytes = 64 << 20;
-    // The leader's quota says how much of the past is kept.
+    // The leader's quota determines how much MVCC history is kept.
     for number in 0..3 {
         group.stop(number).await;
         group.start(number).await;
@@ -327,7 +327,7 @@ async fn changes_that_were_made_together_have_one_id_over_http() {
     assert_eq!(removed.deleted, 2);
     let revision = removed.header.unwrap().revision;
     let mut told = Events::of(group.address(0), &format!("/v1/watch/?from={revision}"), "").await;
-    // Whoever is cut between both changes resumes from the one before.
+    // A client that disconnects between the two changes resumes from the previous revision.
     assert_eq!(told.next("id: ").await, (revision - 1).to_string());
     assert_eq!(told.data().await["key"], "a");
     assert_eq!(told.next("id: ").await, revision.to_string());
@@ -397,7 +397,7 @@ async fn a_member_that_is_behind_a_watch_tells_no_progress() {
     let channel = channel(&group, 0).await;
     let seen_elsewhere = store(&channel, "a", "1").await + 1;
     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-    // The answer to the second watch shows that the member has dealt with the request for progress.
+    // The response to the second watch proves that the member has processed the progress request.
     let resume = all_from(seen_elsewhere + 1);
     let mut answers = watch(&channel, [resume.clone(), progress, resume]).await;
     for _ in 0..2 {
@@ -561,7 +561,7 @@ async fn a_lock_goes_to_who_waits_longest_and_still_waits() {
     let mut third = JoinSet::new();
     third.spawn(lock(3));
     eventually("the third client waits", async || places().await == 3).await;
-    // A client that leaves gives its place up.
+    // A client that disconnects leaves the queue.
     second.abort_all();
     eventually("the second client has left", async || places().await == 2).await;
     assert!(third.try_join_next().is_none());
@@ -624,7 +624,7 @@ async fn a_member_that_is_alone_remembers_values_and_shows_them() {
         .map(|pair| (&pair.value[..], pair.mod_revision))
         .collect();
     assert_eq!(shown, [(&b"2"[..], stored.revision), (b"3", 0)]);
-    // Without a quorum nothing else is answered, and what timed out never takes place.
+    // Without a quorum all other requests time out, and a write that timed out is never applied.
     let mut late = Request::new(put("a", "5"));
     late.set_timeout(std::time::Duration::from_millis(300));
     assert!(keys.put(late).await.is_err());

@@ -79,8 +79,7 @@ async fn request_repeated_at_any_member_acts_once_also_under_the_next_leader() {
     assert_eq!(stranger.status, 410);
 }
 
-/// The member still remembers another write, which it cannot merge in the little time that the repeated
-/// request has.
+/// The member still has another offline write queued, which it cannot merge within the retry's short timeout.
 #[tokio::test(flavor = "multi_thread")]
 async fn repeat_of_a_write_that_was_carried_out_is_never_called_timed_out() {
     let mut group = Group::of_three().await;
@@ -275,7 +274,7 @@ async fn records_of_a_log_are_extracted_once() {
         .unwrap();
     let numbered = format!("{path}?session={session}&seq=1");
     for number in [1, 2] {
-        // The same request, repeated at another member.
+        // Retry the same request at another member.
         let again = group.ask(number, "POST", &numbered, "1 a\n2 b\n3 c").await;
         assert_eq!((again.valid(), again.value()), (true, "3 c"), "{again:?}");
     }
@@ -331,7 +330,7 @@ async fn many_keys_at_once() {
         (1, &json!(null))
     );
 
-    // Without a quorum, the range includes the writes that the member remembers.
+    // Without a quorum, the range includes the member's queued offline writes.
     let leader = group.leader().await;
     let last = (leader + 1) % 3;
     assert!(group.ask(last, "GET", "/v1/kv/m/a", "").await.valid());
@@ -471,7 +470,7 @@ async fn changes_are_watched_on_every_member() {
         assert_eq!(events.next("event: ").await, "delete");
         assert_eq!(events.data().await["revision"], 4);
     }
-    // When the leader ends, the follower's watcher goes on, and one that resumes at another member misses
+    // When the leader stops, the watch on the follower continues, and a watch that resumes at another member misses
     // nothing.
     group.stop(leader).await;
     let set = group
@@ -486,7 +485,7 @@ async fn changes_are_watched_on_every_member() {
     assert_eq!(resumed.data().await["key"], "w/c");
     let mut exact = Events::of(group.address(last), "/v1/watch/w/c?exact=true&from=1", "").await;
     assert_eq!(exact.data().await["key"], "w/c");
-    // Without `from`, only later changes are told. A watch from a revision that is forgotten is refused.
+    // Without `from`, only later changes are sent. A watch from a compacted revision is refused.
     let mut now = Events::of(group.address(last), "/v1/watch", "").await;
     now.next(": watching").await;
     let value = "x".repeat(64 << 10);

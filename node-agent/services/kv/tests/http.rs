@@ -17,14 +17,14 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use support::{Group, VALUE_BYTES_MAX, connect};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// An answer as it came over HTTP/1.1: status, fields by their names in small letters, body.
+/// A raw HTTP/1.1 response: the status, the headers by lowercase name, and the body.
 struct Raw {
     status: u16,
     fields: BTreeMap<String, String>,
     body: Vec<u8>,
 }
 
-/// Asks, and reads until the member closes the connection.
+/// Sends a request, and reads until the member closes the connection.
 async fn ask(group: &Group, method: &str, path: &str) -> Raw {
     let mut stream = connect(group.address(0)).await;
     let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
@@ -62,7 +62,7 @@ async fn head_is_answered_as_get_and_a_405_says_what_is_taken() {
         assert_eq!((head.status, &head.fields), (get.status, &get.fields), "{path}");
         assert!(head.body.is_empty() && !get.body.is_empty(), "{path}");
     }
-    // Streams have no end, so only their head is answered, and no subscriber is added.
+    // Streams never end, so HEAD returns only their headers, and adds no subscriber.
     for path in ["/v1/watch/", "/v1/bus/a/subscribe"] {
         let head = ask(&group, "HEAD", path).await;
         assert_eq!((head.status, head.body.len()), (200, 0), "{path}");

@@ -1,4 +1,4 @@
-//! A quorum is gone for a while: what clients are told meanwhile, and what they find when it is back.
+//! A temporary loss of quorum: the responses that clients get during it, and the state after it.
 
 mod support;
 
@@ -49,7 +49,7 @@ async fn leases_outlast_an_outage_that_is_longer() {
     for other in others {
         group.start(other).await;
     }
-    // The leader is still renewing the leases when this is asked.
+    // The leader is still renewing the leases when this request arrives.
     let own = group.ask(1, "GET", "/v1/kv/own", "").await;
     assert_eq!((own.valid(), own.timeout()), (false, false), "{own:?}");
     let got = group.ask(1, "GET", "/v1/kv/held", "").await;

@@ -1,6 +1,7 @@
-//! The cache's side of [`Follow`]: what it asks next, and what it takes in of the answers.
+//! The edge cache's side of a feed ([`Follow`]): what to request next, and how to apply each part of the response.
+//! Pure.
 //!
-//! The keys that fit are held, in their order: from the first one on that does not fit, none is.
+//! The cache holds keys in sorted order up to its size limit. It holds no key after the first one that does not fit.
 
 use std::collections::BTreeMap;
 
@@ -8,44 +9,44 @@ use kv_requests::peer::{Follow, Told, Wanted};
 use kv_store::{Copied, Extent, Item, Key, KvState, Merged, Mirrored, Walk, cost};
 use replication::NodeId;
 
-/// Keys that had no room are asked for again when this part of the budget has become free.
+/// Keys that did not fit are requested again once the size limit divided by this has been freed.
 const FREED_PART: u64 = 8;
-/// Keys that leave the copy at once: each may have a kilobyte, and a log entry 8 MiB.
+/// Maximum number of keys evicted by one log entry: a key may have 1 KiB, and an entry 8 MiB.
 const LEAVING_MAX: usize = 4096;
 
-/// What a cache knows of its copying besides its state. All of it may be lost.
+/// The volatile state of an edge cache's synchronization. It is safe to lose in a restart.
 #[derive(Debug)]
 pub struct Copying {
     member: NodeId,
     prefixes: Vec<Key>,
     bytes_max: u64,
-    /// What the state used when the keys after it had no room.
+    /// The cache's size when it last ran out of space.
     full_at: u64,
-    /// Whether an item was another one than the group expected here. Then the walk goes on as if nothing were known.
+    /// Set when a cached item did not have the revision that the group expected. The scan then fetches all values.
     distrusts: bool,
 }
 
-/// What a cache does next.
+/// The edge cache's next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// It asks a member.
+    /// Send this request to a member.
     Ask(Follow),
-    /// It changes its own state, and looks again.
+    /// Apply this update to the cache's state, then continue.
     Enter(Mirrored),
 }
 
-/// What a cache makes of a part of an answer.
+/// The result of processing one part of a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken {
-    /// What it takes in, if anything is new.
+    /// The update to apply, if anything has changed.
     pub part: Option<Mirrored>,
-    /// Whether the rest of the answer is still what it needs.
+    /// Whether to keep reading this feed. If not, the cache sends a new request.
     pub goes_on: bool,
 }
 
 impl Copying {
-    /// A cache that holds the keys with these prefixes, or all without any, as long as they take no more than `bytes_max`
-    /// together ([`KvState::used`]). `member` is the id under which it numbers its writes.
+    /// Copies the keys with these prefixes, or all keys if there are none, up to a total of `bytes_max`
+    /// ([`KvState::used`]). `member` is the ID under which the cache numbers its offline writes.
     #[must_use]
     pub fn new(member: NodeId, prefixes: &[String], bytes_max: u64) -> Self {
         let mut prefixes: Vec<Key> = prefixes.iter().map(|prefix| (&**prefix).into()).collect();
@@ -53,7 +54,7 @@ impl Copying {
             prefixes.push("".into());
         }
         prefixes.sort();
-        // One that begins with another one follows it in this order.
+        // After sorting, a prefix directly precedes its extensions.
         prefixes.dedup_by(|later, kept| later.starts_with(kept));
         Self {
             member,
@@ -64,7 +65,7 @@ impl Copying {
         }
     }
 
-    /// What follows from the cache's state.
+    /// Computes the next step from the cache's state.
     #[must_use]
     pub fn step(&mut self, state: &KvState) -> Step {
         let Some(extent) = state.extent() else {
@@ -74,7 +75,7 @@ impl Copying {
             let is_held = |prefix: &Key| extent.prefixes.iter().any(|held| prefix.starts_with(held));
             let border = match self.prefixes.iter().all(is_held) {
                 true => extent.border.clone(),
-                // Until the walk has come there, nobody knows which keys exist.
+                // Which keys exist under a new prefix is unknown until the scan reaches it.
                 false => Some("".into()),
             };
             let known_to = match &extent.walk {
@@ -104,7 +105,7 @@ impl Copying {
         Step::Ask(self.ask(state, extent))
     }
 
-    /// Whether there may be room for the keys that had none.
+    /// Whether enough space has been freed to retry the keys that did not fit.
     fn has_room(&self, used: u64) -> bool {
         used.saturating_add(self.bytes_max / FREED_PART) < self.full_at
     }
@@ -136,7 +137,7 @@ impl Copying {
         }
     }
 
-    /// Asks `group` for its first keys that this cache would hold.
+    /// Builds a request for the first keys of `group` that this cache would hold.
     #[must_use]
     pub fn first_keys(&self, group: u128) -> Follow {
         Follow {
@@ -153,7 +154,7 @@ impl Copying {
         }
     }
 
-    /// Begins to walk through all keys. The copy has those before `known_to`, and reaches those before `border`.
+    /// Starts a scan of all keys. The cache already has the keys before `known_to`, and serves those before `border`.
     fn begin(&self, revision: u64, group: u128, border: Option<Key>, known_to: Option<Key>) -> Mirrored {
         let walk = Walk {
             known_to,
@@ -168,11 +169,11 @@ impl Copying {
         unchanged(extent, revision)
     }
 
-    /// What the cache makes of a part of an answer.
+    /// Processes one part of a feed.
     pub fn take(&mut self, state: &KvState, told: Told) -> Taken {
         let known = state.extent().cloned().unwrap_or_default();
         match told {
-            // What is held of the former group shows nothing of this one.
+            // Keys copied from the previous group say nothing about the new one.
             Told::Group(group) => {
                 let nothing = Some("".into());
                 ended(self.begin(0, group, nothing.clone(), nothing))
@@ -181,7 +182,7 @@ impl Copying {
                 let border = known.border;
                 ended(self.begin(state.revision(), known.group, border.clone(), border))
             }
-            // The end of an answer for which the member lagged behind: all keys are still to be told.
+            // The feed timed out because the member lagged. The scan is still pending.
             Told::Changes { .. } if known.walk.is_some() => Taken {
                 part: None,
                 goes_on: false,
@@ -229,7 +230,7 @@ impl Copying {
         let Some(walk) = &extent.walk else {
             return nothing;
         };
-        // What the cache has in this part of the keys, and is not told, is not there any more.
+        // A cached key in this page's range that the page does not contain has been deleted.
         let is_before = |key: &[u8]| next.as_ref().is_none_or(|next| *key < **next);
         let own = state.range_from(&walk.next).map(|(key, _)| key);
         let own = own.take_while(|key| is_before(key)).take(LEAVING_MAX + 1);
@@ -237,7 +238,7 @@ impl Copying {
         let is_whole = own.len() <= LEAVING_MAX;
         if !is_whole {
             next = own.pop();
-            // The rest is asked for again.
+            // The remaining keys are requested again.
             keys.retain(|(key, _)| next.as_ref().is_some_and(|next| key < next));
         }
         let mut copies: BTreeMap<_, _> = own.into_iter().map(|key| (key, Copied::Removed(0))).collect();
@@ -284,7 +285,7 @@ impl Copying {
         }
     }
 
-    /// Adds to these copies that the last keys leave, until the others fit. Returns also what these use.
+    /// Adds evictions of the last keys to an update, until the rest fit. Also returns the resulting size.
     fn fitting(
         &mut self,
         state: &KvState,
@@ -304,7 +305,7 @@ impl Copying {
         let added: u64 = changed.iter().map(|(key, item)| cost_of(key, *item)).sum();
         let replaced: u64 = changed.keys().map(|key| cost_of(key, state.get(key))).sum();
         let mut used = state.used() + added - replaced;
-        // Both from the last key on.
+        // Merge the cached and the incoming keys in descending order.
         let stay = state.range_from(b"").rev().map(|(key, item)| (&**key, item));
         let mut stay = stay.filter(|(key, _)| !changed.contains_key(key)).peekable();
         let come = changed.iter().rev();
@@ -320,7 +321,7 @@ impl Copying {
         }
         if let Some(first) = leaving.last() {
             self.full_at = used;
-            // Behind the border there is nothing to walk for.
+            // The scan need not continue past the first evicted key.
             extent.walk = extent.walk.filter(|walk| walk.next < *first).map(|walk| Walk {
                 known_to: Some(
                     walk.known_to
@@ -341,7 +342,7 @@ impl Copying {
     }
 }
 
-/// A new extent, and nothing else.
+/// An update that changes only the extent.
 fn unchanged(extent: Extent, revision: u64) -> Mirrored {
     Mirrored {
         extent,
@@ -351,7 +352,7 @@ fn unchanged(extent: Extent, revision: u64) -> Mirrored {
     }
 }
 
-/// Takes something in, and needs another answer then.
+/// Applies an update and ends the current feed.
 fn ended(part: Mirrored) -> Taken {
     Taken {
         part: Some(part),

@@ -1,8 +1,5 @@
-//! A cache: it follows the keys of a group from outside, over a line that may be slow, lose packets, and break.
-//!
-//! Its own group has one member, which always leads. What that group holds is a copy of the followed one's keys. So reads
-//! with `consistent=false` and watches are answered from the cache's own disk, whatever the line does, and what a client
-//! writes with `consistent=false` waits in the outbox. A member does the rest (`handed.rs`).
+//! An edge cache's connection to its upstream group, and the loop that copies the group's keys over it. The WAN link
+//! may be slow, lossy or down.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,28 +19,28 @@ use uuid::Uuid;
 use crate::copying::{Copying, Step, Taken};
 use crate::tokens::CopiedTokens;
 
-/// The connection on which the group tells what it holds, and the one for everything else, which must not wait behind it.
+/// The feed has its own connection, so that other requests never queue behind it.
 const FOLLOWING: usize = 0;
 const ASKING: usize = 1;
-/// The pause before a question is asked again that was not answered.
+/// Delay before a request without a response is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A line on which something has come so lately counts as working.
+/// The link counts as up if a member has responded within this time.
 const HEARD_LATELY: Duration = Duration::from_secs(1);
-/// Largest answer that is read as a whole: it says what became of remembered writes.
+/// Maximum size of a response that is buffered whole. The largest is the outcome of a merge.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// What a cache holds, and what it may cost.
+/// Which keys an edge cache holds, and its resource limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CacheTerms {
-    /// How the keys begin; all keys without any.
+    /// The key prefixes to cache; empty for all keys.
     pub prefixes: Vec<String>,
-    /// Bytes of the keys together, counted as those of the quota.
+    /// Maximum total size of the cached keys, counted as for the storage quota.
     pub bytes_max: u64,
-    /// Bytes of keys and values that are fetched in a second; none: as many as come.
+    /// Rate limit for fetching keys and values, in bytes per second; `None` for no limit.
     pub rate_max: Option<u64>,
 }
 
-/// The way from a cache to its group. Clones share everything.
+/// An edge cache's link to its upstream group. Clones share it.
 #[derive(Clone)]
 pub struct Cache(Arc<Inner>);
 
@@ -55,11 +52,11 @@ struct Inner {
 
 #[derive(Default)]
 struct Heard {
-    /// When a member said something last.
+    /// When a member last responded.
     at: Option<Instant>,
-    /// Since when there is no news of the group, and why.
+    /// Since when the feed has been failing, and why.
     trouble: Option<(Instant, String)>,
-    /// Whether the seeds lead to an unrelated group that the cache does not follow yet.
+    /// Whether the seeds lead to an unrelated group that the cache has not accepted yet.
     doubts_group: bool,
 }
 
@@ -70,7 +67,7 @@ impl std::fmt::Debug for Cache {
 }
 
 impl Cache {
-    /// A cache of the group at the other end of the line.
+    /// Creates an edge cache of the group that `line` connects to.
     #[must_use]
     pub fn new(line: Line, terms: CacheTerms) -> Self {
         line.expect_small_messages();
@@ -81,7 +78,7 @@ impl Cache {
         }))
     }
 
-    /// For how long there has been no news of the group, and why; none while all is well.
+    /// For how long the feed from the group has been failing, and why; `None` while it works.
     #[must_use]
     pub fn trouble(&self) -> Option<(Duration, String)> {
         let heard = self.heard();
@@ -89,7 +86,7 @@ impl Cache {
         trouble.map(|(since, why)| (since.elapsed(), why.clone()))
     }
 
-    /// Why this cache is of no use yet: its first copy of the group is not complete.
+    /// Why this edge cache is not ready; `None` once its first copy of the keys is complete.
     #[must_use]
     pub fn not_ready(&self, replica: &Replica<KvState>) -> Option<String> {
         let is_complete = |state: &KvState| {
@@ -106,17 +103,17 @@ impl Cache {
         ))
     }
 
-    /// Whether all keys fit that this cache is to hold.
+    /// Whether all keys that this edge cache should hold fit within its size limit.
     #[must_use]
     pub fn has_room(&self, replica: &Replica<KvState>) -> bool {
         replica.local(|state| {
             let extent = state.extent();
-            // While the cache walks through the keys, nobody knows yet.
+            // This is unknown until the scan completes.
             extent.is_none_or(|extent| extent.border.is_none() || extent.walk.is_some())
         })
     }
 
-    /// The id under which the group knows what this cache has written.
+    /// The ID under which the group tracks this edge cache's offline writes.
     pub(crate) fn id(&self) -> NodeId {
         self.0.line.cache_id()
     }
@@ -125,10 +122,10 @@ impl Cache {
         self.0.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the copy the same as what the group holds. Never ends.
+    /// Keeps the cached keys in sync with the group. Never returns.
     pub(crate) async fn follow(&self, replica: &Replica<KvState>, tokens: &CopiedTokens) -> Infallible {
         let mut leadership = replica.leadership();
-        // What the own group holds is known once this process leads it, a moment after its start.
+        // The cache's own state is complete once this process leads its single-member group, shortly after startup.
         let leads = leadership.wait_for(|role| matches!(role, Leadership::Leader { .. }));
         if leads.await.is_err() {
             return std::future::pending().await;
@@ -141,7 +138,8 @@ impl Cache {
         loop {
             let group = copied_group(replica);
             let listened = async {
-                // Tokens come before keys, so that a token withdrawn during an outage never reads what was written since.
+                // Tokens are fetched before keys, so that a token revoked during an outage cannot read what was written
+                // since.
                 if tokens_of != Some(group) {
                     tokens.refresh(group).await.map_err(|error| {
                         self.0.line.turn();
@@ -157,7 +155,7 @@ impl Cache {
                 continue;
             };
             failures = failures.saturating_add(1);
-            // One broken answer is no trouble: the next question goes on.
+            // A single failure is not reported: the next request resumes the feed.
             if failures > 1 {
                 self.note_trouble(&why);
             }
@@ -165,13 +163,13 @@ impl Cache {
         }
     }
 
-    /// Asks what is new, and takes it in as it comes. An error says why nothing came.
+    /// Requests a feed, and applies its parts as they arrive. The error says why the feed failed.
     async fn listen(&self, replica: &Replica<KvState>, copying: &mut Copying) -> Result<(), String> {
         let question = match replica.local(|state| copying.step(state)) {
             Step::Enter(part) => return enter(replica, part).await,
             Step::Ask(question) => peer::encode(&Question::Follow(question)),
         };
-        // How much is lacking is not known before all of it has come.
+        // The lag is unknown until the whole feed has arrived, so 0 is reported.
         let asked = self.0.line.ask(FOLLOWING, question, Some(0)).await;
         let mut replies = asked.map_err(|error| in_words(&error))?;
         let mut has_heard = false;
@@ -188,7 +186,7 @@ impl Cache {
             let Taken { part, goes_on } = replica.local(|state| copying.take(state, told));
             match part {
                 Some(part) => enter(replica, part).await?,
-                // Perhaps only this member lags behind.
+                // This member may be lagging, so try another one.
                 None if !goes_on => self.0.line.turn(),
                 None => {}
             }
@@ -203,7 +201,8 @@ impl Cache {
         }
     }
 
-    /// Fails if `told` would empty this cache for a group that has no keys for it and is no successor of the one it has copied.
+    /// Refuses to switch to an unrelated group that has no keys for this cache, because that would empty the cache. A
+    /// group restored from the previous one's backup counts as related.
     async fn check_group(
         &self,
         replica: &Replica<KvState>,
@@ -235,7 +234,7 @@ impl Cache {
         Ok(())
     }
 
-    /// Waits for as long as so many bytes may take. Meanwhile the member waits, too, once what may be under way is full.
+    /// Enforces the rate limit by sleeping. Flow control then applies backpressure to the member.
     async fn pause_after(&self, bytes: usize) {
         if let Some(rate) = self.0.terms.rate_max {
             let micros = (bytes as u64).saturating_mul(1_000_000) / rate.max(1);
@@ -259,14 +258,14 @@ impl Cache {
         }
     }
 
-    /// Returns once the line works: a member has said something a moment ago, or does so now.
+    /// Waits until the link is up: a member has responded recently, or responds now.
     pub(crate) async fn reach(&self) {
         loop {
             let heard_at = self.heard().at;
             if heard_at.is_some_and(|at| at.elapsed() < HEARD_LATELY) {
                 return;
             }
-            // Any answer will do.
+            // Any response proves that the link is up.
             if self.ask_any(&Question::Confirm).await.is_some() {
                 return;
             }
@@ -274,7 +273,7 @@ impl Cache {
         }
     }
 
-    /// Has the group merge writes that this cache remembers. Returns none if nobody said what became of them.
+    /// Sends queued offline writes to the group. Returns `None` if no member reported the outcome.
     pub(crate) async fn merge(
         &self,
         member: NodeId,
@@ -295,7 +294,7 @@ impl Cache {
         }
     }
 
-    /// Asks a member that answers; for questions that may be asked twice.
+    /// Sends an idempotent request to any member that responds.
     async fn ask_any(&self, question: &Question) -> Option<Reply> {
         let asked = self.0.line.ask(ASKING, peer::encode(question), None).await;
         let mut replies = asked.ok()?;
@@ -314,14 +313,15 @@ impl Cache {
         peer::decode(&whole).ok()
     }
 
-    /// Asks a member a question whose response has one part.
+    /// Sends a request whose response has a single part.
     pub(crate) async fn ask_for_one<T: DeserializeOwned>(&self, question: &Question) -> Result<T, AskError> {
         let part = self.ask(question, false).await?.next().await;
         let part = part.ok_or_else(|| AskError("the response ended early".to_owned()))??;
         peer::decode(&part).map_err(|error| AskError(format!("a response does not decode: {error}")))
     }
 
-    /// Asks a member for an answer in parts. With `once`, only the one that has answered last.
+    /// Sends a request with a streamed response. With `once`, it goes only to the member that responded last, without a
+    /// retry.
     pub(crate) async fn ask(&self, question: &Question, once: bool) -> Result<ReplyStream, AskError> {
         let question = peer::encode(question);
         match once {
@@ -330,12 +330,12 @@ impl Cache {
         }
     }
 
-    /// Notes that the line has worked a moment ago.
+    /// Records that a member has just responded.
     pub(crate) fn note_answer(&self) {
         self.heard().at = Some(now());
     }
 
-    /// Asks another member from now on, once one has said that it is there.
+    /// Marks the link as down, and fails over to the next member.
     pub(crate) fn note_silence(&self) {
         self.heard().at = None;
         self.0.line.turn();
@@ -347,7 +347,7 @@ pub(crate) fn copied_group(replica: &Replica<KvState>) -> u128 {
     replica.local(|state| state.extent().map_or(0, |extent| extent.group))
 }
 
-/// Changes the cache's own state.
+/// Applies an update to the cache's own state.
 async fn enter(replica: &Replica<KvState>, part: Mirrored) -> Result<(), String> {
     let request = Request {
         session: 0,
@@ -361,10 +361,10 @@ async fn enter(replica: &Replica<KvState>, part: Mirrored) -> Result<(), String>
         .map_err(|error| format!("this cache cannot store what has come: {error}"))
 }
 
-/// Why a member did not answer, for people.
+/// The message for a failed request, with advice if the members are too old.
 fn in_words(error: &AskError) -> String {
     let AskError(why) = error;
-    // What members say to a question that they cannot read.
+    // Older members respond with this text to a request that they cannot decode.
     if why.contains("no question: ") {
         return format!("the members run a version that knows no caches of keys: upgrade them ({why})");
     }
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn members_that_know_no_caches_are_to_be_upgraded() {
-        // As members answer what they cannot read.
+        // This is how members report a request that they cannot decode.
         let error = peer::decode::<Question>(b"\x7f").unwrap_err();
         let why = in_words(&AskError(format!("10.0.0.1:7411: no question: {error}")));
         assert!(

@@ -143,12 +143,12 @@ impl Origin {
         let (mut changes, until) = (self.handles.authenticator.changes(), now() + FEED_DURATION);
         loop {
             changes.mark_unchanged();
-            // A member that is cut off may not have been given the newest tokens file.
+            // A partitioned member may not have received the latest tokens file.
             if self.replica.group() == 0 || !self.replica.is_caught_up() {
                 return Err(AskError(OUTDATED.to_owned()));
             }
             if group != 0 && group != self.replica.group() {
-                // The edge cache learns of the other group when it asks for keys.
+                // The edge cache detects the different group when it requests keys.
                 return match wait {
                     true => Err(AskError("the member is in another group".to_owned())),
                     false => Ok(None),
@@ -230,7 +230,7 @@ impl Origin {
                 }
                 Next::Wait => {}
             }
-            // A member that is cut off would call what it has the newest.
+            // A partitioned member would present stale data as current.
             if !self.replica.is_caught_up() {
                 refuse(OUTDATED).await;
                 return;
@@ -281,7 +281,7 @@ impl Origin {
                 let part = ForwardedPart::Answer(Value::from(&bounded_json(answer)[..]));
                 self.send_part(&part, room, parts).await;
             }
-            // A cache has an outbox of its own.
+            // An edge cache lists its own outbox, and never forwards this operation.
             Ok((NativeResponse::Outbox(_), _)) => {}
             Ok((NativeResponse::Events(mut events), _)) => {
                 while let Some(event) = events.next().await {

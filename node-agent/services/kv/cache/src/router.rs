@@ -155,7 +155,7 @@ impl CacheRouter {
         if !terms.local {
             tokio::select! {
                 biased;
-                // What this cache remembers is merged first, so that its own clients see one order.
+                // Queued offline writes are merged first, so that this edge cache's clients see one order.
                 () = self.handles.writes.outbox().merged() => {}
                 () = reached(deadline.at) => if !in_doubt {
                     return Ok(NativeResponse::Answer(timeout()));
@@ -209,7 +209,7 @@ impl CacheRouter {
                 let answer: ApiResponse = serde_json::from_slice(json.as_ref())
                     .map_err(|error| AskError(format!("an answer does not decode: {error}")))?;
                 if answer.timeout {
-                    // Perhaps only this member has no quorum.
+                    // This member may be partitioned from its quorum, so try another one next time.
                     self.cache.note_silence();
                 }
                 Ok(NativeResponse::Answer(answer))

@@ -1,5 +1,5 @@
-//! An edge cache's copy of its group's tokens: fetched from a member, kept on the disk, and in force while the WAN link is
-//! down. It has digests, and no token. An edge cache without a copy serves nothing by itself.
+//! An edge cache's copy of its group's tokens. It is fetched from a member, stored on disk, and enforced while the WAN
+//! link is down. It contains only digests. An edge cache without a copy forwards every request.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -21,15 +21,15 @@ use tracing::{info, warn};
 use crate::forwarded::{ForwardedPart, ended};
 use crate::link::{Cache, copied_group};
 
-/// The pause after a question that no member answered.
+/// Delay before a request without a response is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How often members are asked that are too old to report changes.
+/// Polling interval for members that are too old to support a long poll.
 const POLL_EVERY: Duration = Duration::from_secs(5);
-/// So many responses of old members in a row leave a copy in force: during a rolling upgrade, the next member may be a
-/// new one. More than a group has voters.
+/// A listed copy stays in effect for this many consecutive responses from old members, because during a rolling upgrade
+/// the next member may be a new one. The number exceeds a group's voters.
 const OLD_RESPONSES_MAX: u32 = 8;
 
-/// The copy, and the way to keep it up to date. Clones share everything.
+/// The copy of the group's tokens, and its synchronization. Clones share it.
 #[derive(Clone)]
 pub(crate) struct CopiedTokens(Arc<Shared>);
 
@@ -38,7 +38,7 @@ struct Shared {
     path: PathBuf,
     has_own_file: bool,
     held: Mutex<Held>,
-    /// The copy that the file has. Locked while the file is written.
+    /// The copy that is in the file. Locked while the file is written.
     stored: tokio::sync::Mutex<Option<Arc<TokensCopy>>>,
     /// Notified when the copy has changed.
     changed: watch::Sender<()>,
@@ -47,16 +47,16 @@ struct Shared {
 #[derive(Default)]
 struct Held {
     copy: Option<Arc<TokensCopy>>,
-    /// Responses in a row from members that cannot list their tokens.
+    /// Consecutive responses from members that cannot list their tokens.
     old_responses: u32,
-    /// Why the copy is not on the disk.
+    /// Why the copy could not be stored on disk.
     unstored: Option<String>,
-    /// The alarm that the log has last reported.
+    /// The alarm that was logged last.
     logged: Option<String>,
 }
 
 impl CopiedTokens {
-    /// Reads the copy at `path`. A file that cannot be used counts as none.
+    /// Loads the copy at `path`. An unreadable file is treated as missing.
     pub(crate) fn open(cache: Cache, path: PathBuf, has_own_file: bool) -> Self {
         let read = fs::read(&path)
             .and_then(|bytes| TokensCopy::of_file(&bytes).ok_or_else(|| io::Error::other("it is damaged")));
@@ -79,7 +79,7 @@ impl CopiedTokens {
         }))
     }
 
-    /// The copy in force; none before a member has answered.
+    /// The current copy; `None` until one has been loaded or fetched.
     pub(crate) fn get(&self) -> Option<Arc<TokensCopy>> {
         self.held().copy.clone()
     }
@@ -94,7 +94,7 @@ impl CopiedTokens {
         self.get().is_some_and(|copy| copy.is_upgraded)
     }
 
-    /// Why the group's tokens are not enforced here as they should be, and what follows from it.
+    /// Why the group's tokens are not fully enforced here, and the consequence; `None` if they are.
     pub(crate) fn alarm(&self) -> Option<String> {
         let held = self.held();
         let why = match held.copy.as_ref().map(|copy| &copy.tokens) {
@@ -111,13 +111,13 @@ impl CopiedTokens {
         ))
     }
 
-    /// Takes in each change of the group's tokens. Never ends.
+    /// Applies each change of the group's tokens. Never returns.
     pub(crate) async fn follow(&self, replica: &Replica<KvState>) -> Infallible {
         loop {
             let mut changes = self.0.changed.subscribe();
             let fetched = tokio::select! {
                 fetched = self.fetch(copied_group(replica), true) => fetched,
-                // The member waits for a change of a copy that is no longer the one in force.
+                // The long poll refers to a copy that has been replaced, so restart it.
                 _ = changes.changed() => continue,
             };
             if self.take_in(fetched).await.is_err() {
@@ -132,12 +132,12 @@ impl CopiedTokens {
         }
     }
 
-    /// Brings the copy up to date now, if the members are in the group of this UUID, or it is 0.
+    /// Fetches the tokens now, if the members belong to the group with this UUID or it is 0.
     pub(crate) async fn refresh(&self, group: u128) -> Result<(), AskError> {
         self.take_in(self.fetch(group, false).await).await
     }
 
-    /// Asks a member. Returns none if the copy is to stay.
+    /// Requests the tokens from a member. Returns `None` if the current copy stays.
     async fn fetch(&self, group: u128, wait: bool) -> Result<Option<TokensCopy>, AskError> {
         let known = self.get().map(|copy| copy.fingerprint());
         match self
@@ -146,7 +146,7 @@ impl CopiedTokens {
             .ask_for_one(&Question::Tokens { group, known, wait })
             .await
         {
-            // What members say to a question that they cannot read.
+            // Older members respond with this text to a request that they cannot decode.
             Err(error) if error.0.contains("no question: ") => self.fetch_from_old_member().await.map(Some),
             fetched => fetched.inspect(|_| self.held().old_responses = 0),
         }
@@ -171,7 +171,7 @@ impl CopiedTokens {
         })
     }
 
-    /// Puts a fetched copy in force, stores it, and logs what has changed.
+    /// Activates and stores a fetched copy, and logs changes of the alarm.
     async fn take_in(&self, fetched: Result<Option<TokensCopy>, AskError>) -> Result<(), AskError> {
         if let Ok(Some(copy)) = &fetched
             && self.get().as_deref() != Some(copy)
@@ -190,7 +190,7 @@ impl CopiedTokens {
         fetched.map(drop)
     }
 
-    /// Writes the copy to the disk, unless it is there.
+    /// Writes the copy to disk, unless the file is current.
     async fn store(&self) {
         let mut stored = self.0.stored.lock().await;
         let Some(copy) = self.get().filter(|copy| stored.as_ref() != Some(copy)) else {
@@ -198,7 +198,7 @@ impl CopiedTokens {
         };
         let (path, bytes) = (self.0.path.clone(), copy.to_file());
         let written = blocking(move || {
-            // An outdated file would bring a withdrawn token back at the next start.
+            // On failure, delete the outdated file: it would restore a revoked token at the next start.
             replace(&path, &bytes).inspect_err(|_| drop(fs::remove_file(&path)))
         });
         let written = written.await.and_then(|written| written);

@@ -1,5 +1,4 @@
-//! Users and roles as etcd's clients know them: each name of the tokens file is a user with a role of the same name. They are
-//! changed in that file.
+//! The `Auth` service, read-only. Each name in the tokens file appears as a user with a role of the same name.
 
 use std::sync::Arc;
 
@@ -13,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use crate::service::{EtcdCaller, EtcdService};
 
-/// Why users and roles cannot be changed here.
+/// The error for calls that would change users or roles.
 const IN_THE_FILE: &str = "users and roles are the entries of the tokens file: change it there";
 
 fn unchangeable<T>() -> Result<Response<T>, Status> {
@@ -205,7 +204,7 @@ fn names(service: &EtcdService) -> Vec<String> {
     names.into_iter().flatten().collect()
 }
 
-/// Refuses a caller that asks for others: as in etcd, only an administrator may see them.
+/// As in etcd, a client may see only its own user and role unless it is an administrator.
 fn check(caller: &EtcdCaller, name: &str) -> Result<(), Error> {
     match caller.grant.name() == Some(name) || caller.grant.allows(Level::Admin, "") {
         true => Ok(()),
@@ -213,7 +212,7 @@ fn check(caller: &EtcdCaller, name: &str) -> Result<(), Error> {
     }
 }
 
-/// The keys that begin with a prefix, as the first one and the one after the last.
+/// A prefix as an etcd key range: the first key and the exclusive end.
 fn range_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let first = if prefix.is_empty() { &b"\0"[..] } else { prefix };
     (first.to_vec(), after_prefix(prefix).unwrap_or_else(|| vec![0]))

@@ -1,4 +1,4 @@
-//! The members of the group. They come and go by the operator, or by `quorate-agent members`.
+//! The `Cluster` service, read-only. The operator or `quorate-agent members` changes the membership.
 
 use etcd_api::etcdserverpb::cluster_server::Cluster;
 use etcd_api::etcdserverpb::{
@@ -44,7 +44,7 @@ impl Cluster for EtcdService {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        // As in etcd, this needs no token: Patroni asks before it authenticates.
+        // As in etcd, this needs no token: Patroni calls it before it authenticates.
         let caller = self.anonymous(request.metadata())?;
         if request.into_inner().linearizable {
             let barrier = self.handles.reads.barrier();
@@ -53,7 +53,7 @@ impl Cluster for EtcdService {
         let members = self.replica().members();
         let members = join_all(members.into_iter().map(|member| describe(self, member))).await;
         Ok(Response::new(MemberListResponse {
-            // As in etcd, this is about no revision.
+            // As in etcd, this header has no revision.
             header: Some(self.header(0)),
             members,
         }))

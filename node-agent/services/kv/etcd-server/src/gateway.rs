@@ -1,4 +1,4 @@
-//! The same calls in JSON, under `/v3/`, and the paths by which etcd is asked for its version and health.
+//! etcd's JSON gateway under `/v3/`, and its version and health endpoints.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::keys::QUEUED;
 use crate::service::EtcdService;
 use crate::{COMMON_VERSION, VERSION, route};
 
-/// Whether a path belongs to etcd's API.
+/// Whether an HTTP path belongs to etcd's API.
 #[must_use]
 pub fn is_json_path(path: &str) -> bool {
     path.starts_with("/v3/") || matches!(path, "/version" | "/health" | "/readyz" | "/livez" | "/metrics")
 }
 
-/// Answers a request to such a path.
+/// Serves a request to a path that [`is_json_path`] accepts.
 pub async fn serve_json(
     handles: &Arc<Handles>,
     signals: &ConnectionSignals,
@@ -63,7 +63,7 @@ pub async fn serve_json(
     }
 }
 
-/// Calls the gRPC service in this process, and translates both messages.
+/// Calls the gRPC service in-process, converting the request from JSON and the response to JSON.
 async fn call(
     service: EtcdService,
     method: Method,
@@ -125,17 +125,17 @@ fn put(messages: &mut BytesMut, message: &[u8]) {
     messages.put_slice(message);
 }
 
-/// The messages of an answer, as they arrive.
+/// Converts the messages of a gRPC response to JSON as they arrive.
 struct Answers {
     body: Body,
     arrived: BytesMut,
     method: Method,
-    /// Writes the message that has begun and not ended.
+    /// The writer of the message that is partly converted.
     writer: Option<json::Writer>,
 }
 
 impl Answers {
-    /// The JSON of the next bytes that arrive.
+    /// The JSON for the next bytes of the gRPC response.
     async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
             match self.translate() {
@@ -157,7 +157,8 @@ impl Answers {
         }
     }
 
-    /// Translates as much as has arrived; none if it is not the method's response. In a stream each message has a line.
+    /// Converts all bytes that have arrived; `None` if they are not a valid response of the method. In a stream, each
+    /// message gets its own line.
     fn translate(&mut self) -> Option<String> {
         let (before, after) = match self.method.streams_responses() {
             true => (gateway::RESULT_BEGIN, gateway::RESULT_END),
@@ -188,7 +189,7 @@ impl Answers {
     }
 }
 
-/// A response that is translated while it is sent, after its `first` bytes.
+/// A response that starts with `first`, and whose remainder is converted while it is sent.
 fn streamed(first: Option<String>, answers: Answers) -> HttpResponse {
     let rest = stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;
@@ -232,7 +233,7 @@ fn refused(status: &Status) -> HttpResponse {
         gateway::refusal(status),
     );
     if status.code() == Code::Unauthenticated {
-        // RFC 9110 §11.6.1: a 401 names the scheme that would do.
+        // RFC 9110 §11.6.1: a 401 response names the authentication scheme.
         reply
             .headers_mut()
             .insert(WWW_AUTHENTICATE, HeaderValue::from_static(access::SCHEME));
@@ -240,10 +241,10 @@ fn refused(status: &Status) -> HttpResponse {
     reply
 }
 
-/// Whether this member can serve. A member without a leader still answers what it knows, and so is alive.
+/// The health endpoints. A member without a leader is not healthy, but it is live, because it still serves local reads.
 fn health(service: &EtcdService, uri: &Uri) -> HttpResponse {
     let (path, mut query) = (uri.path(), uri.query().unwrap_or_default().split('&'));
-    // Liveness probes that are older than `/livez` ask in the second way.
+    // Liveness probes from before `/livez` use `/health?serializable=true`.
     let asks_for_life =
         path == "/livez" || path == "/health" && query.any(|pair| pair == "serializable=true");
     let replica = service.replica();

@@ -1,4 +1,5 @@
-//! Writes the large messages of `messages.rs` while they are sent. The numbers are those of the fields in `etcd.proto`.
+//! Encodes large responses while they are sent; `messages.rs` builds the small ones. The numbers are the field numbers
+//! in `etcd.proto`.
 
 use std::ops::Range;
 
@@ -57,7 +58,7 @@ impl<'a> KeyValue<'a> {
     }
 }
 
-/// `head` with a list of pairs as its next field.
+/// Encodes `head`, followed by `pairs` as the repeated field `tag`.
 pub(crate) fn with_pairs(head: &impl prost::Message, tag: u32, pairs: Vec<Pair>) -> Outgoing {
     let length = |pair: &Pair| field_len(tag, KeyValue::of(&pair.key, &pair.record).len());
     let write = move |pair: Pair, out: &mut Outgoing| KeyValue::of(&pair.key, &pair.record).write(tag, out);
@@ -66,7 +67,7 @@ pub(crate) fn with_pairs(head: &impl prost::Message, tag: u32, pairs: Vec<Pair>)
     out
 }
 
-/// A `RangeResponse`.
+/// Encodes a `RangeResponse`.
 pub(crate) fn found(found: Found, header: ResponseHeader) -> Outgoing {
     let head = RangeResponse {
         header: Some(header),
@@ -78,7 +79,7 @@ pub(crate) fn found(found: Found, header: ResponseHeader) -> Outgoing {
     out
 }
 
-/// A `PutResponse`.
+/// Encodes a `PutResponse`.
 pub(crate) fn put(previous: Option<Pair>, header: ResponseHeader) -> Outgoing {
     let head = PutResponse {
         header: Some(header),
@@ -87,7 +88,7 @@ pub(crate) fn put(previous: Option<Pair>, header: ResponseHeader) -> Outgoing {
     with_pairs(&head, 2, previous.into_iter().collect())
 }
 
-/// A `DeleteRangeResponse`.
+/// Encodes a `DeleteRangeResponse`.
 pub(crate) fn deleted(deleted: u64, previous: Vec<Pair>, header: ResponseHeader) -> Outgoing {
     let head = DeleteRangeResponse {
         header: Some(header),
@@ -97,7 +98,7 @@ pub(crate) fn deleted(deleted: u64, previous: Vec<Pair>, header: ResponseHeader)
     with_pairs(&head, 3, previous)
 }
 
-/// A `TxnResponse`.
+/// Encodes a `TxnResponse`.
 pub(crate) fn txn(done: TxnDone, header: ResponseHeader) -> Outgoing {
     let mut revision = header.revision - i64::from(done.changes());
     steps(done, header, &mut revision, header.revision)
@@ -134,12 +135,12 @@ struct Told<'a> {
     before: Option<KeyValue<'a>>,
 }
 
-/// The field `events` of a `WatchResponse`.
+/// The field number of `events` in a `WatchResponse`.
 const EVENTS: u32 = 11;
 
 impl<'a> Told<'a> {
-    /// None for a change that was made before the store kept its history. Changes from the revision `previous_from` on tell
-    /// what they replaced.
+    /// Returns `None` for an event from before the MVCC history was enabled. Events from the revision `previous_from`
+    /// on include the previous value.
     fn of(event: &'a Event, previous_from: u64) -> Option<Self> {
         let trace = event.trace.as_deref()?;
         let before = trace.before.as_ref().filter(|_| event.revision >= previous_from);
@@ -176,13 +177,13 @@ impl<'a> Told<'a> {
     }
 }
 
-/// The bytes that an event takes in a `WatchResponse`; see [`events`] for `previous_from`.
+/// The encoded size of an event in a `WatchResponse`; see [`events`] for `previous_from`.
 pub(crate) fn event_len(event: &Event, previous_from: u64) -> usize {
     Told::of(event, previous_from).map_or(0, |told| field_len(EVENTS, told.len()))
 }
 
-/// `head` with the wanted events among those at `places` in a batch. Those from the revision `previous_from` on tell what they
-/// replaced.
+/// Encodes `head`, followed by the wanted events in an index range of a batch. Events from the revision `previous_from`
+/// on include the previous value.
 pub(crate) fn events(
     head: &WatchResponse,
     (batch, places): (&Batch, Range<usize>),

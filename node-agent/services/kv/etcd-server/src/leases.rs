@@ -1,4 +1,4 @@
-//! Leases. Those of both APIs are the same.
+//! The `Lease` service. Both APIs share the same leases.
 
 use etcd_api::Error;
 use etcd_api::etcdserverpb::lease_server::Lease;
@@ -18,12 +18,12 @@ use crate::errors::{status, unexpected};
 use crate::messages;
 use crate::service::{EtcdCaller, EtcdService};
 
-/// The longest lease, in seconds, as etcd has it.
+/// etcd's maximum TTL, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
-/// The shortest lease, in seconds, as etcd has it with its defaults.
+/// etcd's minimum TTL with its default timing, in seconds.
 const TTL_MIN: i64 = 2;
-/// Renewals of one stream that are under way at a time; further ones wait on its connection. A client has one stream for all
-/// its leases. If each renewal waited for a sync of its own, the last leases would end meanwhile.
+/// Maximum number of concurrent renewals on one stream; further ones wait in the connection. A client renews all its
+/// leases on one stream. If each renewal waited for its own fsync, the last leases would expire first.
 const RENEWALS_MAX: usize = 256;
 
 #[tonic::async_trait]
@@ -82,13 +82,14 @@ impl Lease for EtcdService {
             let (until, mut requests) = open?;
             tokio::select! {
                 asked = requests.message() => Some((Ok(asked.ok()??.id), Some((until, requests)))),
-                // After this error etcd's client goes on at another member; after `NoLeader` it may give its leases up.
+                // After this error etcd's client fails over to another member; after `NoLeader` it may abandon its
+                // leases.
                 () = until.requested() => Some((Err(Status::from(Error::Stopped)), None)),
             }
         });
         let service = self.clone();
         let renewals = asked.map(move |id| {
-            // Each renewal has a deadline of its own: the stream stays open for as long as the client wants.
+            // Each renewal gets its own deadline, because the stream may stay open indefinitely.
             let (service, caller) = (service.clone(), service.caller(&metadata));
             async move { keep_alive(&service, &caller?, id?).await }
         });
@@ -175,7 +176,7 @@ async fn keep_alive(
     })
 }
 
-/// Refuses a caller that may write nothing at all.
+/// Refuses a client that has no write access to any prefix.
 fn check_somewhere(caller: &EtcdCaller) -> Result<(), Error> {
     match caller.grant.writes_somewhere() {
         true => Ok(()),

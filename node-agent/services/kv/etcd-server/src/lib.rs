@@ -1,11 +1,10 @@
-//! etcd's API, version 3, on the ports of the store. Both APIs read and write the same keys.
+//! etcd's v3 API on the ports of the key-value service. This crate only translates: the request logic is in
+//! `kv-requests`, and both APIs read and write the same keys.
 //!
-//! - `calls`: what every call needs: the caller's rights, its deadline, the head of its answer
-//! - `requests`, `messages`: etcd's messages as requests of the store, and its outcomes as messages
-//! - `responses`, `large`: room in the memory budget, and messages that are written while they are sent
-//! - `keys`, `watch`, `leases`, `election`: what clients do with keys
-//! - `auth`, `cluster`, `maintenance`: what they ask of the group
-//! - `unary`: a short way for the calls that carry the load
+//! - `service`, `errors`: authentication, deadlines, headers and error codes for all calls
+//! - `requests`, `messages`, `large`: conversion from and to etcd's messages
+//! - `keys`, `watch`, `leases`, `locks`, `auth`, `cluster`, `maintenance`: the gRPC services
+//! - `unary`: the fast path for calls of the `KV` service
 //! - `gateway`: the same calls in JSON
 
 mod auth;
@@ -52,14 +51,14 @@ use tonic::{Code, Status};
 pub use gateway::{is_json_path, serve_json};
 use service::EtcdService;
 
-/// Bytes of a message on a stream of requests, which takes no room in the budget. None of them carries a value.
+/// Maximum size of a message on a request stream. Such messages carry no values, and reserve no memory.
 const STREAMED_BYTES_MAX: usize = kv_requests::budget::FREE_BODY_BYTES;
-/// The version of etcd whose API this is. Kubernetes asks for it, to know what it can use.
+/// The etcd version that this API reports. Kubernetes uses it to detect features.
 const VERSION: &str = "3.6.7";
-/// The version that all members of an etcd of this version agree on, and that of its files.
+/// The cluster and storage version that etcd reports at that version.
 const COMMON_VERSION: &str = "3.6.0";
 
-/// Whether gRPC calls one of etcd's services.
+/// Whether a gRPC path belongs to one of etcd's services.
 #[must_use]
 pub fn is_grpc_path(path: &str) -> bool {
     ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."]
@@ -67,7 +66,7 @@ pub fn is_grpc_path(path: &str) -> bool {
         .any(|service| path.starts_with(service))
 }
 
-/// Whether a call sends several messages, each when it is needed.
+/// Whether a call is client-streaming.
 fn streams_requests(path: &str) -> bool {
     matches!(
         path,
@@ -75,7 +74,7 @@ fn streams_requests(path: &str) -> bool {
     )
 }
 
-/// Answers a gRPC call.
+/// Serves a gRPC call.
 pub async fn serve_grpc(
     handles: Arc<Handles>,
     signals: ConnectionSignals,
@@ -108,7 +107,7 @@ pub async fn serve_grpc(
     }
 }
 
-/// Answers a gRPC call that no socket has brought.
+/// Serves a gRPC call without a connection, for the simulation.
 #[cfg(simulation)]
 pub async fn serve_in_process(handles: Arc<Handles>, request: Request<Body>) -> Response<Body> {
     let signals = ConnectionSignals {
@@ -118,7 +117,7 @@ pub async fn serve_in_process(handles: Arc<Handles>, request: Request<Body>) -> 
     route(EtcdService::new(handles, signals), request).await
 }
 
-/// Has the service answer that the path names, and counts the call.
+/// Passes a call to the service that its path names, and records it in the metrics.
 async fn route(service: EtcdService, request: Request<Body>) -> Response<Body> {
     let (metrics, began) = (service.handles.metrics.clone(), now());
     let operation = operation(request.uri().path());
@@ -128,7 +127,7 @@ async fn route(service: EtcdService, request: Request<Body>) -> Response<Body> {
 }
 
 fn count(metrics: &Metrics, operation: &str, response: &Response<Body>, began: Instant) {
-    // A refusal has its status in the head, any other answer at its end.
+    // An immediate error has its status in the headers; any other response has it in the trailers.
     let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
     let outcome = match refused.as_ref().map(Status::message) {
         None => "ok",
@@ -139,7 +138,7 @@ fn count(metrics: &Metrics, operation: &str, response: &Response<Body>, began: I
     metrics.record(operation, outcome, began.elapsed());
 }
 
-/// The label of a call among those of the store's own operations.
+/// The `operation` label of a call in the metrics, shared with the native API.
 fn operation(path: &str) -> &'static str {
     match path {
         "/etcdserverpb.KV/Range" => "range",

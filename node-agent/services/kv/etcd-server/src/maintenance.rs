@@ -1,4 +1,4 @@
-//! What administrators ask of one member.
+//! The `Maintenance` service: status, alarms, hashes, snapshots and leadership transfer.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -29,7 +29,8 @@ use crate::errors::{declined, status};
 use crate::service::{EtcdCaller, EtcdService, reported};
 use crate::{COMMON_VERSION, VERSION, messages, requests};
 
-/// A store counts as full when less than this part of its quota is left: what has no room is refused before all is used.
+/// The store counts as full when less than the quota divided by this is free. Writes that do not fit are refused, so
+/// the quota is rarely reached exactly.
 const FULL_PART: u64 = 1000;
 
 #[tonic::async_trait]
@@ -37,7 +38,7 @@ impl Maintenance for EtcdService {
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         self.caller(request.metadata())?;
         let request = request.into_inner();
-        // An alarm ends by itself, once there is room.
+        // The alarm clears by itself once there is free space, so deactivating it is a no-op.
         let wanted =
             request.alarm == i32::from(AlarmType::None) || request.alarm == i32::from(AlarmType::Nospace);
         let is_asked = request.action == i32::from(AlarmAction::Get) && wanted;
@@ -71,7 +72,7 @@ impl Maintenance for EtcdService {
         Ok(Response::new(StatusResponse {
             header: Some(self.header_now()),
             version: VERSION.to_owned(),
-            // Clients divide by it.
+            // Never 0, because clients divide by it.
             db_size: messages::signed((used + past).max(1)),
             leader: leader.unwrap_or_default(),
             raft_index: applied,
@@ -86,7 +87,7 @@ impl Maintenance for EtcdService {
         }))
     }
 
-    /// Memory holds the keys, and logs and snapshots are written anew by themselves: there is nothing to do.
+    /// A no-op: the keys are in memory, and logs and snapshots are compacted automatically.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
@@ -127,7 +128,7 @@ impl Maintenance for EtcdService {
 
     type SnapshotStream = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
-    /// Sends what the store holds as a snapshot file of etcd, which `etcdutl` and `quorate-agent restore` take.
+    /// Streams the store as an etcd snapshot file, which `etcdutl` and `quorate-agent restore` accept.
     async fn snapshot(
         &self,
         request: Request<SnapshotRequest>,
@@ -144,7 +145,7 @@ impl Maintenance for EtcdService {
             leases,
             mut pairs,
         } = all;
-        // Here, where the state is not locked.
+        // Sorted here, outside the state's lock.
         pairs.sort_by_key(|pair| pair.record.modified);
         let pairs: Arc<[Pair]> = pairs.into();
         let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
@@ -208,14 +209,15 @@ async fn hash_at(service: &EtcdService, revision: u64) -> Result<StoreHash, Stat
     Ok(hashed.map_err(declined)?)
 }
 
-/// What a snapshot file is made of.
+/// The data for a snapshot file.
 struct SnapshotContents {
     revision: u64,
     leases: Vec<Lease>,
     pairs: Vec<Pair>,
 }
 
-/// All that the store holds. A key that ends by itself has no lease, and is given one: etcd knows no other lifetimes.
+/// Collects all keys and leases. A key with a TTL of its own is given a lease, because etcd has no other form of
+/// expiry.
 fn held(state: &KvState, now_ms: u64) -> SnapshotContents {
     let lease = |id: u64, ttl_ms: u64, left_ms: u64| Lease {
         id: id.cast_signed(),
@@ -227,7 +229,7 @@ fn held(state: &KvState, now_ms: u64) -> SnapshotContents {
         Some(lease(id, ttl_ms, ends_ms.saturating_sub(now_ms)))
     });
     let mut leases: Vec<Lease> = granted.collect();
-    // The present revision can always be read.
+    // A read at the current revision cannot fail.
     let mut pairs = state.everything(0).unwrap_or_default().pairs;
     let mut free = (1..=i64::MAX.cast_unsigned())
         .rev()
@@ -250,8 +252,8 @@ fn held(state: &KvState, now_ms: u64) -> SnapshotContents {
     }
 }
 
-/// A lifetime rounded up to whole seconds, as etcd counts, and by up to 0.2 % more. Keys share their leases then: a store
-/// takes far more keys than leases.
+/// Rounds a TTL up to whole seconds, as etcd requires, and by up to 0.2 % more. Keys then share leases, which matters
+/// because a store holds far more keys than leases.
 fn rounded_ms(left_ms: u64) -> u64 {
     let seconds = left_ms.div_ceil(1000).max(1);
     seconds.next_multiple_of((seconds / 1000).next_power_of_two()) * 1000

@@ -1,4 +1,4 @@
-//! Writes the messages of answers.
+//! Builds etcd's response messages.
 
 use bytes::Bytes;
 use etcd_api::etcdserverpb::response_op::Response;
@@ -8,7 +8,7 @@ use etcd_api::etcdserverpb::{
 use kv_store::Key;
 use kv_store::etcd::{Found, Pair, Record, StepDone, TxnDone};
 
-/// A number of the store as protobuf has it.
+/// Converts one of the store's numbers to protobuf's `int64`, saturating.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -41,7 +41,7 @@ pub(crate) fn found(found: Found, header: ResponseHeader) -> RangeResponse {
     }
 }
 
-/// The response to a transaction, whose `header` has the revision after it.
+/// The response to a transaction. `header` has the revision after the transaction.
 pub(crate) fn txn(done: TxnDone, header: ResponseHeader) -> TxnResponse {
     let mut revision = header.revision - i64::from(done.changes());
     TxnResponse {
@@ -50,8 +50,8 @@ pub(crate) fn txn(done: TxnDone, header: ResponseHeader) -> TxnResponse {
     }
 }
 
-/// As on etcd, each step names the revision that it saw: the one before the transaction, and `after` from the first
-/// change on.
+/// The header for one step. As in etcd, it has the revision that the step saw: the one before the transaction, or
+/// `after` from the first write on.
 pub(crate) fn step_header(step: &StepDone, revision: &mut i64, after: i64) -> ResponseHeader {
     if matches!(step, StepDone::Put { .. } | StepDone::Delete { deleted: 1.., .. }) {
         *revision = after;
@@ -62,7 +62,7 @@ pub(crate) fn step_header(step: &StepDone, revision: &mut i64, after: i64) -> Re
     }
 }
 
-/// The response of an inner transaction, which names no revision.
+/// The response to a nested transaction, whose header has no revision.
 fn steps(done: TxnDone, revision: &mut i64, after: i64) -> TxnResponse {
     let step = |step| {
         let header = step_header(&step, revision, after);
@@ -112,7 +112,7 @@ mod tests {
             .collect()
     }
 
-    // The numbers are those of etcd 3.6.7.
+    // The expected revisions are those that etcd 3.6.7 returns.
     #[test]
     fn steps_before_the_first_change_name_the_revision_before_the_transaction() {
         let range = || StepDone::Range(Found::default());

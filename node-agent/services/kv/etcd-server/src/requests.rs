@@ -1,4 +1,4 @@
-//! Reads the messages of requests, and refuses what etcd refuses before it looks at any key.
+//! Converts etcd's request messages, with the validation that etcd performs before it accesses any key.
 
 use std::collections::BTreeSet;
 
@@ -12,19 +12,20 @@ use kv_api::KEY_BYTES_MAX;
 use kv_store::etcd::{Compare, Delete, End, Field, Order, Put, Range, Relation, Span, Step, Target, Txn};
 use kv_store::{Key, Value};
 
-/// Comparisons, and steps of each branch, in one transaction: etcd's default.
+/// Maximum number of comparisons, and of operations per branch, in one transaction. This is etcd's default.
 const OPS_MAX: usize = 128;
-/// Comparisons and steps of a transaction together with those of all within it: each step is checked against the others.
+/// Maximum total number of comparisons and operations, including nested transactions. The duplicate-key check is
+/// quadratic in it.
 const ALL_OPS_MAX: usize = 1024;
-/// Levels of transactions within the outermost one.
+/// Maximum nesting depth below the outermost transaction.
 const DEPTH_MAX: usize = 8;
 
-/// A number of which negative ones mean the same as 0.
+/// Converts an `int64` field in which negative values mean the same as 0.
 pub(crate) fn natural(number: i64) -> u64 {
     u64::try_from(number).unwrap_or_default()
 }
 
-/// The keys from one on: without an end only this one, with the end `\0` all that follow.
+/// Converts a key range. An empty `end` means the single key, and a zero byte means all keys from `key` on.
 pub(crate) fn span(key: &Bytes, end: &Bytes) -> Result<Span, Error> {
     if key.is_empty() {
         return Err(Error::EmptyKey);
@@ -57,7 +58,7 @@ pub(crate) fn range(message: &messages::RangeRequest) -> Result<Range, Error> {
         span: span(&message.key, &message.range_end)?,
         revision: natural(message.revision),
         limit: natural(message.limit),
-        // Keys come in their order anyway.
+        // Ascending key order is the default, and needs no sort.
         order: (by != Field::Key || falls).then_some(Order { by, falls }),
         keys_only: message.keys_only,
         count_only: message.count_only,
@@ -104,7 +105,7 @@ pub(crate) fn txn(message: &messages::TxnRequest) -> Result<Txn, Error> {
     Ok(txn)
 }
 
-/// Whether a transaction has nothing but serializable reads, which a member answers by itself.
+/// Whether a transaction has only serializable reads, which a member serves without a quorum.
 pub(crate) fn is_serializable(message: &messages::TxnRequest) -> bool {
     let mut ops = message.success.iter().chain(&message.failure).peekable();
     ops.peek().is_some()
@@ -141,13 +142,13 @@ fn step(op: &RequestOp, depth: usize) -> Result<Step, Error> {
         Some(Request::RequestPut(message)) => Step::Put(put(message)?),
         Some(Request::RequestDeleteRange(message)) => Step::Delete(delete(message)?),
         Some(Request::RequestTxn(message)) => Step::Txn(Box::new(txn_within(message, depth)?)),
-        // etcd says the same of a step that it does not know.
+        // etcd returns the same error for an unknown operation.
         None => return Err(Error::KeyNotFound),
     })
 }
 
 fn compare(message: &messages::Compare) -> Result<Compare, Error> {
-    // What a client leaves out counts as 0, and an unknown relation as equality.
+    // An omitted operand counts as 0, and an unknown relation as equality.
     let relation = match CompareResult::try_from(message.result).unwrap_or(CompareResult::Equal) {
         CompareResult::Equal => Relation::Equal,
         CompareResult::Greater => Relation::Greater,
@@ -156,11 +157,11 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
     };
     let number = |target: fn(u64) -> Target, number: i64| match (u64::try_from(number), relation) {
         (Ok(number), _) => (relation, target(number)),
-        // The store has no negative numbers, so the comparison holds always, or never.
+        // The store has no negative numbers, so the comparison is always true or always false.
         (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, target(u64::MAX)),
         (Err(_), Relation::Equal | Relation::Less) => (Relation::Less, target(0)),
     };
-    // `target` says what is compared. An operand of another kind counts as left out.
+    // `target` selects the field to compare. An operand of another kind counts as omitted.
     let target = CompareTarget::try_from(message.target).unwrap_or(CompareTarget::Version);
     let (relation, target) = match (target, &message.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(version))) => number(Target::Version, *version),
@@ -178,7 +179,7 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
         {
             number(Target::Lease, *lease)
         }
-        // A client may have chosen a negative id, which the store holds as a large one.
+        // A client may have chosen a negative lease ID, which the store holds as a large unsigned one.
         (CompareTarget::Lease, Some(TargetUnion::Lease(lease))) => {
             (relation, Target::Lease(lease.cast_unsigned()))
         }
@@ -191,7 +192,7 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
     })
 }
 
-/// What the steps of a branch write. No key may be written twice, since its changes would share a revision.
+/// The keys that a branch writes. No key may be written twice, because both changes would have the same revision.
 #[derive(Default)]
 struct Written<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -208,7 +209,7 @@ impl<'a> Written<'a> {
         }
         for step in steps {
             if let Step::Txn(txn) = step {
-                // Only one of both branches is carried out, so they may write the same keys.
+                // Only one of the two branches runs, so they may write the same keys.
                 let (then, otherwise) = (Self::by(&txn.then)?, Self::by(&txn.otherwise)?);
                 let mut puts = then.puts;
                 puts.extend(otherwise.puts);
@@ -284,7 +285,7 @@ mod tests {
             Err(Error::DuplicateKey)
         );
         assert_eq!(read(vec![deleting("a", "c"), deleting("b", "")]), Ok(()));
-        // Of two branches only one is carried out.
+        // Only one of the two branches runs.
         let both = || inner(vec![putting("a")], vec![putting("a"), putting("b")]);
         assert_eq!(read(vec![both()]), Ok(()));
         assert_eq!(read(vec![both(), putting("b")]), Err(Error::DuplicateKey));

@@ -1,7 +1,7 @@
-//! A short way for the calls that carry the load: those about keys, whose one message has arrived whole.
+//! The fast path for the `KV` calls, which carry most of the load and whose single message has already been read.
 //!
-//! The generated server reads every call as a stream, with a buffer of 8 KiB in each direction. It still answers all other
-//! calls, and says what is wrong with a message that is compressed, cut off or no protobuf.
+//! The generated server treats every call as a stream, with a buffer of 8 KiB in each direction. It still serves all
+//! other calls, and reports the error for a message that is compressed, truncated or malformed.
 
 use std::future::ready;
 
@@ -19,7 +19,7 @@ use tonic::{Extensions, Status};
 
 use crate::service::EtcdService;
 
-/// Answers the call; none if it is left, unchanged, to the generated server.
+/// Serves the call; `None` leaves the request unchanged for the generated server.
 pub(crate) async fn answer(service: &EtcdService, request: &mut Request<Bytes>) -> Option<Response<Body>> {
     Some(match request.uri().path().strip_prefix("/etcdserverpb.KV/")? {
         "Range" => encode(service.range(decode(request)?).await),
@@ -64,7 +64,7 @@ fn whole(message: &impl Message) -> Body {
         const { HeaderName::from_static("grpc-status") },
         HeaderValue::from_static("0"),
     );
-    // `map_frame` hides the length: gRPC's answers have no `content-length`.
+    // `map_frame` hides the body's length, because gRPC responses have no `content-length`.
     let body = Full::<Bytes>::from(body).map_frame(|frame| frame);
     Body::new(body.with_trailers(ready(Some(Ok(trailers)))))
 }

@@ -1,4 +1,4 @@
-//! gRPC on the ports of HTTP. Each call is one operation.
+//! The native API over gRPC, on the same ports as HTTP. Each call is one operation.
 
 mod large;
 mod messages;
@@ -36,10 +36,10 @@ use messages::{
     ttl_ms, watched,
 };
 
-/// How many bytes a message may have besides its two values.
+/// Bytes that a message may have in addition to two values of the maximum size.
 const MESSAGE_MARGIN_BYTES: usize = 64 << 10;
 
-/// Answers a gRPC call.
+/// Serves a gRPC call.
 pub async fn serve(
     api: Arc<NativeApi>,
     signals: ConnectionSignals,
@@ -51,8 +51,8 @@ pub async fn serve(
         ..
     } = &*api.handles;
     let bytes_max = 2 * limits.value_bytes_max + MESSAGE_MARGIN_BYTES;
-    // No call has more than one message, so that it can be read as any other body is: within the same time,
-    // and counted with the others.
+    // Every call has exactly one request message, so it is read like an HTTP body, with the same timeout and memory
+    // budget.
     let mut arriving = Arriving::new(request, &limits.bodies);
     let message = match arriving
         .body(bytes_max, |headers| authenticator.grant(headers).map(drop))
@@ -77,19 +77,19 @@ pub async fn serve(
     }
 }
 
-/// The store as a gRPC service.
+/// Implements the generated gRPC service for one connection.
 struct GrpcService {
     api: Arc<NativeApi>,
     until: Shutdown,
     cutoff: Cutoff,
 }
 
-/// What a call asks for.
+/// The operation and options decoded from a request message.
 type Asked = Result<(Operation, Option<Terms>), Refusal>;
 type Answered = Result<tonic::Response<Answer>, Status>;
 
 impl GrpcService {
-    /// Has the operation of a call carried out, and counts it.
+    /// Executes a call's operation, and records it in the metrics.
     async fn perform<M>(
         &self,
         request: tonic::Request<M>,
@@ -134,7 +134,7 @@ impl GrpcService {
         }
     }
 
-    /// The response of a stream. `write` makes a message of each event that gRPC's clients need.
+    /// The response of a streaming call. `write` encodes each event, or skips it with `None`.
     fn stream<M: Send + 'static>(
         &self,
         events: EventStream,
@@ -401,7 +401,7 @@ impl Kv for GrpcService {
     }
 }
 
-/// The terms of a question about another request: its own numbers are in the message.
+/// Clears the request ID in the options of a lookup or cancellation. The message itself names the request.
 fn without_number(terms: Option<Terms>) -> Option<Terms> {
     terms.map(|terms| Terms {
         session: 0,

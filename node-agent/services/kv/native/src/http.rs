@@ -128,11 +128,11 @@ pub fn refused(refusal: &Refusal) -> HttpResponse {
     let mut response = complete(refusal.status, JSON, ApiResponse::from(refusal).to_json());
     let headers = response.headers_mut();
     if refusal.status == StatusCode::UNAUTHORIZED {
-        // RFC 9110 §11.6.1: a 401 names the scheme that would do.
+        // RFC 9110 §11.6.1: a 401 response names the authentication scheme.
         headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(access::SCHEME));
     }
     if let Some(allow) = refusal.allow {
-        // RFC 9110 §15.5.6: a 405 lists what the path takes.
+        // RFC 9110 §15.5.6: a 405 response lists the allowed methods.
         headers.insert(ALLOW, HeaderValue::from_static(allow));
     }
     response

@@ -1,4 +1,4 @@
-//! The messages of gRPC, and its server and client, as `e2e/run protocols` makes them from `proto/kv.proto`.
+//! The gRPC messages, server and client. `e2e/run protocols` generates them from `kv/proto/kv.proto`.
 
 #[allow(
     missing_docs,

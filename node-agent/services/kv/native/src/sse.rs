@@ -10,7 +10,7 @@ use kv_transport::outgoing::{Outgoing, json};
 /// Encodes one event. The JSON has no line breaks, so it fits into one `data` line.
 pub(crate) fn encode(event: StreamEvent) -> Outgoing {
     let text = match event {
-        // An id without data is no event, but a client that is cut now resumes from it.
+        // An ID without data dispatches no event, but a client that reconnects resumes from it.
         StreamEvent::Watching { next } => format!(
             ": watching from revision {next} on\nid: {}\n\n",
             next.saturating_sub(1)
@@ -51,8 +51,8 @@ fn changes(changes: Changes) -> Outgoing {
     });
     let mut out = Outgoing::default();
     out.items(0, marked, |(event, ends_revision), out| {
-        // Only the last change of a revision has its number as id: a client that is cut before it resumes from the whole
-        // revision.
+        // Only the last event of a revision carries the ID, so a client that disconnects earlier receives the whole
+        // revision again.
         if ends_revision {
             out.put(format!("id: {}\n", event.revision).as_bytes());
         }

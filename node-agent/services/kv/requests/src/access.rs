@@ -1,7 +1,8 @@
-//! Who may do what: the tokens of the tokens file, and what a request needs. Pure.
+//! Authorization: the rights that a token grants, and the rights that each request needs. Pure, except for
+//! `authenticator`.
 //!
-//! A token grants a level on the names that begin with a prefix: names of keys, and of journals, addresses of
-//! the bus and servers of logs alike. Without a tokens file everybody may do everything.
+//! A token grants an access level on a prefix. The prefix applies to the names of keys, journals, bus addresses and log
+//! servers. Without a tokens file, every client has all rights.
 
 mod authenticator;
 mod table;
@@ -20,23 +21,23 @@ use serde::{Deserialize, Serialize};
 pub use table::{Credential, TokenDigest, TokenTable};
 pub use tokens::Tokens;
 
-/// The scheme of the header that carries a token (RFC 6750 §2.1).
+/// The authentication scheme of the `Authorization` header (RFC 6750 §2.1).
 pub const SCHEME: &str = "Bearer";
 
-/// The first byte of an [`Authorization`] that holds a digest. No header can have it (RFC 9110 §5.5), so no client can
-/// pass a digest off as its token.
+/// The first byte of an [`Authorization`] that holds a digest. A header cannot contain this byte (RFC 9110 §5.5), so a
+/// client cannot present a digest as its token.
 const DIGEST_MARK: u8 = 0;
 
-/// What a token may do, each level including those before it.
+/// An access level. Each level includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     /// Read and watch.
     Read,
-    /// Read and change.
+    /// Read and write.
     Write,
-    /// See the outbox, which holds writes of all callers, and inspect or revoke any lease. That needs the empty prefix; with another one this
-    /// level allows no more than `write`.
+    /// Also list the outbox, which holds writes of all clients, and inspect or revoke any lease. This needs the empty
+    /// prefix; with any other prefix, the level is equivalent to `write`.
     Admin,
 }
 
@@ -50,8 +51,8 @@ impl Level {
     }
 }
 
-/// What an edge cache tells a member of its client: the value of the header `Authorization`, or the digest of the
-/// client's token. It is a secret, and never shown.
+/// The credential that an edge cache forwards to a member: the client's `Authorization` header, or the digest of its
+/// token. It is a secret, so `Debug` hides it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorization(Value);
 
@@ -62,14 +63,14 @@ impl std::fmt::Debug for Authorization {
 }
 
 impl Authorization {
-    /// What the headers of a request have; none if they have none.
+    /// The `Authorization` header of a request, if it has one.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Option<Self> {
         let header = headers.get(AUTHORIZATION)?;
         Some(Self(Value::from(header.as_bytes())))
     }
 
-    /// Stands for the token with this digest. Members take it from log format 3 on.
+    /// Represents the token with this digest. Members accept it from log format 3 on.
     pub(crate) fn of_digest(digest: TokenDigest) -> Self {
         Self(Value::from(&[&[DIGEST_MARK][..], &digest.0].concat()[..]))
     }
@@ -85,21 +86,22 @@ impl Authorization {
     /// The inverse of [`Authorization::of`].
     #[must_use]
     pub fn headers(&self) -> HeaderMap {
-        // Bytes that are no header's are no token either.
+        // Bytes that are not a valid header value cannot be a valid token.
         let header = HeaderValue::from_bytes(self.0.as_ref()).ok();
         header.map(|header| (AUTHORIZATION, header)).into_iter().collect()
     }
 }
 
-/// What a caller may do.
+/// The rights of an authenticated client.
 #[derive(Debug, Clone)]
 pub struct Grant {
     granted: Option<Granted>,
-    /// What the caller presented. Its rights are looked up again when the tokens change.
+    /// The client's credential, kept to look its rights up again when the tokens change.
     credential: Option<Credential>,
-    /// Only at an edge cache that does not know its group's tokens: a member must check the request and carry it out.
+    /// Set at an edge cache that does not know its group's tokens. A member must then authorize and execute the
+    /// request.
     is_unverified: bool,
-    /// Only at a cache, which hands it on.
+    /// The credential that an edge cache forwards to a member; `None` on members.
     authorization: Option<Authorization>,
 }
 
@@ -118,7 +120,7 @@ impl Granted {
 }
 
 impl Grant {
-    /// The caller may do everything, because there is no tokens file.
+    /// All rights, for a store without a tokens file.
     pub const EVERYTHING: Self = Self {
         granted: None,
         credential: None,
@@ -126,7 +128,7 @@ impl Grant {
         authorization: None,
     };
 
-    /// All rights, for as long as the store asks for no tokens.
+    /// All rights, until the store starts to require tokens.
     pub(crate) fn unrestricted(credential: Option<&Credential>) -> Self {
         Self {
             credential: credential.cloned(),
@@ -134,7 +136,8 @@ impl Grant {
         }
     }
 
-    /// The rights are not known here. Such a caller passes every check, so it must get nothing but a member's response.
+    /// A grant whose rights this edge cache does not know. It passes every check, so its requests must be forwarded to
+    /// a member.
     pub(crate) fn unverified(credential: Option<&Credential>) -> Self {
         Self {
             is_unverified: true,
@@ -142,12 +145,12 @@ impl Grant {
         }
     }
 
-    /// Whether this is [`Grant::unverified`].
+    /// Whether an edge cache could not look the client's rights up, and must forward its requests.
     pub const fn is_unverified(&self) -> bool {
         self.is_unverified
     }
 
-    /// The rights that both grants give, under the name of this one.
+    /// The intersection of two grants, under the name of this one.
     pub(crate) fn within(mut self, other: Self) -> Self {
         match (&mut self.granted, other.granted) {
             (Some(granted), Some(other)) => {
@@ -155,7 +158,7 @@ impl Grant {
                 for (level, prefix) in &granted.rules {
                     for (other_level, other_prefix) in &other.rules {
                         if prefix.starts_with(&**other_prefix) || other_prefix.starts_with(&**prefix) {
-                            // Of a prefix and its extension, the extension sorts last.
+                            // The intersection is the longer prefix, which sorts last.
                             common.insert((*level.min(other_level), prefix.max(other_prefix).clone()));
                         }
                     }
@@ -168,7 +171,7 @@ impl Grant {
         self
     }
 
-    /// The same rights, with what a cache hands on to its group.
+    /// Adds the credential that an edge cache forwards to a member.
     #[must_use]
     pub fn handing_on(self, authorization: Option<Authorization>) -> Self {
         Self {
@@ -177,18 +180,18 @@ impl Grant {
         }
     }
 
-    /// What the caller presented.
+    /// The credential that the client presented.
     pub const fn credential(&self) -> Option<&Credential> {
         self.credential.as_ref()
     }
 
-    /// What a cache hands on to its group.
+    /// The credential that an edge cache forwards to a member.
     #[must_use]
     pub const fn authorization(&self) -> Option<&Authorization> {
         self.authorization.as_ref()
     }
 
-    /// The owner whose sessions the caller may use, and whose requests it may ask about.
+    /// The owner of the sessions, requests and leases that the client may use.
     #[must_use]
     pub fn owner(&self) -> Owner {
         self.granted
@@ -196,7 +199,7 @@ impl Grant {
             .map_or(Owner::NOBODY, |granted| granted.owner)
     }
 
-    /// Whether names that begin with `prefix` (or are it) may be used at this level.
+    /// Whether the client has `level` on all names with this prefix.
     #[must_use]
     pub fn allows(&self, level: Level, prefix: &str) -> bool {
         self.granted.as_ref().is_none_or(|granted| {
@@ -205,7 +208,7 @@ impl Grant {
         })
     }
 
-    /// Whether all keys of a span may be used at this level.
+    /// Whether the client has `level` on all keys of a span.
     #[must_use]
     pub fn allows_span(&self, level: Level, span: &Span) -> bool {
         self.granted.as_ref().is_none_or(|granted| {
@@ -214,14 +217,14 @@ impl Grant {
         })
     }
 
-    /// Whether any name may be written.
+    /// Whether the client may write at least one prefix.
     #[must_use]
     pub fn writes_somewhere(&self) -> bool {
         let granted = self.granted.as_ref();
         granted.is_none_or(|granted| granted.rules.iter().any(|(has, _)| *has >= Level::Write))
     }
 
-    /// The prefixes of the names that may be written.
+    /// The prefixes that the client may write.
     pub(crate) fn writable(&self) -> Vec<Arc<str>> {
         match &self.granted {
             Some(granted) => granted.writable().collect(),
@@ -229,26 +232,26 @@ impl Grant {
         }
     }
 
-    /// Whether the caller has `admin` without a prefix, or the store asks for no tokens.
+    /// Whether the client has `admin` on the empty prefix, or the store requires no tokens.
     pub fn is_administrator(&self) -> bool {
         self.allows(Level::Admin, "")
     }
 
-    /// Whether the caller may see a lease: its own, or any as an administrator.
+    /// Whether the client may see a lease: it owns the lease or is an administrator.
     pub(crate) fn may_inspect(&self, state: &KvState, lease: u64) -> bool {
         self.is_administrator() || !state.is_foreign_lease(lease, self.owner())
     }
 
-    /// The name of the caller's token; none where the store asks for none.
+    /// The name of the client's token; `None` if the store requires no tokens.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         self.granted.as_ref().map(|granted| &*granted.name)
     }
 
-    /// Refuses a caller that may not use names with this prefix at this level.
+    /// Checks that the client has `level` on all names with this prefix.
     ///
     /// # Errors
-    /// When it may not.
+    /// A refusal with status 403 if it does not.
     pub fn check(&self, level: Level, prefix: &str) -> Result<(), Refusal> {
         match &self.granted {
             Some(granted) if !self.allows(level, prefix) => {
@@ -274,7 +277,7 @@ impl Grant {
     pub fn check_span(&self, level: Level, span: &Span) -> Result<(), Refusal> {
         match self.allows_span(level, span) {
             true => Ok(()),
-            // The caller has no rule without a prefix, so this fails.
+            // A rule with the empty prefix would cover the span, so this check fails and builds the refusal.
             false => self.check(level, ""),
         }
     }
@@ -359,10 +362,10 @@ impl Grant {
         answer
     }
 
-    /// Refuses a transaction if the caller may not read or write one of its keys.
+    /// Checks the rights on every key in a transaction of the native API.
     ///
     /// # Errors
-    /// When there is such a key.
+    /// When the client may not read or write one of them.
     pub fn check_transaction(&self, transaction: &Transaction) -> Result<(), Refusal> {
         for comparison in &transaction.compare {
             self.check(Level::Read, &comparison.key)?;
@@ -376,10 +379,10 @@ impl Grant {
         Ok(())
     }
 
-    /// Refuses an operation whose names were not all known to [`Grant::check_operation`].
+    /// Completes [`Grant::check_operation`]: checks the prefix of a range and the keys of a transaction.
     ///
     /// # Errors
-    /// When the caller may not ask for it.
+    /// When the client lacks a right.
     pub fn check_whole(&self, operation: &Operation) -> Result<(), Refusal> {
         match operation {
             Operation::Range { prefix, .. } => self.check(Level::Read, prefix),
@@ -389,11 +392,10 @@ impl Grant {
         }
     }
 
-    /// Refuses an operation if its names already tell that the caller may not ask for it. What the body of its
-    /// request says may still be missing.
+    /// Checks the rights that are known before the request's body is read.
     ///
     /// # Errors
-    /// When the caller may not.
+    /// When the client lacks a right.
     pub fn check_operation(&self, operation: &Operation) -> Result<(), Refusal> {
         match need(operation) {
             Need::On(level, name) => self.check(level, name),
@@ -405,11 +407,11 @@ impl Grant {
     }
 }
 
-/// What an operation needs, as far as its names tell.
+/// The right that an operation needs, as far as it is known before the body is read.
 enum Need<'a> {
-    /// A level on this name, or on all names that begin with it.
+    /// This level on the given name or prefix.
     On(Level, &'a str),
-    /// A level on any name: the operation is about no name, or its names are checked later.
+    /// This level on at least one prefix: the operation has no name, or its names are checked later.
     Somewhere(Level),
 }
 
@@ -419,8 +421,7 @@ fn need(operation: &Operation) -> Need<'_> {
         Operation::Set { key, .. } | Operation::Delete { key } | Operation::Swap { key, .. } => {
             Need::On(Level::Write, key)
         }
-        // The keys of these are checked where they are known: the prefix, those of a transaction, and those of a
-        // lease.
+        // The keys of a range, a transaction and a lease are checked later, once they are known.
         Operation::Range { .. } | Operation::Transact(_) | Operation::Lease { .. } => {
             Need::Somewhere(Level::Read)
         }
@@ -439,7 +440,7 @@ fn need(operation: &Operation) -> Need<'_> {
         | Operation::RemoveJournal { journal: name }
         | Operation::Publish { address: name, .. }
         | Operation::Send { address: name, .. } => Need::On(Level::Write, name),
-        // The token of the message shows that the caller was sent it.
+        // The reply token proves that the client received the message.
         Operation::Reply { .. } => Need::Somewhere(Level::Read),
         Operation::Outbox => Need::On(Level::Admin, ""),
     }

@@ -1,7 +1,7 @@
-//! Memory budgets: one for the bodies of requests, one for responses.
+//! Memory budgets: one for request bodies, one for responses.
 //!
-//! A budget has two pools, so that large transfers never hold up small ones. A request takes [`Room`] in one of them, or waits
-//! for it. While a request waits, clients that hold room in the same pool and are too slow lose it (`transfer.rs`).
+//! A budget has two pools, so that large transfers never block small ones. A request takes a [`Room`] from one pool, or
+//! waits for it. While a request waits, slow clients in the same pool are evicted (`transfer.rs`).
 
 mod backlog;
 mod claim;
@@ -22,28 +22,28 @@ pub use backlog::{Backlog, BacklogSender};
 pub use claim::Claim;
 pub use transfer::{Cutoff, Hold, Transfer};
 
-/// The budget of request bodies. A body takes about three times its size until it is in the log.
+/// Base size of the budget for request bodies. A body uses about three times its size until it is in the log.
 const BODIES_BYTES: usize = 48 << 20;
-/// The budget of responses. It counts the values that they share with the store, since these stay in memory even if the
-/// store drops them.
+/// Base size of the budget for responses. Values shared with the store count too, because a response keeps them alive
+/// after the store has dropped them.
 const RESPONSES_BYTES: usize = 72 << 20;
-/// A body up to this size takes no room: the connection's buffers hold as much.
+/// A body up to this size needs no reservation: the connection's buffers are as large.
 pub const FREE_BODY_BYTES: usize = 64 << 10;
-/// A response up to this size takes no room: the head of its request may be as large.
+/// A response up to this size needs no reservation: its request's headers may be as large.
 pub(crate) const FREE_RESPONSE_BYTES: usize = 16 << 10;
-/// Both budgets grow by their size for each so many bytes of quota, up to [`SCALE_MAX`] times.
+/// Each budget is its base size times the quota divided by this, at least once and at most [`SCALE_MAX`] times.
 const QUOTA_BYTES_PER_SCALE: u64 = 512 << 20;
 const SCALE_MAX: u64 = 8;
-/// The most that is taken from the pool of small transfers: a value of the default `valueBytesMax` fits.
+/// The largest reservation in the pool for small transfers. A value of the default `valueBytesMax` fits.
 const SMALL_BYTES_MAX: usize = 2 << 20;
-/// Requests that wait for room in one pool; a further one is refused at once.
+/// Maximum number of requests that wait in one pool. Further ones are refused at once.
 const WAITING_MAX: usize = 1024;
-/// The longest wait for room.
+/// Maximum wait for a reservation.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// How often a waiting request looks for slow clients.
+/// How often a waiting request checks for slow clients to evict.
 const EVICT_EVERY: Duration = Duration::from_millis(250);
 
-/// The memory that transfers in one direction share. Clones share it.
+/// A memory budget that all transfers in one direction share. Clones share the budget.
 #[derive(Clone)]
 pub struct Budget {
     free_bytes: usize,
@@ -51,16 +51,16 @@ pub struct Budget {
     large: Arc<Pool>,
 }
 
-/// Bytes that are taken from a budget until this is dropped.
+/// Bytes reserved in a budget. Dropping this releases them.
 pub struct Room {
     pool: Arc<Pool>,
     bytes: usize,
 }
 
-/// The room of a transfer, which several clients may share; none for one that is small enough to need none.
+/// A transfer's reservation, which several clients may share; `None` if the transfer is too small to need one.
 pub type Taken = Option<Arc<Room>>;
 
-/// No room became free in time.
+/// No memory became available in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this member's memory budget is taken by other large requests: nothing was done; retry, or ask another member"
@@ -78,29 +78,29 @@ struct Pool {
 #[derive(Default)]
 struct Ledger {
     used: usize,
-    /// The last number of a waiting request or a hold.
+    /// The last ID given to a waiting request or a hold.
     last: u64,
-    /// By rank and number: the bytes that a request waits for.
+    /// The waiting requests by rank and ID, with the bytes that each needs.
     waiting: BTreeMap<(usize, u64), (usize, oneshot::Sender<Room>)>,
-    /// By the number of their [`Hold`]: the transfers that keep room taken.
+    /// The transfers that hold reservations, by the ID of their [`Hold`].
     holders: BTreeMap<u64, Arc<Transfer>>,
-    /// When the holders are next looked at.
+    /// The earliest time for the next check for slow holders.
     evict_at: Option<Instant>,
 }
 
-/// Takes a request out of the queue when it stops waiting.
+/// Removes a request from the queue when it stops waiting.
 struct Queued<'a> {
     pool: &'a Arc<Pool>,
     place: (usize, u64),
 }
 
 impl Budget {
-    /// The budget of request bodies, for a store with this quota.
+    /// Creates the budget for request bodies of a store with this quota.
     pub(crate) fn of_bodies(quota_bytes: u64, metrics: BudgetMetrics) -> Self {
         Self::new(FREE_BODY_BYTES, BODIES_BYTES * scale(quota_bytes), metrics)
     }
 
-    /// The budget of responses, for a store with this quota.
+    /// Creates the budget for responses of a store with this quota.
     pub fn of_responses(quota_bytes: u64, metrics: BudgetMetrics) -> Self {
         Self::new(FREE_RESPONSE_BYTES, RESPONSES_BYTES * scale(quota_bytes), metrics)
     }
@@ -128,8 +128,9 @@ impl Budget {
         self.small.metrics.bytes.get().try_into().unwrap_or_default()
     }
 
-    /// The pool for a transfer of this size, and the bytes that it takes there; none if it needs no room. A transfer takes two
-    /// thirds of its pool at most. So a list of a store of any size is possible, one at a time, and leaves room for others.
+    /// The pool for a transfer of this size and the bytes to reserve; `None` if it needs no reservation. A large
+    /// transfer is charged at most two thirds of its pool. So a store of any size can be listed, one request at a time,
+    /// without blocking all others.
     fn charge(&self, bytes: usize) -> Option<(&Arc<Pool>, usize)> {
         if bytes <= self.free_bytes {
             None
@@ -140,7 +141,7 @@ impl Budget {
         }
     }
 
-    /// Takes room if there is some, and no waiting request comes first.
+    /// Reserves memory if it is available and no waiting request has priority.
     pub fn try_take(&self, bytes: usize) -> Result<Taken, Busy> {
         let Some((pool, bytes)) = self.charge(bytes) else {
             return Ok(None);
@@ -156,13 +157,13 @@ impl Budget {
         Err(Busy)
     }
 
-    /// Takes room even beyond the budget, for memory that is in use already. Other requests wait the longer for it.
+    /// Reserves memory that is already in use, even beyond the budget. Other requests then wait longer.
     pub fn overdraw(&self, bytes: usize) -> Taken {
         let (pool, bytes) = self.charge(bytes)?;
         Some(Arc::new(pool.take(&mut pool.ledger(), bytes)))
     }
 
-    /// Waits for room until `deadline`, and for [`WAIT_MAX`] at most.
+    /// Waits for a reservation until `deadline`, and for at most 30 s.
     pub async fn take_by(&self, bytes: usize, deadline: Option<Instant>) -> Result<Taken, Busy> {
         let Some((pool, _)) = self.charge(bytes) else {
             return Ok(None);
@@ -171,7 +172,7 @@ impl Budget {
             let latest = now() + WAIT_MAX;
             tokio::select! {
                 biased;
-                // Boxed, or every request would carry a timer that few need.
+                // Boxed, so that the future of every request does not include a timer that few need.
                 taken = Box::pin(self.take(bytes)) => return Ok(taken),
                 () = Box::pin(reached(Some(deadline.map_or(latest, |at| at.min(latest))))) => {}
             }
@@ -180,7 +181,7 @@ impl Budget {
         Err(Busy)
     }
 
-    /// Waits for room as long as it takes: for streams, whose next message cannot be refused.
+    /// Waits for a reservation without a timeout. For streams, whose next message cannot be refused.
     pub async fn take(&self, bytes: usize) -> Taken {
         let (pool, bytes) = self.charge(bytes)?;
         let (sender, mut granted) = oneshot::channel();
@@ -221,7 +222,7 @@ impl Pool {
         Queued { pool: self, place }
     }
 
-    /// Gives room to the waiting requests that fit, in their order.
+    /// Grants reservations to the waiting requests in order, as long as they fit.
     fn grant(self: &Arc<Self>) {
         let (mut ledger, mut granted) = (self.ledger(), Vec::new());
         loop {
@@ -232,14 +233,14 @@ impl Pool {
             let (bytes, sender) = first.remove();
             granted.push((sender, self.take(&mut ledger, bytes)));
         }
-        // Room that no request takes any more is dropped, which locks the ledger.
+        // If a request has stopped waiting, `send` drops its reservation, which locks the ledger.
         drop(ledger);
         for (sender, room) in granted {
             sender.send(room).ok();
         }
     }
 
-    /// Ends the transfers that hold room here and are too slow.
+    /// Evicts the slow transfers that hold reservations in this pool.
     fn evict_slow(&self) {
         let (mut ledger, now) = (self.ledger(), now());
         if ledger.evict_at.is_some_and(|at| now < at) {
@@ -269,7 +270,7 @@ impl Drop for Queued<'_> {
     fn drop(&mut self) {
         self.pool.ledger().waiting.remove(&self.place);
         self.pool.metrics.waiting.dec();
-        // The next request may be smaller.
+        // The next waiting request may be small enough to fit.
         self.pool.grant();
     }
 }
@@ -280,7 +281,7 @@ impl std::fmt::Debug for Room {
     }
 }
 
-/// So that messages which carry their room can be compared.
+/// Lets messages that carry a reservation derive `PartialEq`.
 impl PartialEq for Room {
     fn eq(&self, other: &Self) -> bool {
         self.bytes == other.bytes

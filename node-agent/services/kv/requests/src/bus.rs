@@ -1,5 +1,5 @@
-//! The event bus: messages to an address, for all its subscribers or for one of them in turn. It is outside
-//! the replicated log: a message that nobody takes is lost.
+//! The event bus: delivers a message to all subscribers of an address, or to one of them by round robin. Messages
+//! bypass the replicated log, so a message without a subscriber is lost.
 
 pub(crate) mod local;
 
@@ -23,21 +23,21 @@ use crate::rows::timeout;
 pub use local::Message;
 use local::{LocalBus, Subscription, Wait};
 
-/// How long a stream is silent before it sends a sign of life.
+/// How long a stream may be idle before it sends a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// How long another member may take to say whether it delivered a message.
+/// Timeout for another member to confirm a delivery.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a message waits for room at a member that is asked to deliver it: well within [`PEER_TIMEOUT`].
+/// How long a delivery for another member waits for memory. It is well below [`PEER_TIMEOUT`].
 const ROOM_WAIT: Duration = Duration::from_millis(500);
-/// How long a sender waits before it looks for subscribers again.
+/// Delay before a sender searches for subscribers again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// How a message was handed over.
+/// The result of delivering a message to one subscriber.
 enum Delivery {
     Over,
-    /// Another member did not answer, and may have delivered the message.
+    /// The subscriber's member did not respond, and may have delivered the message.
     InDoubt,
-    /// Nobody took the message.
+    /// The subscriber is gone or did not accept the message.
     ToNobody,
 }
 
@@ -61,7 +61,7 @@ impl Bus {
         self.local.clone()
     }
 
-    /// Subscribes to an address. Senders find the subscriber from now on.
+    /// Subscribes to an address. The subscriber receives the messages that are sent after this call.
     pub fn subscribe(&self, address: Arc<str>, until: Shutdown) -> EventStream {
         let subscription = self.local.subscribe(address);
         let told = stream::unfold(Some((subscription, until)), |state| async move {
@@ -69,7 +69,8 @@ impl Bus {
             let told = tokio::select! {
                 message = subscription.messages.next() => match message {
                     Some(message) => StreamEvent::Message(message),
-                    // The subscriber let its queue run full, or held memory that others waited for, and was cut off.
+                    // The subscriber was disconnected: its queue was full, or it held memory that other requests
+                    // needed.
                     None => return Some((StreamEvent::Overrun, None)),
                 },
                 () = sleep(HEARTBEAT) => StreamEvent::Beat,
@@ -82,7 +83,7 @@ impl Bus {
             .boxed()
     }
 
-    /// Gives a message to all subscribers of an address, wherever they are connected.
+    /// Delivers a message to all subscribers of an address, on all members.
     pub async fn publish(
         &self,
         address: Arc<str>,
@@ -115,7 +116,7 @@ impl Bus {
         })
     }
 
-    /// Gives a message to one subscriber of an address, in turn, and returns its reply.
+    /// Delivers a message to one subscriber of an address, chosen by round robin, and returns its reply.
     pub async fn send(
         &self,
         address: Arc<str>,
@@ -146,7 +147,7 @@ impl Bus {
         }
     }
 
-    /// Returns once somebody has the message, or may have it.
+    /// Retries until a subscriber has received the message, or may have.
     async fn hand_over(&self, address: &Arc<str>, message: &Value, wait: &Wait) {
         let own = self.replica.id();
         loop {
@@ -167,7 +168,7 @@ impl Bus {
         }
     }
 
-    /// All subscribers of an address: node id of the member, and the place in its list.
+    /// All subscribers of an address, each as its member's node ID and its index in that member's list.
     async fn places(&self, address: &Arc<str>, own: NodeId) -> Vec<(NodeId, u64)> {
         let peers = self.replica.peers();
         let counts = join_all(peers.iter().map(|peer| async {
@@ -212,7 +213,7 @@ impl Bus {
         }
     }
 
-    /// Replies to a message that was sent.
+    /// Delivers a subscriber's reply to the sender.
     pub async fn reply(&self, token: Token, reply: Value) -> Result<ApiResponse, Refusal> {
         let taken = if token.member == self.replica.id() {
             Some(u64::from(self.local.reply(token, reply)))
@@ -251,8 +252,8 @@ impl Bus {
 }
 
 impl LocalBus {
-    /// Answers another member: how many subscribers there are, or how many subscribers or senders took the
-    /// message.
+    /// Serves another member's request. Returns the number of subscribers, or the number of recipients that accepted
+    /// the message.
     pub(crate) async fn answer(&self, question: BusRequest) -> Result<u64, Busy> {
         let deadline = Some(now() + ROOM_WAIT);
         Ok(match question {
@@ -274,7 +275,7 @@ impl LocalBus {
                     number,
                     secret,
                 };
-                // Without room no subscriber takes it, and the sender tries again.
+                // Without memory the message is not delivered, and the sender retries.
                 let message = self.message(&address, (message, Some(token)), deadline).await;
                 message
                     .is_ok_and(|message| self.send(&address, place, message))

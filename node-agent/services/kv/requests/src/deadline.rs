@@ -1,26 +1,26 @@
-//! Until when a caller waits.
+//! Request deadlines.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// The deadlines of a caller.
+/// The two deadlines of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline {
-    /// When the request is taken back or cancelled; none if the caller waits for as long as it takes.
+    /// When the request is withdrawn or cancelled; `None` for no timeout.
     pub at: Option<Instant>,
-    /// When a caller whose request is still in doubt is answered `unknown`.
+    /// When the client of a request that is still in doubt gets the response `unknown`.
     pub unknown_at: Option<Instant>,
 }
 
 impl Deadline {
-    /// The caller waits for as long as it takes.
+    /// No timeout.
     pub const NONE: Self = Self {
         at: None,
         unknown_at: None,
     };
 
-    /// Gives the request up after `timeout`. If it is in doubt then, the caller waits `doubt` longer.
+    /// Times out after `timeout`. If the request is in doubt by then, the client waits `doubt` longer.
     pub fn new(timeout: Duration, doubt: Duration) -> Self {
         let at = now() + timeout;
         Self {
@@ -35,7 +35,7 @@ impl Deadline {
     }
 }
 
-/// The clock that all deadlines are measured by.
+/// The current time on the clock that all deadlines use.
 pub fn now() -> Instant {
     Instant::now()
 }
@@ -45,7 +45,7 @@ pub fn is_past(at: Option<Instant>) -> bool {
     at.is_some_and(|at| at <= now())
 }
 
-/// Waits until then; for ever without a time.
+/// Sleeps until `at`; forever for `None`.
 pub async fn reached(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,

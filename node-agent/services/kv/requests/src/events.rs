@@ -1,5 +1,4 @@
-//! What streams tell their clients, and how HTTP says it: as server-sent events (HTML Living Standard,
-//! 9.2.5).
+//! The events of watches and subscriptions in the native API.
 
 use futures::stream::BoxStream;
 use kv_store::Event;
@@ -9,31 +8,31 @@ use crate::budget::Taken;
 use crate::bus::Message;
 use crate::watches::{Batch, Changes};
 
-/// The events of a stream for one client. It goes on until the client or the service ends it.
+/// The events for one client. The stream continues until the client or the service ends it.
 pub type EventStream = BoxStream<'static, StreamEvent>;
 
-/// One event of a stream. Members send them to caches: variants are only appended.
+/// One event of a stream. Members send these to edge caches, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamEvent {
-    /// Changes from revision `next` on will follow. Comes first, and again when nothing happened for a while.
+    /// The watch's position. Sent first, and again as a heartbeat.
     Watching {
         /// The next revision to be sent.
         next: u64,
     },
-    /// Changes, in the order of their revisions.
+    /// Changes, in revision order.
     Changes(Changes),
-    /// The next changes are not kept any more; `oldest` is the oldest revision that is. Ends the stream.
+    /// The next changes have been compacted. Ends the stream.
     Compacted {
         /// The oldest revision that can be watched.
         oldest: u64,
     },
-    /// Messages are delivered from now on. Comes first.
+    /// The subscription is active. Sent first.
     Subscribed,
     /// A message to the address that the client subscribed to.
     Message(Message),
-    /// The client let too many messages wait. Ends the stream.
+    /// The client was too slow, and its queue overflowed. Ends the stream.
     Overrun,
-    /// Nothing happened for a while.
+    /// A heartbeat on an idle subscription.
     Beat,
     /// The client's token has lost the right to the stream. Ends the stream.
     Refused {
@@ -54,7 +53,7 @@ impl StreamEvent {
         }
     }
 
-    /// The room that the event takes in the budget of responses.
+    /// The event's reservation in the response budget.
     pub fn room(&self) -> Taken {
         match self {
             Self::Changes(changes) => changes.room(),
@@ -63,7 +62,7 @@ impl StreamEvent {
         }
     }
 
-    /// The same event, which takes this room.
+    /// Attaches a reservation to the event.
     pub fn with_room(self, room: Taken) -> Self {
         match self {
             Self::Changes(changes) if room.is_some() => Self::Changes(Changes::new(

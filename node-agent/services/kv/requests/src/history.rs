@@ -1,6 +1,6 @@
-//! The past: old revisions stay readable from the moment on that a client uses etcd's API.
+//! The MVCC history, which keeps old revisions readable. The first use of etcd's API enables it.
 //!
-//! Members of versions that cannot read them would not understand the log any more. So each is asked before.
+//! Members of older versions cannot read the log entry that enables it, so all members are checked first.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,33 +19,33 @@ use crate::deadline::{Deadline, now, reached};
 use crate::peer::{self, Question};
 use crate::reads::ReadBarrier;
 
-/// The past may take this part of the quota, besides it.
+/// The history may use the quota divided by this, in addition to the quota.
 const QUOTA_PART: u64 = 4;
-/// A store with a small quota keeps so many bytes of its past all the same.
+/// Minimum size limit of the history, for stores with a small quota.
 const BYTES_MIN: u64 = 1 << 20;
-/// How long revisions stay readable that no client compacts.
+/// How long a revision stays readable if no client compacts it.
 const KEPT_FOR: Duration = Duration::from_secs(3600);
-/// How many times a member notes its revision within that time, to know later how old it is.
+/// How many times per retention period a member samples its revision, to estimate the age of revisions.
 const NOTES: u32 = 60;
-/// How long a member may take to say what it understands.
+/// Timeout for a member to report that it supports the history.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// How long the first serializable read waits for the history to be enabled: longer than an fsync on a slow disk.
 const ENABLE_WAIT: Duration = Duration::from_millis(500);
 
-/// Why old revisions are not kept.
+/// Why the history could not be enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryError {
-    /// The member of this name does not understand it: its version is too old.
+    /// The member with this name runs a version without support for it.
     Outdated(String),
-    /// No quorum agreed in time.
+    /// No quorum responded in time.
     Late,
 }
 
-/// How much of its past a group keeps if no client compacts it.
+/// How much MVCC history a group keeps if no client compacts it.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
-    /// Bytes that old revisions may take.
+    /// Maximum size of the old revisions, in bytes.
     pub bytes_max: u64,
     /// How long a revision stays readable after the next one was written.
     pub kept_for: Duration,
@@ -99,23 +99,23 @@ impl History {
         Ok(())
     }
 
-    /// Whether old revisions are kept, as far as this member knows.
+    /// Whether the history is enabled in this member's state.
     fn is_enabled(&self) -> bool {
         self.replica.local(is_kept)
     }
 
-    /// Makes sure that old revisions are kept from now on.
+    /// Enables the history, unless it already is.
     pub async fn enable(&self, deadline: Deadline) -> Result<(), HistoryError> {
         if self.is_enabled() {
             return Ok(());
         }
-        // Boxed, or every request would carry room for what only the first one does.
+        // Boxed, so that every request's future does not include state that only the first request needs.
         Box::pin(self.propose_enabling(deadline)).await
     }
 
     async fn propose_enabling(&self, deadline: Deadline) -> Result<(), HistoryError> {
         while !self.is_enabled() {
-            // Another member may have seen to it already.
+            // Another member may have enabled it already.
             match self.barrier.linearizable(deadline, is_kept).await {
                 None => return Err(HistoryError::Late),
                 Some(true) => break,
@@ -135,8 +135,8 @@ impl History {
         Ok(())
     }
 
-    /// Whether a majority says that it can keep the past. A member that cannot is an error; one that is away is not: it is
-    /// replaced by the version that the others have.
+    /// Whether a quorum reports that it supports the history. A member that does not is an error. An unreachable member
+    /// is not: it is expected to return with the version that the others run.
     async fn quorum_supports_it(&self) -> Result<bool, HistoryError> {
         let asked = self.replica.peers().into_iter().map(|peer| async move {
             let question = peer::encode(&Question::About);
@@ -150,7 +150,7 @@ impl History {
             };
             match timeout(ANSWER_WITHIN, answer).await {
                 Ok(Ok(Some(_))) => Ok(Some(peer.id)),
-                // What members say to a question that they cannot read.
+                // Older members respond with this text to a request that they cannot decode.
                 Ok(Err(error)) if error.0.contains("no question: ") => Err(HistoryError::Outdated(peer.name)),
                 _ => Ok(None),
             }
@@ -162,9 +162,10 @@ impl History {
         Ok(self.replica.is_quorum(&understand))
     }
 
-    /// While this member leads: forgets revisions that are too old, and keeps to the present quota. Never ends.
+    /// On the leader, compacts revisions older than the retention period, and adjusts the size limit to the quota.
+    /// Never returns.
     ///
-    /// Followers note their revisions, too. Otherwise none would get old in a group whose leader changes often.
+    /// Followers sample their revisions too. Otherwise no revision would age in a group with frequent leader changes.
     pub(crate) async fn compact_periodically(&self) {
         let Retention { bytes_max, kept_for } = self.retention;
         let mut leadership = self.replica.leadership();
@@ -181,7 +182,7 @@ impl History {
                 old = revision;
             }
             let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
-            // What is not ordered is tried again at the next look.
+            // A failed proposal is retried in the next iteration.
             if leads && kept.is_some_and(|kept| kept != bytes_max) {
                 self.batcher
                     .propose_internal(Change::KeepPast { bytes_max })

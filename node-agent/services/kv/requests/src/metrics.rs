@@ -69,10 +69,10 @@ impl std::fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Registers the counters, and gauges of what the member remembers.
+    /// Registers the request and budget metrics, and the gauges of the outbox and the access files.
     ///
     /// # Errors
-    /// When they are registered already.
+    /// When they are already registered.
     pub fn register(registry: &Registry, status: StatusHandle) -> Result<Self, prometheus::Error> {
         let requests = Opts::new(
             "quorate_kv_requests_total",
@@ -89,8 +89,8 @@ impl Metrics {
             bodies: BudgetMetrics::register(registry, "requests")?,
             responses: BudgetMetrics::register(registry, "responses")?,
         };
-        // The usual series begin with 0. If a series began with its first event, it would show no increase,
-        // and alerts would miss that event.
+        // Initialize the common series to 0. A series that first appears with its first event shows no increase, so
+        // alerts would miss that event.
         for operation in OPERATIONS {
             for outcome in ["ok", "timeout", "unknown"] {
                 metrics.requests.with_label_values(&[operation, outcome]);
@@ -102,7 +102,7 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Counts a request by its operation and outcome.
+    /// Records a finished request under its operation and outcome labels.
     pub fn record(&self, operation: &str, outcome: &str, took: Duration) {
         debug_assert!(
             operation == REFUSED || OPERATIONS.contains(&operation),
@@ -115,7 +115,7 @@ impl Metrics {
     }
 }
 
-/// The labels of operations.
+/// All values of the `operation` label.
 const OPERATIONS: [&str; 20] = [
     "get",
     "set",
@@ -135,15 +135,15 @@ const OPERATIONS: [&str; 20] = [
     "journal",
     "txn",
     "lease",
-    // Of etcd's API alone.
+    // Only etcd's API uses these.
     "lock",
     "maintenance",
 ];
 
-/// The label for requests that were refused because of their head.
+/// The `operation` label of a request that was refused before it was parsed and authorized.
 pub const REFUSED: &str = "none";
 
-/// The label of an operation.
+/// The `operation` label of a native operation.
 pub const fn operation(operation: &Operation) -> &'static str {
     match operation {
         Operation::Get { .. } => "get",
@@ -170,7 +170,7 @@ pub const fn operation(operation: &Operation) -> &'static str {
     }
 }
 
-/// The label of an answer's outcome.
+/// The `outcome` label of a native response.
 pub const fn outcome(answer: &ApiResponse) -> &'static str {
     match answer {
         ApiResponse { error: Some(_), .. } => "refused",
@@ -182,7 +182,7 @@ pub const fn outcome(answer: &ApiResponse) -> &'static str {
     }
 }
 
-/// Gauges of the outbox and of the access files. They are read whenever Prometheus asks.
+/// Gauges of the outbox and the access files. They are computed on each scrape.
 struct StatusGauges {
     status: StatusHandle,
     pending: IntGauge,

@@ -1,5 +1,5 @@
-//! Runs the outbox: writes are on the disk before they are acknowledged, and are merged in order when a
-//! quorum is back.
+//! The outbox, a durable queue of offline writes. Writes are synced to disk before they are acknowledged, and are
+//! merged in order once a quorum is available again.
 
 mod file;
 pub mod log;
@@ -26,12 +26,12 @@ use file::{Broken, Disk};
 use log::Stored;
 use queue::{Draft, Own, Shown, Writes};
 
-/// Jobs for the file that wait in the queue; what waits is written with one sync.
+/// Maximum number of queued jobs for the file. Jobs that queue up together share one fsync.
 const QUEUE_MAX: usize = 4096;
-/// How long to wait before a merge is tried again. A change of leadership ends the wait.
+/// Delay before a merge is retried. A leadership change ends the wait.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// How long a merge may take to show here after it was committed, before it is tried again. That changes nothing, unless a
-/// group that a cache follows was brought back from an older backup.
+/// How long to wait for a committed merge to be applied here before sending it again. The retry is a no-op, unless an
+/// edge cache's group was restored from an older backup.
 const SHOWN_WITHIN: Duration = Duration::from_secs(60);
 
 /// Where queued writes are sent to be merged.
@@ -52,7 +52,7 @@ impl Merger {
     }
 }
 
-/// The outbox of this member.
+/// This member's outbox. Clones share it.
 #[derive(Clone)]
 pub struct Outbox {
     shared: Arc<Shared>,
@@ -62,7 +62,7 @@ pub struct Outbox {
 
 struct Shared {
     held: Mutex<Held>,
-    /// Notified when a write was remembered or merged.
+    /// Notified when a write is queued or merged.
     changed: watch::Sender<()>,
     is_damaged: bool,
 }
@@ -70,22 +70,22 @@ struct Shared {
 #[derive(Default)]
 struct Held {
     writes: Writes,
-    /// Everything up to this number is on the disk.
+    /// All writes up to this sequence number are on disk.
     synced: u64,
-    /// Numbers of the original requests that the leader may have ordered, by number of the write. They stay
-    /// unanswered until the write is merged, so that the group remembers them.
+    /// The IDs of original requests that the leader may have logged, by the write's sequence number. They stay pending
+    /// until the write is merged, so that the group can deduplicate them.
     numbers: Vec<(u64, Number)>,
-    /// Why nothing can be remembered any more.
+    /// The permanent failure, if any, that makes the outbox refuse all writes.
     failed: Option<String>,
 }
 
 enum Job {
     Append(Own, oneshot::Sender<Result<(), String>>),
-    /// All writes are merged: begin the file anew.
+    /// All writes are merged, so the file can be truncated.
     Clear,
 }
 
-/// Room for a write in the outbox. Dropping this gives it back.
+/// Space reserved for one write in the outbox. Dropping this releases it.
 pub(crate) struct OutboxSlot {
     shared: Arc<Shared>,
     bytes: usize,
@@ -104,7 +104,7 @@ impl Shared {
 }
 
 impl Outbox {
-    /// Reads the file, and starts the tasks that write it and merge what it holds.
+    /// Loads the file, and starts the tasks that write it and merge the queued writes.
     pub(crate) fn open(
         path: &Path,
         replica: Replica<KvState>,
@@ -147,7 +147,7 @@ impl Outbox {
         self.shared.held().writes.is_empty()
     }
 
-    /// Reserves room for a write, or says why there is none.
+    /// Reserves space for a write. The error says why there is none.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<OutboxSlot, String> {
         let mut held = self.shared.held();
         if let Some(failed) = &held.failed {
@@ -166,8 +166,8 @@ impl Outbox {
         })
     }
 
-    /// Remembers a write and returns its number in the outbox. The write is on the disk when this returns.
-    /// `number` belongs to the original request, if the leader may have ordered that already.
+    /// Queues a write, waits until it is on disk, and returns its sequence number. `number` is the ID of the original
+    /// request, if the leader may have logged it already.
     pub(crate) async fn append(
         &self,
         draft: Draft,
@@ -187,9 +187,8 @@ impl Outbox {
         });
         drop(room);
         let at = own.write.number;
-        // Writes enter the queue in the order of their numbers, because the file's order is the order of the
-        // merge. On this single thread nothing is awaited between the numbering and the queue, unless the
-        // queue is full.
+        // Writes must reach the file in sequence order, because that is the order of the merge. The runtime has one
+        // thread, and nothing is awaited between numbering and queueing unless the queue is full.
         let queued = self.writer.send(Job::Append(own, done)).await;
         let stored = match queued {
             Ok(()) => stored
@@ -211,8 +210,7 @@ impl Outbox {
         }
     }
 
-    /// What the outbox shows for a key, if it holds anything for it; and the key's item in the replicated
-    /// state.
+    /// A key's item with the queued writes applied, if there are any, and its item in the replicated state.
     pub(crate) fn shows(&self, key: &str) -> (Option<Shown>, Option<Item>) {
         self.replica.local(|state| {
             let present = state.get(key);
@@ -221,14 +219,14 @@ impl Outbox {
         })
     }
 
-    /// The keys of all remembered writes, as far as `is_wanted` accepts them.
+    /// The keys of the queued writes that match `is_wanted`.
     pub(crate) fn keys(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<Arc<str>> {
         let held = self.shared.held();
         let keys = held.writes.iter().map(|own| &own.write.key);
         keys.filter(|key| is_wanted(key)).cloned().collect()
     }
 
-    /// Waits until everything that is remembered now is merged.
+    /// Waits until all currently queued writes are merged.
     pub async fn merged(&self) {
         let last = self
             .shared
@@ -242,7 +240,7 @@ impl Outbox {
         }
     }
 
-    /// Waits until everything up to a number is merged.
+    /// Waits until all writes up to a sequence number are merged.
     pub(crate) async fn merged_to(&self, number: u64) {
         let mut changed = self.shared.changed.subscribe();
         loop {
@@ -262,8 +260,8 @@ impl Outbox {
         }
     }
 
-    /// Removes writes from the outbox once this member has applied their merge. Earlier, readers at this
-    /// member would miss them.
+    /// Removes writes from the outbox once this member has applied their merge. If they were removed earlier, local
+    /// reads would miss them.
     async fn forget(&self) {
         let mut applied = self.replica.applied();
         loop {
@@ -282,7 +280,7 @@ impl Outbox {
             if let Some(is_empty) = is_empty_now {
                 self.shared.changed.send_replace(());
                 if is_empty {
-                    // If the queue is full, the file is begun anew the next time.
+                    // If the queue is full, the file is truncated next time.
                     self.writer.try_send(Job::Clear).ok();
                 }
             }
@@ -292,7 +290,7 @@ impl Outbox {
         }
     }
 
-    /// Merges the remembered writes: hands them over in order, one log entry after the other.
+    /// Merges the queued writes in order, one log entry at a time.
     async fn merge(&self, merger: &Merger) {
         let mut changed = self.shared.changed.subscribe();
         let mut leadership = self.replica.leadership();
@@ -332,7 +330,7 @@ impl Outbox {
         }
     }
 
-    /// What the outbox holds, with at most `rows_max` writes.
+    /// Describes the outbox, listing at most `rows_max` writes.
     pub fn describe(&self, rows_max: usize) -> kv_api::Outbox {
         let held = self.shared.held();
         let row = |own: &Own| OutboxWrite {
@@ -353,7 +351,7 @@ impl Outbox {
         }
     }
 
-    /// How many writes are remembered, their bytes, and an alarm if the outbox has failed or was damaged.
+    /// The number and total size of the queued writes, and an alarm if the outbox has failed or was damaged.
     pub fn summary(&self) -> (usize, usize, Option<String>) {
         let held = self.shared.held();
         let alarm = held.failed.clone().or_else(|| {
@@ -365,7 +363,7 @@ impl Outbox {
     }
 }
 
-/// Writes the outbox's file. What waits in the queue is written together, with one sync.
+/// The task that writes the outbox file. Jobs that queue up together share one fsync.
 async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut jobs: mpsc::Receiver<Job>) {
     let mut disk = Some(disk);
     while let Some(first) = jobs.recv().await {
@@ -390,8 +388,8 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
             None => Err(shared.held().failed.clone().unwrap_or_default()),
             Some(mut taken) => {
                 let anew = match shared.anew(clears, taken.wants_rewrite()) {
-                    // The new file leaves out what was merged. After a restart alone, this member shows that
-                    // only if its log says that it is committed: so the log is synced first.
+                    // The new file omits the merged writes. After a restart without a quorum, this member shows them
+                    // only if its log records them as committed, so the log is synced first.
                     Some(all) if replica.keep_applied().await.is_ok() => Some(all),
                     _ => None,
                 };
@@ -418,14 +416,14 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
             held.synced = held.synced.max(last);
         }
         for done in waiting {
-            // Fails when the client has gone.
+            // Fails if the client has disconnected.
             done.send(outcome.clone()).ok();
         }
     }
 }
 
 impl Shared {
-    /// The records of a new file, if it is time to begin one: all remembered writes.
+    /// If the file is due for a rewrite, the records of the new file: all queued writes.
     fn anew(&self, clears: bool, wants_rewrite: bool) -> Option<Vec<Stored>> {
         let held = self.held();
         let is_due = wants_rewrite || (clears && held.writes.is_empty());

@@ -1,11 +1,7 @@
-//! What members ask each other: a follower hands its clients' requests to the leader, and asks it how far to
-//! read.
+//! Messages between members: a follower forwards proposals and read-index requests to the leader. Edge caches send
+//! requests too, for a feed of the keys (`follow.rs`) and to forward their clients' requests.
 //!
-//! A wire format between members of one group, which may run versions next to each other: variants and fields
-//! are only appended.
-//!
-//! Caches ask members, too: what the group holds (`follow.rs`; `copying.rs` is their side of it), and what they cannot do
-//! by themselves.
+//! Members of different versions use this wire format during a rolling upgrade, so only append variants and fields.
 
 mod follow;
 mod tokens;
@@ -21,99 +17,98 @@ use crate::access::Authorization;
 pub use follow::{Follow, Next, Told, Wanted};
 pub use tokens::{GroupTokens, TokensCopy};
 
-/// A question from one member to another, for the leader; or one that every member answers: [`Question::Bus`], and
-/// those that caches ask.
+/// A request to a member. The first three variants are for the leader; any member serves the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// Asks how far the log must be applied to see everything that was acknowledged before.
+    /// Requests the log index that must be applied to see every write acknowledged so far.
     ReadIndex,
-    /// Asks whether a quorum confirms right now that the asked member leads.
+    /// Checks that a quorum currently acknowledges the recipient as leader.
     Confirm,
-    /// Asks the leader to write a command to the replicated log.
+    /// Proposes a command to the leader.
     Order {
-        /// Whether the leader must make sure first that a quorum follows it, and otherwise refuse.
+        /// Whether the leader must first confirm its leadership with a quorum, and refuse the command otherwise.
         confirmed: bool,
-        /// The command to order.
+        /// The command to append to the log.
         command: Command,
     },
-    /// A question of the event bus. Every member answers it, whoever leads.
+    /// A request of the event bus.
     Bus(Bus),
-    /// Has the writes merged that a cache accepted. A member that does not lead hands them on.
+    /// Merges an edge cache's offline writes. A follower forwards them to the leader.
     Merge {
-        /// The id under which the cache numbers its writes.
+        /// The ID under which the edge cache numbers its offline writes.
         member: NodeId,
         /// The writes with the owners of their requests, merged in this order.
         remembered: Vec<(Owner, OfflineWrite)>,
     },
-    /// Asks what the group holds. The answer comes in parts, each a [`Told`].
+    /// Requests a feed of the group's keys. The response is a stream of [`Told`].
     Follow(Follow),
-    /// Has the asked member carry out a request that a client made at a cache. The answer comes in parts.
+    /// Executes a request that a client sent to an edge cache. The response is streamed.
     Perform(Handed),
-    /// Asks the member about itself. Members that cannot keep the past do not know this question.
+    /// Requests the member's client endpoint. Members without support for the MVCC history cannot decode this request.
     About,
-    /// Asks for the group's tokens, without their secrets. The one part of the response is an
-    /// `Option<TokensCopy>`: none if the edge cache has them already. Members before log format 3 do not know this question.
+    /// Requests the group's tokens, without their secrets. The response is one `Option<TokensCopy>`, which is `None` if
+    /// the edge cache's copy is current. Members before log format 3 cannot decode this request.
     Tokens {
         /// UUID of the group whose keys the edge cache holds; 0 for none. The tokens of another group must not unlock them.
         group: u128,
         /// Fingerprint of the copy that the edge cache has.
         known: Option<[u8; 32]>,
-        /// Whether the member waits for a change before it answers that there is none.
+        /// Whether the member waits for a change before it responds with `None` (a long poll).
         wait: bool,
     },
 }
 
-/// The first of the variants of [`Question`] whose answers come in parts.
+/// Index of the first variant of [`Question`] with a streamed response.
 const IN_PARTS: u8 = 5;
-/// Follows a [`Question::Order`] whose sender gathers large outcomes itself. Older leaders ignore bytes after a question.
+/// Appended to a [`Question::Order`] whose sender collects large outcomes itself. Older leaders ignore trailing bytes.
 const GATHERS_READS: u8 = 1;
 
-/// A request that a cache hands on, as HTTP writes it.
+/// A client's request that an edge cache forwards to a member, in its HTTP form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handed {
-    /// What the client has shown of itself.
+    /// The client's credential.
     pub authorization: Option<Authorization>,
-    /// The method.
+    /// The HTTP method.
     pub method: String,
-    /// The path with its query, escaped.
+    /// The path and query, percent-encoded.
     pub path: String,
-    /// The body; empty where there is none.
+    /// The body; empty if the request has none.
     pub body: Value,
 }
 
-/// What the event bus asks another member.
+/// A request of the event bus to another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Bus {
-    /// Delivers a message to all subscribers of an address at the asked member.
+    /// Delivers a message to all of the recipient's subscribers of an address.
     Publish {
-        /// The address that they subscribed to.
+        /// The bus address.
         address: Arc<str>,
         /// The message to deliver.
         message: Value,
     },
-    /// Asks how many subscribers an address has at the asked member.
+    /// Requests the number of the recipient's subscribers of an address.
     Count {
-        /// The address that they subscribed to.
+        /// The bus address.
         address: Arc<str>,
     },
-    /// Delivers a message to one subscriber at the asked member.
+    /// Delivers a message to one of the recipient's subscribers.
     Send {
-        /// The address that it subscribed to.
+        /// The bus address.
         address: Arc<str>,
-        /// Its place in the asked member's list of subscribers of the address, from 0.
+        /// The subscriber's index in the recipient's list for the address.
         place: u64,
         /// The message to deliver.
         message: Value,
         /// Node id of the member at which the sender waits for a reply.
         sender: NodeId,
-        /// Number under which the sender waits there.
+        /// ID of the waiting sender on that member.
         number: u64,
-        /// Random number that the reply must repeat, so that nobody else can reply.
+        /// A random number that the reply must contain, so that only the subscriber can reply.
         secret: u64,
     },
-    /// Delivers a reply to a sender that waits at the asked member.
+    /// Delivers a reply to a sender that waits on the recipient.
     Reply {
-        /// Number under which the sender waits.
+        /// ID of the waiting sender.
         number: u64,
         /// Random number that came with the message.
         secret: u64,
@@ -122,34 +117,33 @@ pub enum Bus {
     },
 }
 
-/// The answer to a [`Question`].
+/// The response to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Answers [`Question::ReadIndex`] and [`Question::Confirm`]: how far the log must be applied to see
-    /// everything that was acknowledged before.
+    /// For [`Question::ReadIndex`] and [`Question::Confirm`]: the log index that must be applied to see every write
+    /// acknowledged so far.
     Index(u64),
-    /// The command was ordered: the outcomes of its requests, in their order.
+    /// The command was committed. These are the outcomes of its requests, in order.
     Ordered(Vec<Outcome>),
-    /// Nothing was ordered.
+    /// The command was not appended to the log.
     NotOrdered(NotOrdered),
-    /// The command may have been ordered, or not.
+    /// The command may or may not be committed.
     InDoubt,
-    /// Answers [`Question::Bus`]: how many subscribers there are, or how many subscribers or senders took the
-    /// message.
+    /// For [`Question::Bus`]: the number of subscribers, or of recipients that accepted the message.
     Delivered(u64),
-    /// Answers [`Question::About`].
+    /// For [`Question::About`]: the member's client endpoint.
     About {
-        /// The port on which it serves clients, whoever leads.
+        /// The member's own client port.
         port: u16,
-        /// Whether its clients speak TLS.
+        /// Whether clients must use TLS.
         tls: bool,
     },
 }
 
-/// Why nothing was ordered.
+/// Why a command was not appended to the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NotOrdered {
-    /// The asked member does not lead, or no quorum hears it.
+    /// The recipient is not the leader, or has lost its quorum.
     #[error("no member leads with a quorum at the moment")]
     NoLeader {
         /// The leader, if known.
@@ -158,25 +152,25 @@ pub enum NotOrdered {
     /// The leader's disk is full.
     #[error("the disk of the leader is full: free some space and try again")]
     StorageFull,
-    /// The member stops.
+    /// The member is shutting down.
     #[error("this member is stopping")]
     Stopping,
 }
 
-/// The bytes of a question or an answer.
+/// Encodes a request or a response.
 pub fn encode<T: Serialize>(message: &T) -> Bytes {
     postcard::to_allocvec(message)
         .expect("values in memory always serialise")
         .into()
 }
 
-/// The bytes of a [`Question::Order`] from a member that understands [`Outcome::Withheld`].
+/// Encodes a [`Question::Order`] from a member that understands [`Outcome::Withheld`].
 #[must_use]
 pub fn encode_order(order: &Question) -> Bytes {
     encode(&(order, GATHERS_READS))
 }
 
-/// A question, and whether it was encoded by [`encode_order`].
+/// Decodes a request, and reports whether [`encode_order`] encoded it.
 ///
 /// # Errors
 /// Those of [`decode`].
@@ -185,7 +179,7 @@ pub fn decode_question(bytes: &[u8]) -> Result<(Question, bool), postcard::Error
     Ok((question, rest.first() == Some(&GATHERS_READS)))
 }
 
-/// Whether the answer to an encoded question comes in parts.
+/// Whether an encoded request has a streamed response.
 #[must_use]
 pub fn is_answered_in_parts(question: &[u8]) -> bool {
     question.first().is_some_and(|variant| *variant >= IN_PARTS)
@@ -194,7 +188,7 @@ pub fn is_answered_in_parts(question: &[u8]) -> bool {
 /// The inverse of [`encode`].
 ///
 /// # Errors
-/// When the bytes are of a version that this program does not know, or damaged.
+/// When the bytes come from a newer version, or are damaged.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     postcard::from_bytes(bytes)
 }

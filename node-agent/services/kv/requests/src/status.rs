@@ -59,7 +59,7 @@ pub fn detail(
 ) -> serde_json::Value {
     let (outbox, outbox_bytes, alarm) = status.outbox();
     let access = status.authenticator().map(Authenticator::describe);
-    // The admin port answers more people than those who have a token.
+    // The admin port requires no client token, so journal entries are shown only if the store has no tokens.
     let is_public = access.as_ref().is_some_and(|access| access["tokens"].is_null());
     replica.local(|state| {
         serde_json::json!({

@@ -1,6 +1,6 @@
-//! HTTP/2 on the ports of HTTP/1.1: gRPC, and the same requests as there.
+//! HTTP/2 on the same ports as HTTP/1.1, for gRPC and for plain HTTP requests.
 //!
-//! A client that speaks it without TLS begins with a preface (RFC 9113 §3.4); with TLS it says so by ALPN.
+//! Without TLS, a client selects HTTP/2 by sending the connection preface (RFC 9113 §3.4); with TLS, by ALPN.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,29 +19,28 @@ use tracing::debug;
 
 use super::listener::ClientConnection;
 
-/// How the preface begins; no method of HTTP/1.1 does.
+/// The start of the connection preface. No HTTP/1.1 method starts like this.
 const PREFACE: &[u8; 4] = b"PRI ";
-/// How long to wait before looking again when a client has sent only a part of the preface.
+/// Delay before peeking again when a client has sent only part of the preface.
 const DRIBBLE: Duration = Duration::from_millis(10);
-/// Requests of one connection that are under way at a time; further ones wait in the client. A program has one connection
-/// for all its watches and all the locks that it waits for, and needs one more request to give a lock up.
+/// Maximum number of concurrent requests on one connection; further ones wait in the client. A client uses one
+/// connection for all its watches and lock waits, and needs one more request to release a lock.
 const STREAMS_MAX: u32 = 2048;
-/// Bytes that a client may send on one stream before this member has read them: the default of RFC 9113 §6.9.2. Further
-/// requests of the stream wait in the client.
+/// The flow-control window of one stream, in bytes: the default of RFC 9113 §6.9.2.
 const STREAM_WINDOW: u32 = 65_535;
-/// The same for all streams of a connection. h2 counts up to 255 bytes for each small DATA frame that is not read yet, and
-/// sends GOAWAY once these reach half of this window. At 512 times a stream's window, flow control stops a stream before
-/// that, even if each of its frames has one byte. Seven streams full of lease renewals fit.
+/// The flow-control window of a connection. h2 charges up to 255 bytes for each small unread DATA frame, and sends
+/// GOAWAY once these reach half of this window. At 512 stream windows, flow control stops a stream before that, even if
+/// each of its frames has one byte. Seven streams full of lease renewals fit.
 const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
-/// Bytes of one response that wait in the connection. The rest is not encoded yet.
+/// Maximum bytes of one response that the connection buffers. The rest is not encoded yet.
 const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Bytes in the head of a request.
+/// Maximum size of a request's headers.
 const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
-/// How often a client is asked whether it is still there, and how long it may take to say so.
+/// Interval and timeout of keepalive pings.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether the client begins with the preface. Nothing is taken from the stream.
+/// Peeks whether the client starts with the HTTP/2 preface. Consumes no bytes.
 pub(super) async fn is_spoken(stream: &TcpStream) -> io::Result<bool> {
     let mut begin = [0; PREFACE.len()];
     loop {
@@ -65,9 +64,9 @@ pub(super) async fn serve(
     let service = service_fn(move |mut request| {
         let client = client.clone();
         client.identify(&mut request);
-        // Boxed one by one: a future for all three would be as large as the largest, and is copied several times on its way
-        // into a task. If all connection slots are taken, `http::answer` says so also to clients of gRPC: they understand
-        // the status code of HTTP.
+        // Each branch is boxed separately: a combined future would be as large as the largest, and is copied several
+        // times on its way into a task. Over the connection limit, gRPC clients get the HTTP refusal too; they
+        // understand its status code.
         let as_grpc = |answer: Response<_>| Ok::<_, Infallible>(answer.map(Either::Right));
         if !is_grpc(&request) || client.is_full {
             async move { Ok(client.serve_http(request).await.map(Either::Left)) }.boxed()

@@ -147,7 +147,7 @@ async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client:
             client.identify(&mut request);
             let mut reply = client.serve_http(request).await;
             if client.is_full || client.signals.until.is_requested() {
-                // RFC 9112 §9.6: so no client loses a request on a connection that is being closed.
+                // RFC 9112 §9.6: announce the close, so that the client sends no further request on this connection.
                 let headers = reply.headers_mut();
                 headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }

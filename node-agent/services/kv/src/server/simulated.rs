@@ -1,5 +1,5 @@
-//! The operations without HTTP, for a simulation of whole members, and the bugs of the server that can be
-//! planted. Compiled with `--cfg simulation` only.
+//! The service without sockets, for the simulation of whole members, and the server bugs that the simulation can
+//! inject. Compiled only with `--cfg simulation`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,8 +32,7 @@ use tonic::body::Body;
 use super::layers::Layers;
 pub use kv_requests::history::Retention;
 
-/// Bugs of the server that can be planted. It is [`Front`] that misbehaves, so that the server itself needs
-/// no code for them; its callers see no difference.
+/// Server bugs that the simulation can inject. [`Front`] implements them, so that the production code needs no hooks.
 pub const BUGS: &[Bug] = &[
     (
         "local-read",
@@ -77,7 +76,7 @@ pub const BUGS: &[Bug] = &[
     ),
 ];
 
-/// How long a caller in doubt waits beyond its timeout, before the answer is `unknown`.
+/// How long past its timeout a client waits for an undecided write before the response is `unknown`.
 const DOUBT: Duration = Duration::from_secs(2);
 
 fn with_planted_bugs(mut retention: Retention) -> Retention {
@@ -97,7 +96,7 @@ fn with_planted_bugs(mut retention: Retention) -> Retention {
 pub struct Front(Arc<Layers>);
 
 impl Front {
-    /// Starts the service; its tasks run in `tasks`. Without `retention` it keeps its past as real members do.
+    /// Starts the service; its tasks run in `tasks`. Without `retention`, it keeps the default MVCC history.
     ///
     /// # Errors
     /// When the outbox cannot be opened.
@@ -125,15 +124,15 @@ impl Front {
         Ok(Self(Arc::new(layers)))
     }
 
-    /// Keeps this member's session open, and ends what is due while it leads. Never returns.
+    /// Runs the member's background work. Never returns.
     pub async fn run(&self) {
         self.0.run().await;
     }
 
-    /// Carries an operation out. Those that send events are not for here.
+    /// Executes an operation. Streaming operations are not supported.
     ///
     /// # Errors
-    /// When it is refused.
+    /// When the operation is refused.
     pub async fn perform(
         &self,
         mut operation: Operation,
@@ -169,7 +168,7 @@ impl Front {
                 if compare.is_empty() && is_planted("transaction-in-parts") =>
             {
                 if let Some(Step::Set { key, value, .. }) = then.first() {
-                    // A request of its own, without the client's number.
+                    // A separate request, without the client's request ID.
                     let request = None;
                     let alone = RequestOptions { request, ..*terms };
                     self.carry_out(set(key, value), &alone).await.ok();
@@ -227,7 +226,7 @@ impl Front {
         }
     }
 
-    /// Answers a call of etcd's API, as a client's gRPC sends it.
+    /// Serves a gRPC call of etcd's API.
     pub async fn answer_etcd(&self, mut request: Request<Body>) -> Response<Body> {
         if request.uri().path() == "/etcdserverpb.KV/Range" && is_planted("old-read-shows-present") {
             request = without_revision(request).await;
@@ -235,11 +234,11 @@ impl Front {
         kv_etcd_server::serve_in_process(self.0.handles.clone(), request).await
     }
 
-    /// The changes of all keys from a revision on, as this member applies them. Ends when the next ones are
-    /// not kept any more.
+    /// Streams the changes of all keys from a revision on, as this member applies them. Ends when the next revision is
+    /// compacted.
     ///
     /// # Errors
-    /// When they are not kept any more, or the member does not know yet what it knew before its restart.
+    /// When `from` is compacted, or the member has not replayed its log after a restart.
     pub async fn watch(
         &self,
         from: u64,
@@ -259,16 +258,16 @@ impl Front {
         Ok(changes.boxed())
     }
 
-    /// How many writes are remembered.
+    /// The number of queued offline writes.
     #[must_use]
     pub fn remembered(&self) -> usize {
         self.0.handles.writes.outbox().summary().0
     }
 }
 
-/// The same request for a range, as if it named no revision.
+/// Rewrites a range request to read the current revision.
 async fn without_revision(request: Request<Body>) -> Request<Body> {
-    // gRPC has a flag and the length before the message.
+    // A gRPC message is prefixed with a flag and its length.
     const HEAD_BYTES: usize = 5;
     let (head, body) = request.into_parts();
     let sent = body.collect().await.expect("no connection can fail").to_bytes();

@@ -61,7 +61,7 @@ pub(crate) struct Group {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
-    /// Whether the member closes the connection after this answer.
+    /// Whether the member closes the connection after this response.
     pub(crate) closes: bool,
     pub(crate) json: Value,
 }
@@ -286,7 +286,7 @@ impl Group {
         kv::server::detail(&member.replica, self.address(number), QUOTA_BYTES, &member.shown)
     }
 
-    /// What a member answers when another one asks it an encoded question.
+    /// Sends a member an encoded peer request, and returns its response.
     pub(crate) async fn ask_as_peer(
         &self,
         from: usize,
@@ -305,7 +305,7 @@ impl Group {
         self.members[&number].replica.group_format()
     }
 
-    /// Keeps a member from applying entries until the answer is dropped. It still stores them.
+    /// Keeps a member from applying entries until the returned sender is dropped. It still stores them.
     pub(crate) async fn hold_back(&self, number: usize) -> std::sync::mpsc::Sender<()> {
         let replica = self.members[&number].replica.clone();
         let ((let_go, held), (began, begun)) = (std::sync::mpsc::channel(), tokio::sync::oneshot::channel());
@@ -374,12 +374,12 @@ impl Group {
         .await
     }
 
-    /// Asks one member.
+    /// Sends a request to one member.
     pub(crate) async fn ask(&self, number: usize, method: &str, path: &str, body: &str) -> Answer {
         ask(self.addresses[number].1, method, &patient(path), body).await
     }
 
-    /// Asks one member with a token.
+    /// Sends a request with a token to one member.
     pub(crate) async fn ask_as(
         &self,
         token: &str,
@@ -399,7 +399,7 @@ impl Group {
         .await
     }
 
-    /// Asks at the leader's address.
+    /// Sends a request to the leader's address.
     pub(crate) async fn ask_leader(&self, method: &str, path: &str, body: &str) -> Answer {
         ask(self.leaders.local_addr().unwrap(), method, &patient(path), body).await
     }
@@ -453,7 +453,7 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// Asks for a stream of events.
+    /// Opens a stream of server-sent events.
     pub(crate) async fn of(address: SocketAddr, path: &str, headers: &str) -> Self {
         let mut stream = TcpStream::connect(address).await.unwrap();
         // HTTP/1.0 has no chunks, which may end within a line.
@@ -465,7 +465,7 @@ impl Events {
         }
     }
 
-    /// Waits for the next line with this beginning, and returns the rest of it.
+    /// Waits for the next line with this prefix, and returns the rest of it.
     pub(crate) async fn next(&mut self, begin: &str) -> String {
         within("an event", async {
             loop {
@@ -508,7 +508,7 @@ pub(crate) async fn connect(address: SocketAddr) -> TcpStream {
     }
 }
 
-/// Sends a request and reads its answer.
+/// Sends a request and reads its response.
 pub(crate) async fn exchange(stream: impl AsyncRead + AsyncWrite, bytes: &str) -> Answer {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let sending = writer.write_all(bytes.as_bytes());

@@ -1,5 +1,4 @@
-//! Bodies of requests: bounded in size, in how long they may take, and in the memory that large ones take
-//! together (`budget.rs`).
+//! Reads request bodies, with limits on their size, their duration, and the total memory of large ones.
 
 use std::time::Duration;
 
@@ -15,28 +14,28 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::http::{HEAD_BYTES, is_grpc};
 
-/// How long the body of a request may take to arrive, without the wait for room.
+/// Timeout for receiving a body, not counting the wait for memory.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How much of a body that is too large is read and thrown away.
+/// How many excess bytes of an oversized body are read and discarded.
 const SURPLUS_BYTES_MAX: usize = 4 << 20;
 
-/// A JSON body without the byte-order mark that Windows' editors put before it (see [`strip_bom`]).
+/// Removes the byte-order mark that Windows editors put before JSON (see [`strip_bom`]).
 pub fn without_mark(json: Bytes) -> Bytes {
     match json[..] {
-        // No JSON begins with one of these bytes.
+        // Valid JSON never starts with one of these bytes.
         [0xEF | 0xFE | 0xFF, ..] => strip_bom(json.to_vec()).into(),
         _ => json,
     }
 }
 
-/// A request whose body may still be on its way. It keeps the room that a large body takes until it is
-/// dropped: to be held until the request is answered.
+/// A request whose body may not have arrived yet. It holds a large body's reservation, so keep it until the response is
+/// ready.
 pub struct Arriving<'a> {
     /// The request, whose body is read through [`Arriving::body`].
     pub request: Request<Incoming>,
     budget: &'a Budget,
     room: Taken,
-    /// While a body that has room arrives: its pace, and the signal that it is too slow.
+    /// While a large body arrives: the hold that tracks its throughput, and the signal that evicts it.
     paced: Option<(Hold, Cutoff)>,
 }
 
@@ -51,8 +50,8 @@ impl<'a> Arriving<'a> {
         }
     }
 
-    /// The body, if it is not larger than allowed. A larger one is read on for a while, so that its sender
-    /// gets to read why it is refused. `admit` is asked before a body takes room, so that strangers take none.
+    /// Reads a body of up to `bytes_max` bytes. A larger one is drained for a while, so that the client can read the
+    /// error response. `admit` runs before memory is reserved, so that unauthenticated clients get none.
     pub async fn body(
         &mut self,
         bytes_max: usize,
@@ -60,8 +59,7 @@ impl<'a> Arriving<'a> {
     ) -> Result<Bytes, Refusal> {
         let headers = self.request.headers();
         let announced = headers.get(CONTENT_LENGTH);
-        // HTTP/2 needs neither field for a body (RFC 9113 §8.1.1); there a head without a body ends the
-        // stream.
+        // In HTTP/2 a body needs neither header (RFC 9113 §8.1.1); a request without a body ends its stream at once.
         let is_absent = announced.is_none()
             && !headers.contains_key(TRANSFER_ENCODING)
             && self.request.body().is_end_stream();
@@ -87,7 +85,8 @@ impl<'a> Arriving<'a> {
         read
     }
 
-    /// For a request that may wait for other clients without end: its connection is closed when other bodies need its room.
+    /// Makes the body's reservation evictable, for a request that may wait indefinitely for other clients. Its
+    /// connection is closed if other requests need the memory.
     pub fn yield_room(&mut self, cutoff: &Cutoff) {
         self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff.clone()));
     }
@@ -109,9 +108,8 @@ impl<'a> Arriving<'a> {
             }
             whole.extend_from_slice(&data);
             if bytes > FREE_BODY_BYTES && self.room.is_none() {
-                // The length was not announced. So the body takes at once the room that it may need at most.
-                // If bodies took more and more, all of them could stand still, each waiting for what the
-                // others hold.
+                // Without a `Content-Length`, reserve the maximum size at once. If bodies reserved memory
+                // incrementally, they could deadlock, each waiting for what the others hold.
                 admit(self.request.headers())?;
                 if is_grpc(&self.request) {
                     let length = u32::from_be_bytes([whole[1], whole[2], whole[3], whole[4]]) as usize;
@@ -128,7 +126,7 @@ impl<'a> Arriving<'a> {
         Ok(whole.freeze())
     }
 
-    /// The next bytes of the body; none at its end.
+    /// The next chunk of the body; `None` at its end.
     async fn next_data(&mut self, end: Instant) -> Result<Option<Bytes>, Refusal> {
         let late = |sentence: String| Refusal::new(StatusCode::REQUEST_TIMEOUT, sentence);
         let evicted = async {
@@ -151,7 +149,7 @@ impl<'a> Arriving<'a> {
         let frame = frame
             .transpose()
             .map_err(|error| Refusal::bad(format!("the body cannot be read: {error}")))?;
-        // Trailers have no meaning here.
+        // Trailers are ignored.
         let data = frame.map(|frame| frame.into_data().unwrap_or_default());
         if let (Some(data), Some((hold, _))) = (&data, &self.paced) {
             hold.moved(data.len());
@@ -159,7 +157,7 @@ impl<'a> Arriving<'a> {
         Ok(data)
     }
 
-    /// Waits for room for a body of so many bytes, and gives its buffer that size.
+    /// Waits for a reservation of `bytes`, and grows the buffer to that size.
     async fn take_room(&mut self, bytes: usize, whole: &mut BytesMut) -> Result<(), Refusal> {
         self.room = self.budget.take_by(bytes, None).await?;
         let cutoff = Cutoff::default();
@@ -183,8 +181,7 @@ mod tests {
     use super::*;
     use crate::test_budget as budget;
 
-    /// Sends a body without a length over HTTP/2. Returns the room that it takes while its request is
-    /// answered.
+    /// Sends a body without a `Content-Length` over HTTP/2. Returns the bytes reserved while the request is served.
     async fn taken(bytes: usize, bytes_max: usize) -> usize {
         let rooms = budget();
         let (told, seen) = std::sync::mpsc::channel();

@@ -1,8 +1,8 @@
-//! Responses that are encoded while they are sent. They share their values with the store, so a client costs a chunk of memory
-//! however much it asks for.
+//! Responses that are encoded while they are sent. They share their values with the store, so each client needs only
+//! one chunk of extra memory, however large its response is.
 //!
-//! - `protobuf`: fields, and gRPC's frames around them
-//! - `json`: the responses of the store's own API in JSON
+//! - `protobuf`: protobuf fields and gRPC framing
+//! - `json`: the JSON responses of the native API
 
 pub mod json;
 pub mod protobuf;
@@ -18,31 +18,31 @@ use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt as _};
 use kv_requests::budget::Hold;
 
-/// Bytes that are handed to the connection at a time.
+/// Size of the chunks that are passed to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
-/// A smaller value is copied into its chunk: a chunk of its own would cost more.
+/// A smaller value is copied into the current chunk, which is cheaper than a chunk of its own.
 const SHARED_BYTES_MIN: usize = 8 << 10;
-/// A smaller value is encoded at once: remembering it would take as much memory.
+/// A smaller value is encoded at once, because deferring it would take as much memory.
 const DEFERRED_BYTES_MIN: usize = 128;
 
-/// One message on its way to a client.
+/// A message that is encoded lazily, chunk by chunk.
 #[derive(Default)]
 pub struct Outgoing {
     parts: VecDeque<Part>,
     /// Encoded size of `parts`.
     parts_bytes: usize,
-    /// What follows the parts.
+    /// Encoded bytes that follow `parts`.
     tail: Vec<u8>,
     hold: Option<Arc<Hold>>,
 }
 
 enum Part {
     Value(Bytes, Form),
-    /// Appends the next item of a list; false if there is none.
+    /// Appends the next item of a list; returns `false` at the end.
     Items(Box<dyn FnMut(&mut Outgoing) -> bool + Send>),
 }
 
-/// How a value is written.
+/// How a value is encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Raw,
@@ -51,7 +51,7 @@ enum Form {
     Base64,
 }
 
-/// A chunk keeps its response's room taken until the connection has sent it.
+/// A chunk that holds its response's reservation until the connection has sent it.
 struct Chunk {
     bytes: Bytes,
     hold: Arc<Hold>,
@@ -68,7 +68,7 @@ impl Outgoing {
         self.len() == 0
     }
 
-    /// The same message, which keeps room taken until it is sent.
+    /// Makes the message hold a reservation until it is sent.
     pub fn holding(mut self, hold: Option<Hold>) -> Self {
         self.hold = hold.map(Arc::new);
         self
@@ -96,8 +96,8 @@ impl Outgoing {
         }
     }
 
-    /// Appends a list, whose items are encoded only when they are sent. Together they must have `bytes`, unless the message is
-    /// sent without its size.
+    /// Appends a list whose items are encoded only when they are sent. `bytes` must be their total encoded size, unless
+    /// the message is sent without a length.
     pub fn items<T>(
         &mut self,
         bytes: usize,
@@ -132,7 +132,8 @@ impl Outgoing {
         }
     }
 
-    /// Encodes on into `buffer`, and returns a chunk once there is one. At the end of the message, the rest stays in `buffer`.
+    /// Continues encoding into `buffer`, and returns a chunk once one is full. At the end of the message, the remainder
+    /// stays in `buffer`.
     fn next_chunk(&mut self, buffer: &mut Vec<u8>) -> Option<Bytes> {
         while buffer.len() < CHUNK_BYTES {
             match self.parts.pop_front() {
@@ -173,7 +174,7 @@ impl Outgoing {
         Some(mem::take(buffer).into())
     }
 
-    /// The whole message in one buffer.
+    /// Encodes the whole message into one buffer.
     pub fn into_vec(mut self) -> Vec<u8> {
         let (mut whole, mut buffer) = (Vec::with_capacity(self.len()), Vec::new());
         while let Some(chunk) = self.next_chunk(&mut buffer) {
@@ -191,8 +192,8 @@ impl Outgoing {
     }
 }
 
-/// The chunks of a row of messages. Small messages that are ready together share a chunk. An error comes after all that was
-/// before it.
+/// Encodes a stream of messages into chunks. Small messages that are ready together share a chunk. An error is yielded
+/// after all preceding data.
 pub fn chunks<E>(messages: impl Stream<Item = Result<Outgoing, E>>) -> impl Stream<Item = Result<Bytes, E>> {
     let mut messages = Box::pin(messages.fuse());
     let (mut current, mut buffer, mut error) = (Outgoing::default(), Vec::new(), None);
@@ -244,11 +245,11 @@ impl Form {
         }
     }
 
-    /// How many bytes at the start of a value are written in one go.
+    /// How many leading bytes of a value are encoded in one step.
     fn cut(self, value: &[u8]) -> usize {
         let most = match self {
             Self::Raw => CHUNK_BYTES,
-            // An escape makes six bytes of one.
+            // An escape sequence is up to six bytes long.
             Self::Escaped => CHUNK_BYTES / 6,
             Self::Base64 => CHUNK_BYTES / 4 * 3,
         };

@@ -1,4 +1,4 @@
-//! A cache and its group, without a line between them: what one asks, the other answers.
+//! Tests an edge cache against its group's state directly, without a network.
 
 use kv_requests::peer::{self, Next};
 use kv_store::{Change, Command, Event, OfflineWrite, Policy, Request, Value};
@@ -51,7 +51,7 @@ impl Pair {
         apply(&mut self.group, change);
     }
 
-    /// Lets the cache ask until it knows everything, or has been told so many parts. Returns the bytes of these.
+    /// Syncs until the cache is up to date or has received `parts` parts. Returns their total size.
     fn follow(&mut self, mut parts: usize) -> usize {
         let mut bytes = 0;
         'questions: loop {
@@ -94,7 +94,7 @@ impl Pair {
         self.copying = copying(prefixes, bytes_max);
     }
 
-    /// The keys that the cache has. What it says of a key must be so.
+    /// The cache's keys. Also asserts that whatever the cache reports about a key matches the group.
     fn keys(&self) -> Vec<String> {
         let extent = self.cache.extent().unwrap();
         for (key, item) in self.group.range_from(b"") {
@@ -124,7 +124,7 @@ fn copying(prefixes: &[&str], bytes_max: u64) -> Copying {
     Copying::new(CACHE, &prefixes, bytes_max)
 }
 
-/// More changes than a member remembers.
+/// Makes more changes than a member's history keeps.
 fn forget_history(pair: &mut Pair) {
     for _ in 0..20_000 {
         pair.change(set("hot", "x"));
@@ -139,7 +139,7 @@ fn changes_are_told_once_and_watchers_see_them_in_order() {
     }
     pair.follow(99);
     assert_eq!(pair.keys(), ["a/1", "a/2", "b"]);
-    // Revisions 6 to 11; one change of `b` is not told, since a later one is.
+    // Revisions 6 to 11. One change of `b` is skipped, because a later one supersedes it.
     for change in [
         set("b", "2"),
         set("c", "2"),
@@ -209,7 +209,7 @@ fn interrupted_walk_goes_on_where_it_stopped() {
     let mut bytes = pair.follow(4);
     let extent = pair.cache.extent().unwrap();
     assert!(extent.holds("k000") && !extent.holds("k499"));
-    // What changes meanwhile is told later, also behind the walk.
+    // Changes during the scan are sent later, even for keys that the scan has passed.
     pair.change(delete("k001"));
     pair.change(set("k002", "new"));
     pair.restart(&[], u64::MAX);
@@ -233,7 +233,7 @@ fn long_outage_costs_little_more_than_what_has_changed() {
     let bytes = pair.follow(99);
     assert!(bytes < 100 * 10 + 100, "{bytes}");
     assert_eq!(pair.keys().len(), 100);
-    // Whoever watched has missed changes, and is told so.
+    // A watcher has missed changes, so its revision is reported as compacted.
     assert_eq!(pair.events(before + 1), None);
     assert_eq!(pair.events(pair.group.revision() + 1), Some(Vec::new()));
 }
@@ -248,12 +248,12 @@ fn keys_from_the_first_without_room_on_are_not_held() {
     assert_eq!(pair.keys(), ["a", "b", "c"]);
     let holds = |pair: &Pair, begin: &str| pair.cache.extent().unwrap().holds_all(begin);
     assert!(holds(&pair, "c") && !holds(&pair, "d") && !holds(&pair, "f") && !holds(&pair, ""));
-    // One that grows pushes the last ones out, and whoever watches those is told.
+    // A growing value evicts the last keys, and their watchers see deletions.
     pair.change(set("a", &"1".repeat(100)));
     pair.follow(99);
     assert_eq!(pair.keys(), ["a", "b"]);
     assert_eq!(pair.events(6), None);
-    // One that is new behind the border costs nothing.
+    // A new key beyond the cached range uses no space.
     pair.change(set("cc", "1"));
     assert_eq!(pair.follow(99), 0);
     pair.change(delete("a"));
@@ -275,7 +275,7 @@ fn many_keys_leave_in_several_steps() {
     }
     pair.follow(usize::MAX);
     assert_eq!(pair.keys().len(), 2 * LEAVING_MAX + 9);
-    // The budget is lower after a restart, and another group has next to nothing.
+    // After a restart the size limit is lower, and then a nearly empty group replaces the old one.
     pair.restart(&[], 143 * 9);
     pair.follow(usize::MAX);
     assert!(pair.keys().len() <= 9);
@@ -300,7 +300,7 @@ fn another_group_and_other_prefixes_leave_nothing_wrong() {
     pair.restart(&["a"], u64::MAX);
     pair.follow(99);
     assert_eq!(pair.keys(), ["a"]);
-    // The same revisions, and another value.
+    // The new group has the same revisions but a different value.
     (pair.id, pair.group) = (8, KvState::default());
     for key in ["a", "b", "c", "aa"] {
         pair.change(set(key, "new"));
@@ -318,10 +318,10 @@ fn member_that_lags_is_waited_for() {
     pair.follow(99);
     let current = std::mem::replace(&mut pair.group, behind);
     assert_eq!(pair.follow(99), 0);
-    // Nor does a walk bring older values back.
+    // A scan does not bring older values back either.
     pair.restart(&["a"], u64::MAX);
     assert_eq!(pair.follow(99), 0);
-    // The member has waited in vain, and says so: the walk is still to be done.
+    // The member's feed times out without data, so the scan is still pending.
     let Step::Ask(question) = pair.copying.step(&pair.cache) else {
         panic!();
     };
@@ -332,7 +332,7 @@ fn member_that_lags_is_waited_for() {
 }
 
 proptest! {
-    /// Whatever happens, what the cache says in the end is so.
+    /// After any sequence of events, the cache converges to the group's state.
     #[test]
     fn copy_ends_the_same(
         steps in prop::collection::vec((0..12_usize, 0..200_usize, 0..8_usize), 1..60),

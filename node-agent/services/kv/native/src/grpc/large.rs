@@ -1,4 +1,4 @@
-//! Writes the messages that may be large without copying their values. The numbers are those of the fields in `kv.proto`.
+//! Encodes potentially large messages without copying their values. The numbers are the field numbers in `kv.proto`.
 //! Protobuf allows fields in any order, so each value follows the other fields of its message.
 
 use std::mem;
@@ -31,7 +31,7 @@ pub(super) fn answer(mut answer: Answer) -> Outgoing {
     out
 }
 
-/// A `WatchResponse`.
+/// Encodes a `WatchResponse`.
 pub(super) fn changes(changes: Changes) -> Outgoing {
     let mut out = Outgoing::of(&WatchResponse {
         next: changes.iter().next_back().map_or(0, |event| event.revision + 1),
@@ -56,7 +56,7 @@ pub(super) fn message(mut message: Message) -> Outgoing {
     out
 }
 
-/// Appends a field that holds `rest` and a value.
+/// Appends a message field that consists of `rest` and a value.
 fn nested(tag: u32, rest: &impl prost::Message, (value_tag, value): (u32, bytes::Bytes), out: &mut Outgoing) {
     out.begin(tag, rest.encoded_len() + value_len(value_tag, value.len()));
     out.fields(rest);

@@ -1,5 +1,5 @@
-//! Turns the fields of gRPC messages into those of operations; and answers, events and refusals into messages.
-//! A number that is 0 was left out.
+//! Converts gRPC messages to operations, and responses, events and refusals to gRPC messages. A numeric field of 0
+//! counts as unset.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use tonic::{Code, Status};
 use super::large;
 use crate::proto::{self, Answer, Change, Entry, Message, Row, TicketRequest, WatchResponse};
 
-/// Metadata of a refusal: the oldest revision or journal entry that is still kept.
+/// Metadata key on an error: the oldest revision or journal entry that is still available.
 const OLDEST: &str = "quorate-oldest";
 
-/// A number, unless it was left out.
+/// A numeric field; `None` if it is unset.
 pub(super) fn given(number: impl Into<u64>) -> Option<u64> {
     Some(number.into()).filter(|number| *number != 0)
 }
@@ -68,7 +68,7 @@ pub(super) fn terms(terms: Option<proto::Terms>) -> Result<kv_api::RequestOption
     read.numbered(given(terms.session), given(terms.seq))
 }
 
-/// The request that a message asks about.
+/// The ID of the earlier request that a message refers to.
 pub(super) fn ticket(message: &TicketRequest) -> Result<Ticket, Refusal> {
     let named = kv_api::RequestOptions::default().numbered(given(message.session), given(message.seq))?;
     named
@@ -112,7 +112,7 @@ impl From<kv_api::Row> for Row {
         let key = row.key.unwrap_or_default();
         let (key, raw_key) = match row.key_encoding {
             None => (key.as_ref().to_owned(), Bytes::new()),
-            // It was encoded a moment ago.
+            // The row builder encoded this key, so decoding cannot fail.
             Some(_) => (
                 String::new(),
                 BASE64_STANDARD.decode(&*key).unwrap_or_default().into(),
@@ -175,7 +175,7 @@ pub(super) fn watched(event: StreamEvent) -> Result<Outgoing, Status> {
     }
 }
 
-/// An event of a subscription as a gRPC message; none for events that gRPC clients do not need.
+/// Encodes an event of a subscription; `None` for events that gRPC clients do not need.
 pub(super) fn received(event: StreamEvent) -> Option<Result<Outgoing, Status>> {
     match event {
         StreamEvent::Message(message) => Some(Ok(large::message(Message {
@@ -186,7 +186,7 @@ pub(super) fn received(event: StreamEvent) -> Option<Result<Outgoing, Status>> {
             "this subscriber let too many messages wait: further ones are lost",
         ))),
         StreamEvent::Refused { status, sentence } => Some(Err(withdrawn(status, sentence))),
-        // HTTP/2 has its own signs of life, and the stream's head says that the subscriber is found.
+        // HTTP/2 has its own keepalive, and the response headers already confirm the subscription.
         StreamEvent::Subscribed | StreamEvent::Beat => None,
         StreamEvent::Watching { .. } | StreamEvent::Changes(_) | StreamEvent::Compacted { .. } => {
             Some(Err(another_shape()))
@@ -203,7 +203,7 @@ pub(super) fn refused(refusal: Refusal) -> Status {
     status
 }
 
-/// The status for a message that could not be read, with the codes that gRPC clients expect for it.
+/// The status for a request message that could not be read, with the codes that gRPC clients expect.
 pub(super) fn refused_message(refusal: Refusal) -> Status {
     if refusal.status == StatusCode::PAYLOAD_TOO_LARGE {
         return Status::out_of_range(refusal.sentence);
@@ -221,12 +221,12 @@ fn forgotten(sentence: &str, oldest: u64) -> Status {
     status
 }
 
-/// The status for an answer of the wrong kind, which only a bug of this program can cause.
+/// The status for a response of the wrong kind. This is a bug.
 pub(super) fn another_shape() -> Status {
     Status::internal("the store answered in another shape than expected")
 }
 
-/// The gRPC code with the same meaning.
+/// The gRPC code for an HTTP status.
 fn code(status: StatusCode) -> Code {
     match status {
         StatusCode::UNAUTHORIZED => Code::Unauthenticated,

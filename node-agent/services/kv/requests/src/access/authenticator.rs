@@ -1,6 +1,5 @@
-//! The files that decide who is let in: the tokens, and the certificate of the client ports. They are read at
-//! the start, and again when they change. If a changed file cannot be used, the former contents stay in
-//! force.
+//! Authenticates clients against the tokens file, and holds the TLS certificate of the client ports. Both are reloaded
+//! when their files change. If a changed file is invalid, the previous contents stay in effect.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,39 +27,39 @@ use super::{Authorization, Credential, Grant, SCHEME, Tokens};
 use crate::Upstream;
 use crate::peer::GroupTokens;
 
-/// The versions of HTTP that clients may choose from over TLS.
+/// The ALPN protocols offered to clients.
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 
-/// The metadata in which etcd's clients send what `Authenticate` returned.
+/// The gRPC metadata key in which etcd's clients send the token that `Authenticate` returned.
 pub const ETCD_TOKEN: &str = "token";
 
-/// Paths of the files that decide who is let in.
+/// Paths of the files for client authentication and TLS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessFiles {
-    /// The tokens; without it everybody may do everything.
+    /// The tokens file. Without it, every client has all rights.
     pub tokens: Option<PathBuf>,
-    /// The certificate chain and its private key, PEM; without them clients speak plain TCP.
+    /// The certificate chain and its private key, in PEM. Without them, clients use plain TCP.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// With `tls`: the authorities that sign clients' certificates, PEM. Without it clients need none.
+    /// With `tls`: the CA certificates for mTLS, in PEM. Without them, clients need no certificate.
     pub client_ca: Option<PathBuf>,
 }
 
-/// The tokens and the certificate that are in force at the moment.
+/// The current tokens and TLS certificate. Clones share them.
 #[derive(Clone)]
 pub struct Authenticator {
     tokens: Option<Reloadable<Tokens>>,
     certificate: Option<Certificate>,
     /// Only an edge cache has an upstream group, whose tokens apply too.
     upstream: Option<Arc<dyn Upstream>>,
-    /// Begins the header in which a request carries the name of its client's certificate. It is random and never leaves
-    /// this process, so no client can send such a header.
+    /// Prefix of the internal `Authorization` header that carries the name from a client's certificate. It is random
+    /// and never leaves this process, so no client can forge that header.
     proof: Option<Arc<str>>,
     /// Notified when the tokens may have changed.
     changed: watch::Sender<()>,
 }
 
 impl Authenticator {
-    /// Reads the files, and follows them. An edge cache also names the file for the copy of its group's tokens.
+    /// Loads the files, and starts the tasks that reload them.
     pub(crate) fn open(
         files: &AccessFiles,
         upstream: Option<Arc<dyn Upstream>>,
@@ -99,7 +98,7 @@ impl Authenticator {
         })
     }
 
-    /// What the caller of a request may do.
+    /// Authenticates a request by its headers, and returns the client's rights.
     pub fn grant(&self, headers: &HeaderMap) -> Result<Grant, Refusal> {
         if self.tokens.is_none() && self.upstream.is_none() {
             return Ok(Grant::EVERYTHING);
@@ -108,7 +107,8 @@ impl Authenticator {
         self.grant_to(credential.as_ref())
     }
 
-    /// What a credential allows. At an edge cache, the group's tokens and its own tokens file must both allow it.
+    /// The rights of a credential. At an edge cache, the intersection of what the group's tokens and its own tokens
+    /// file allow.
     pub fn grant_to(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
         let own = self
             .tokens(|tokens| tokens.table().grant(credential))
@@ -125,7 +125,7 @@ impl Authenticator {
         })
     }
 
-    /// What the caller of an earlier request may do now.
+    /// Looks up the current rights of a client that was authenticated earlier.
     pub fn renew(&self, grant: &Grant) -> Result<Grant, Refusal> {
         let renewed = self.grant_to(grant.credential())?;
         if renewed.is_unverified() && !grant.is_unverified() {
@@ -135,7 +135,8 @@ impl Authenticator {
         Ok(renewed)
     }
 
-    /// What an edge cache tells a member of the caller. Only members that take no digests get the token itself.
+    /// The credential that an edge cache forwards with a client's request: the token's digest, or the token itself if
+    /// the members are too old to accept digests.
     pub fn authorization(&self, grant: &Grant, headers: &HeaderMap) -> Option<Authorization> {
         let (credential, copy) = (grant.credential()?, self.upstream.as_ref()?.tokens());
         let digest = match (credential, copy.as_ref().map(|copy| &copy.tokens)) {
@@ -154,20 +155,21 @@ impl Authenticator {
         token.or_else(|| digest.map(Authorization::of_digest))
     }
 
-    /// What this member tells edge caches of its tokens.
+    /// This member's tokens, in the form that it sends to edge caches.
     pub fn for_caches(&self) -> GroupTokens {
         let table = self.tokens(|tokens| tokens.table().clone());
         table.map_or(GroupTokens::Open, GroupTokens::Listed)
     }
 
-    /// Voids the offline writes of an edge cache whose owners may no longer write their keys.
+    /// Turns an edge cache's offline writes into no-ops if their owners may no longer write those keys.
     pub(crate) fn void_forbidden(&self, cache: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
         let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
         for (owner, write) in writes {
             let of_owner = || self.tokens(|tokens| tokens.table().writable_by(*owner));
             match writable.entry(*owner).or_insert_with(of_owner) {
                 None => {}
-                // Older edge caches record no owner. They have acknowledged these writes, most likely to a valid token.
+                // Older edge caches record no owner. They have already acknowledged these writes, most likely to a
+                // valid token.
                 Some(_) if *owner == Owner::NOBODY => unchecked += 1,
                 Some(prefixes) if prefixes.iter().any(|prefix| write.key.starts_with(&**prefix)) => {}
                 Some(_) => {
@@ -193,14 +195,15 @@ impl Authenticator {
         }
     }
 
-    /// Reports changes of the tokens. It begins as changed, since they may have changed after a caller was admitted.
+    /// Subscribes to changes of the tokens. The receiver starts as changed, because the tokens may have changed since
+    /// the client was authenticated.
     pub fn changes(&self) -> watch::Receiver<()> {
         let mut changes = self.changed.subscribe();
         changes.mark_changed();
         changes
     }
 
-    /// Returns once a caller's token is gone, or `check` refuses its present rights.
+    /// Waits until the client's token is removed or `check` refuses its current rights, and returns the refusal.
     pub async fn withdrawn(&self, grant: &Grant, check: impl Fn(&Grant) -> Result<(), Refusal>) -> Refusal {
         if self.tokens.is_some() || self.upstream.is_some() {
             let mut changes = self.changes();
@@ -213,7 +216,7 @@ impl Authenticator {
         std::future::pending().await
     }
 
-    /// Lets a request without a token carry the name of its client's certificate, if a token has that name.
+    /// Authenticates a request without a token by its client certificate, if a token has the certificate's common name.
     pub fn identify(&self, name: Option<&str>, headers: &mut HeaderMap) {
         let (Some(name), Some(proof)) = (name, &self.proof) else {
             return;
@@ -231,7 +234,7 @@ impl Authenticator {
         }
     }
 
-    /// The inverse of [`Authenticator::identify`].
+    /// Reads the certificate name that [`Authenticator::identify`] added to a request.
     fn certified(&self, headers: &HeaderMap) -> Option<Credential> {
         let proof = self.proof.as_ref()?.as_bytes();
         let (given, name) = headers
@@ -242,31 +245,31 @@ impl Authenticator {
         Some(Credential::Certificate(name.into()))
     }
 
-    /// Reads the tokens; none where everybody may do everything.
+    /// Runs `read` on the current tokens; `None` if there is no tokens file.
     pub fn tokens<T>(&self, read: impl FnOnce(&Tokens) -> T) -> Option<T> {
         self.tokens.as_ref().map(|tokens| tokens.read(read))
     }
 
-    /// TLS settings for new connections; none when clients speak plain TCP.
+    /// The TLS configuration for new connections; `None` if clients use plain TCP.
     pub fn tls(&self) -> Option<Arc<ServerConfig>> {
         self.certificate.as_ref().map(Certificate::config)
     }
 
-    /// Why a changed file is not used, or an edge cache lacks its group's tokens; none if all is in order.
+    /// Why a changed file was rejected, or why an edge cache lacks its group's tokens; `None` if there is no problem.
     pub(crate) fn alarm(&self) -> Option<String> {
         let tokens = self.tokens.as_ref().and_then(Reloadable::alarm);
         let own = tokens.or_else(|| self.certificate.as_ref().and_then(Certificate::alarm));
         own.or_else(|| self.upstream.as_ref()?.tokens_alarm())
     }
 
-    /// The status page's part about tokens and TLS.
+    /// The section on tokens and TLS for the status page.
     pub(crate) fn describe(&self) -> serde_json::Value {
         let own = self.tokens(Tokens::count);
         let copy = self.upstream.as_ref().map(|upstream| upstream.tokens());
         let tokens = match copy.as_ref().map(|copy| copy.as_ref().map(|copy| &copy.tokens)) {
             None | Some(Some(GroupTokens::Open)) => own,
             Some(Some(GroupTokens::Listed(table))) => Some(table.count()),
-            // Without a number, the status page would show the names of keys.
+            // A count of 0 still marks the store as protected; `None` would make the status page show journal entries.
             Some(Some(GroupTokens::Unlisted) | None) => own.or(Some(0)),
         };
         serde_json::json!({
@@ -277,12 +280,13 @@ impl Authenticator {
     }
 }
 
-/// The items of a stream until `last` is ready. Its result is the last item: what the stream still holds is dropped.
+/// Yields the items of a stream until `last` completes, then yields its result and ends. Items that the stream still
+/// buffers are dropped.
 pub fn ended_by<T: Send + 'static>(
     items: BoxStream<'static, T>,
     last: impl Future<Output = T> + Send + 'static,
 ) -> BoxStream<'static, T> {
-    // Not cooperative: a task that has used up its budget must not overlook `last` and send one more item.
+    // `last` is exempt from tokio's cooperative budget: otherwise a busy task could miss it and send one more item.
     let mut open = Some((items, tokio::task::unconstrained(last).boxed()));
     let guarded = stream::poll_fn(move |context| {
         let Some((items, last)) = &mut open else {

@@ -1,4 +1,5 @@
-//! Tokens without their secrets: what a request is checked against, and what members give to edge caches. Pure.
+//! The token table, which has digests in place of secrets. Requests are checked against it, and members send it to edge
+//! caches. Pure.
 
 use std::sync::Arc;
 
@@ -12,13 +13,13 @@ use subtle::ConstantTimeEq as _;
 
 use super::{Grant, Granted, Level, SCHEME};
 
-/// The SHA-256 digest of a token. It identifies the token, and no client port accepts it in the token's place.
+/// The SHA-256 digest of a token. It identifies the token, but client ports do not accept it as a credential.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenDigest(pub(super) [u8; 32]);
 
 impl TokenDigest {
     pub(super) fn of(token: &[u8]) -> Self {
-        // The label keeps these digests apart from those that other software makes of the same secret.
+        // The prefix is for domain separation: other software may hash the same secret.
         let hash = Sha256::new().chain_update("quorate kv token\0");
         Self(hash.chain_update(token).finalize().into())
     }
@@ -35,7 +36,7 @@ impl std::fmt::Debug for TokenDigest {
     }
 }
 
-/// What a caller has presented.
+/// The credential that a client presented.
 #[derive(Debug, Clone)]
 pub enum Credential {
     /// A bearer token, as its digest.
@@ -45,7 +46,7 @@ pub enum Credential {
 }
 
 impl Credential {
-    /// The bearer token in a request's headers; none if they have none.
+    /// The bearer token in a request's headers, if there is one.
     pub(crate) fn bearer(headers: &HeaderMap) -> Option<Self> {
         let (scheme, rest) = headers
             .get(AUTHORIZATION)?
@@ -59,28 +60,28 @@ impl Credential {
     }
 }
 
-/// One entry of the tokens file. A stored format, and one between members and edge caches.
+/// One entry of the tokens file. Edge caches receive and store this format, so it must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rule {
     pub(super) name: String,
     pub(super) digest: TokenDigest,
     pub(super) access: Level,
     pub(super) prefix: Arc<str>,
-    /// Follows from the name.
+    /// Derived from `name`.
     pub(super) owner: Owner,
 }
 
-/// The entries of a tokens file, in its order, with digests in the place of tokens.
+/// The entries of a tokens file in their order, with digests in place of the tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenTable(pub(super) Vec<Rule>);
 
 impl TokenTable {
-    /// How many entries there are.
+    /// The number of entries.
     pub(crate) const fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// The token that a credential stands for; none for a certificate whose name has no token.
+    /// The digest of a credential's token; `None` for a certificate whose name matches no token.
     pub(crate) fn digest_of(&self, credential: &Credential) -> Option<TokenDigest> {
         match credential {
             Credential::Token(digest) => Some(*digest),
@@ -116,7 +117,7 @@ impl TokenTable {
     }
 
     fn granted(&self, digest: &TokenDigest) -> Option<Granted> {
-        // All are compared, so that the time this takes tells nothing about them.
+        // All entries are compared, so that the timing reveals nothing about them.
         let granting: Vec<_> = self.0.iter().filter(|rule| rule.digest.is(digest)).collect();
         let first = granting.first()?;
         Some(Granted {

@@ -1,4 +1,4 @@
-//! The tokens file. Pure.
+//! Parses the tokens file. Pure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,22 +11,22 @@ use serde::Deserialize;
 use super::table::{Credential, Rule, TokenDigest, TokenTable};
 use super::{Grant, Level, SCHEME};
 
-/// The tokens file.
+/// The JSON structure of the tokens file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct File {
     tokens: Vec<Entry>,
 }
 
-/// One grant. A token that has several stands in several entries.
+/// One rule. A token with several rules appears in several entries.
 #[derive(Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Entry {
-    /// Name of the token in answers and logs.
+    /// The token's name, for error messages and logs.
     name: String,
     token: String,
     access: Level,
-    /// How the names begin that the token may be used for; empty for all names.
+    /// Key prefix that the token may access; empty for all keys.
     #[serde(default)]
     prefix: Arc<str>,
 }
@@ -38,7 +38,7 @@ impl std::fmt::Debug for Entry {
     }
 }
 
-/// The tokens that are in force.
+/// A parsed tokens file.
 #[derive(Debug, Clone)]
 pub struct Tokens {
     entries: Vec<Entry>,
@@ -46,7 +46,7 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Reads the tokens file. The error says what is wrong, and never what a token is.
+    /// Parses a tokens file. The error message never contains a token.
     ///
     /// # Errors
     /// When the file is malformed, or a token in it is too short, too long, or cannot be sent in a header.
@@ -92,7 +92,7 @@ impl Tokens {
         })
     }
 
-    /// How many grants there are.
+    /// The number of entries in the file.
     #[must_use]
     pub fn count(&self) -> usize {
         self.entries.len()
@@ -111,7 +111,7 @@ impl Tokens {
         named.map(|entry| (entry.access, entry.prefix.clone())).collect()
     }
 
-    /// The header with which a client of this name shows its token, the first one of the file; none if nobody has the name.
+    /// The `Authorization` header for the first token with this name; `None` if no token has the name.
     #[must_use]
     pub fn header_of(&self, name: &str) -> Option<HeaderValue> {
         let entry = self.entries.iter().find(|entry| entry.name == name)?;
@@ -120,7 +120,7 @@ impl Tokens {
         Some(header)
     }
 
-    /// Whether there is such a token of this name. All tokens are compared, each in constant time.
+    /// Whether `token` is a token with this name. All tokens are compared, each in constant time.
     #[must_use]
     pub fn has(&self, name: &str, token: &str) -> bool {
         let (digest, mut found) = (TokenDigest::of(token.as_bytes()), false);
@@ -130,7 +130,7 @@ impl Tokens {
         found
     }
 
-    /// What the token in a request's header grants. All tokens are compared, each in constant time.
+    /// The rights of the token in a request's headers. All tokens are compared, each in constant time.
     ///
     /// # Errors
     /// When the request carries no token, or an unknown one.
@@ -144,10 +144,10 @@ impl Tokens {
     }
 }
 
-/// A limit, because the token of each request is compared with all tokens.
+/// Maximum number of entries. Each request's token is compared with all of them.
 const TOKENS_MAX: usize = 1000;
 
-/// As many characters as 96 bits have in base64: nobody guesses such a token.
+/// Minimum token length: 96 bits in base64, which is too long to guess.
 const TOKEN_BYTES_MIN: usize = 16;
-/// Well below what a header may hold.
+/// Maximum token length, well below the size limit for headers.
 const TOKEN_BYTES_MAX: usize = 1024;

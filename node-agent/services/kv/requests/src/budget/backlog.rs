@@ -1,4 +1,5 @@
-//! The queue of a stream whose events are pushed to it. Its entries hold room in the budget; an eviction empties and closes it.
+//! A bounded queue for a stream whose events are pushed. Its entries hold reservations in the memory budget; an
+//! eviction empties and closes the queue.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,17 +10,17 @@ use super::{Hold, Taken, Transfer};
 
 type Entries<T> = Mutex<mpsc::Receiver<(T, Option<Hold>)>>;
 
-/// The receiving end.
+/// The receiving end of the queue.
 pub struct Backlog<T>(Arc<Entries<T>>);
 
-/// The sending end. Dropping it ends the stream after the entries that wait.
+/// The sending end of the queue. Dropping it ends the stream after the queued entries.
 pub struct BacklogSender<T> {
     entries: mpsc::Sender<(T, Option<Hold>)>,
     transfer: Arc<Transfer>,
 }
 
 impl<T: Send + 'static> Backlog<T> {
-    /// A queue of at most `entries_max` entries.
+    /// Creates a queue for up to `entries_max` entries.
     pub fn new(entries_max: usize) -> (BacklogSender<T>, Self) {
         let (entries, receiver) = mpsc::channel(entries_max);
         let receiver = Arc::new(Mutex::new(receiver));
@@ -34,7 +35,7 @@ impl<T: Send + 'static> Backlog<T> {
         (BacklogSender { entries, transfer }, Self(receiver))
     }
 
-    /// The next entry; none once the queue has ended. May be cancelled.
+    /// The next entry; `None` once the queue is closed. Cancel-safe.
     pub async fn next(&self) -> Option<T> {
         let (entry, hold) = poll_fn(|context| locked(&self.0).poll_recv(context)).await?;
         if let Some(hold) = hold {
@@ -45,13 +46,13 @@ impl<T: Send + 'static> Backlog<T> {
 }
 
 impl<T> BacklogSender<T> {
-    /// Appends an entry that takes this room. Returns false if the queue is full or has ended.
+    /// Appends an entry with its reservation. Returns `false` if the queue is full or closed.
     pub fn push(&self, entry: T, room: Taken) -> bool {
         let hold = room.map(|room| self.transfer.hold(room));
         self.entries.try_send((entry, hold)).is_ok()
     }
 
-    /// Returns once the queue has ended.
+    /// Waits until the queue is closed.
     pub async fn closed(&self) {
         self.entries.closed().await;
     }

@@ -1,7 +1,7 @@
-//! Room for a response whose size is known only once it is read.
+//! Reserves memory for a response whose size is known only after the read.
 //!
-//! A read that finds no room drops what it found, waits, and reads again. Otherwise the waiting requests would hold the very
-//! memory that the budget limits.
+//! A read that gets no reservation drops its result, waits, and reads again. Otherwise the waiting requests would hold
+//! the very memory that the budget limits.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Budget, Busy, Taken};
 
-/// The room of one response, while it is prepared.
+/// The reservation for one response, while that response is being prepared.
 pub struct Claim<'a> {
     budget: &'a Budget,
     held: Mutex<Held>,
@@ -18,12 +18,12 @@ pub struct Claim<'a> {
 #[derive(Default)]
 struct Held {
     room: Taken,
-    /// The size of the response that `room` was taken for, or that found no room.
+    /// The size that was last requested, whether or not it was granted.
     bytes: usize,
 }
 
 impl Budget {
-    /// A claim without any room yet.
+    /// Creates a claim that has reserved nothing yet.
     pub fn claim(&self) -> Claim<'_> {
         Claim {
             budget: self,
@@ -33,8 +33,8 @@ impl Budget {
 }
 
 impl Claim<'_> {
-    /// Whether the claim has room for a response of this size, or gets it at once. If not, drop the response and call
-    /// [`Claim::wait`].
+    /// Whether the claim covers a response of this size, reserving more if that needs no wait. If not, drop the
+    /// response and call [`Claim::wait`].
     pub fn covers(&self, bytes: usize) -> bool {
         let mut held = self.held();
         if bytes <= self.budget.free_bytes {
@@ -47,14 +47,14 @@ impl Claim<'_> {
         let had_waited = held.room.take().is_some();
         held.bytes = bytes;
         held.room = match had_waited {
-            // The store has grown meanwhile. Under steady writes, a request that queued again would never be served.
+            // The result grew during the wait. Under steady writes, a request that queued again would starve.
             true => self.budget.overdraw(bytes),
             false => self.budget.try_take(bytes).unwrap_or_default(),
         };
         held.room.is_some()
     }
 
-    /// Waits for the room that [`Claim::covers`] did not get. After this, that call succeeds.
+    /// Waits for the memory that [`Claim::covers`] did not get. The next call of `covers` then succeeds.
     pub async fn wait(&self, deadline: Option<Instant>) -> Result<(), Busy> {
         let bytes = self.held().bytes;
         let room = self.budget.take_by(bytes, deadline).await?;
@@ -62,12 +62,13 @@ impl Claim<'_> {
         Ok(())
     }
 
-    /// The room that was claimed.
+    /// Takes the reservation out of the claim.
     pub fn room(&self) -> Taken {
         self.held().room.take()
     }
 
-    /// The room for the response to a change, which has taken place and so cannot be refused.
+    /// Reserves memory for the response to a committed write. That response cannot be refused, so this may exceed the
+    /// budget.
     pub fn settle(&self, bytes: usize) -> Taken {
         match self.covers(bytes) {
             true => self.room(),

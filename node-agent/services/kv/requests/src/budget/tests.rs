@@ -7,7 +7,7 @@ use crate::status::StatusHandle;
 
 const MIB: usize = 1 << 20;
 
-/// The budget of responses with the default quota: 24 MiB for small ones, 48 MiB for large ones.
+/// The response budget for the default quota: 24 MiB for small responses, 48 MiB for large ones.
 pub(crate) fn budget() -> Budget {
     let metrics = Metrics::register(&prometheus::Registry::new(), StatusHandle::default()).unwrap();
     Budget::of_responses(0, metrics.responses)
@@ -23,7 +23,7 @@ async fn large_responses_wait_in_turn_and_small_ones_pass_them() {
     let whole_store = taken(&budget, 4000 * MIB);
     let mut second = Box::pin(budget.take(30 * MIB));
     assert!((&mut second).now_or_never().is_none());
-    // There would be room for this one, but the second has waited longer.
+    // This request would fit, but the second one has waited longer.
     assert_eq!(budget.try_take(3 * MIB), Err(Busy));
     drop(taken(&budget, MIB));
     drop(whole_store);

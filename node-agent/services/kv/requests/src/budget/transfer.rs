@@ -1,4 +1,5 @@
-//! The pace of clients that hold room in a budget. A slow client keeps its room until another request needs it.
+//! Tracks the throughput of clients that hold reservations. A slow client is evicted only when another request needs
+//! its memory.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,18 +10,18 @@ use tokio_util::sync::CancellationToken;
 use super::Room;
 use crate::deadline::now;
 
-/// How long a transfer may stall while other requests wait for its room: longer than a few retransmissions take, and shorter
-/// than the 7 s that a request of etcd's API waits.
+/// How long a transfer may stall while other requests wait for memory. This is longer than a few TCP retransmissions,
+/// and shorter than the 7 s timeout of etcd's API.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(3);
-/// The rate that a transfer must keep up meanwhile.
+/// The minimum throughput of a transfer while other requests wait for memory.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
-/// The signal to give up on a slow client. For a response that means closing its connection: hyper does not poll a body that
-/// the client does not read, so nothing else would free it.
+/// The signal to evict a slow client. For a response, that closes the connection: hyper does not poll a body that the
+/// client does not read, so nothing else would free it.
 #[derive(Clone, Default)]
 pub struct Cutoff(Arc<CancellationToken>);
 
-/// One body, response or stream, on its way from or to a client.
+/// One request body, response or stream in transit.
 pub struct Transfer {
     pace: Mutex<Pace>,
     end: Box<dyn Fn() + Send + Sync>,
@@ -28,12 +29,12 @@ pub struct Transfer {
 
 struct Pace {
     holds: usize,
-    /// When the transfer is too slow, unless it moves further bytes.
+    /// When the transfer counts as too slow, unless it makes progress.
     due: Instant,
     is_evicted: bool,
 }
 
-/// Keeps room taken for a transfer, which may be ended for it.
+/// Ties a reservation to a transfer, which can then be evicted to free it.
 pub struct Hold {
     room: Arc<Room>,
     transfer: Arc<Transfer>,
@@ -41,25 +42,25 @@ pub struct Hold {
 }
 
 impl Cutoff {
-    /// A transfer whose eviction gives the signal.
+    /// Creates a transfer whose eviction triggers this signal.
     pub fn transfer(&self) -> Arc<Transfer> {
         let signal = self.0.clone();
         Transfer::new(move || signal.cancel())
     }
 
-    /// Holds the room of a single response.
+    /// Holds the reservation of a single response.
     pub fn hold(&self, room: Arc<Room>) -> Hold {
         self.transfer().hold(room)
     }
 
-    /// Returns once a transfer was evicted.
+    /// Waits until one of this signal's transfers is evicted.
     pub async fn evicted(&self) {
         self.0.cancelled().await;
     }
 }
 
 impl Transfer {
-    /// `end` must lead to all holds of the transfer being dropped. It is called once at most.
+    /// `end` is called at most once, on eviction. It must cause all holds of the transfer to be dropped.
     pub(super) fn new(end: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         let pace = Pace {
             holds: 0,
@@ -72,7 +73,7 @@ impl Transfer {
         })
     }
 
-    /// Keeps the room taken until the hold is dropped.
+    /// Keeps the reservation until the returned hold is dropped.
     pub fn hold(self: &Arc<Self>, room: Arc<Room>) -> Hold {
         let mut pace = self.pace();
         if pace.holds == 0 {
@@ -93,7 +94,8 @@ impl Transfer {
         }
     }
 
-    /// Notes progress. A fast beginning earns no more than [`STALL_MAX`]: the kernel's buffers take megabytes at once.
+    /// Records progress. The credit is capped at [`STALL_MAX`], because the kernel's buffers accept the first megabytes
+    /// at once.
     pub(super) fn moved(&self, bytes: usize) {
         let earned = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
         let mut pace = self.pace();
@@ -104,7 +106,7 @@ impl Transfer {
         self.pace().due < now
     }
 
-    /// Ends the transfer. Returns whether it was still running.
+    /// Evicts the transfer. Returns `false` if it was already evicted.
     pub(super) fn evict(&self) -> bool {
         let was_running = !std::mem::replace(&mut self.pace().is_evicted, true);
         if was_running {
@@ -123,7 +125,7 @@ impl Hold {
         self.room.bytes
     }
 
-    /// Notes that the client has sent or taken so many further bytes.
+    /// Records that the client has sent or received `bytes` more bytes.
     pub fn moved(&self, bytes: usize) {
         self.transfer.moved(bytes);
     }

@@ -1,5 +1,4 @@
-//! One member's part of the event bus: the subscribers that are connected to it, by address, and the senders
-//! that wait there for a reply.
+//! One member's part of the event bus: its connected subscribers by address, and its senders that await a reply.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
@@ -14,11 +13,11 @@ use tokio::time::Instant;
 
 use crate::budget::{Backlog, BacklogSender, Budget, Busy, Taken};
 
-/// Messages that wait for a subscriber to take them; one that lets more wait is cut off.
+/// Maximum number of messages queued for one subscriber. A subscriber that exceeds it is disconnected.
 const QUEUE_MAX: usize = 256;
-/// Senders that wait for a reply at a time; a further one is refused.
+/// Maximum number of senders that await a reply. Further ones are refused.
 const WAITING_MAX: usize = 4096;
-/// Addresses whose next turn is remembered. At the limit, all turns begin anew.
+/// Maximum number of round-robin cursors. At the limit, all cursors are reset.
 const TURNS_MAX: usize = 4096;
 
 /// A message for one subscriber.
@@ -26,9 +25,9 @@ const TURNS_MAX: usize = 4096;
 pub struct Message {
     /// The message's payload.
     pub value: Value,
-    /// The token for a reply; none for a published message.
+    /// The token with which to reply; `None` for a published message.
     pub token: Option<Token>,
-    /// The room that the value takes in the budget of responses, once for all subscribers.
+    /// The payload's reservation in the response budget, shared by all subscribers.
     #[serde(skip)]
     pub room: Taken,
 }
@@ -59,7 +58,7 @@ pub(super) struct Subscription {
     pub(super) messages: Backlog<Message>,
 }
 
-/// A sender's wait for a reply, which ends when this is dropped.
+/// A sender's pending reply. Dropping it stops the wait.
 pub(super) struct Wait {
     local: Arc<LocalBus>,
     number: u64,
@@ -82,7 +81,7 @@ impl LocalBus {
         }
     }
 
-    /// A message for subscribers of an address here, once there is room for it.
+    /// Builds a message for the local subscribers of an address, once there is memory for it.
     pub(super) async fn message(
         &self,
         address: &str,
@@ -113,26 +112,26 @@ impl LocalBus {
         }
     }
 
-    /// How many subscribers an address has here.
+    /// The number of local subscribers of an address.
     pub(super) fn count(&self, address: &str) -> u64 {
         locked(&self.subscribers)
             .get(address)
             .map_or(0, |all| all.len() as u64)
     }
 
-    /// Gives a message to all subscribers of an address here. Returns how many took it.
+    /// Delivers a message to all local subscribers of an address. Returns how many accepted it.
     pub(super) fn publish(&self, address: &str, message: &Message) -> u64 {
         let mut subscribers = locked(&self.subscribers);
         let Some(all) = subscribers.get_mut(address) else {
             return 0;
         };
-        // A subscriber whose queue is full is cut off, so that it does not get some messages and miss others.
+        // A subscriber with a full queue is disconnected, so that it never misses messages silently.
         all.retain(|one| one.queue.push(message.clone(), message.room.clone()));
         all.len() as u64
     }
 
-    /// Gives a message to the subscriber at this place in the address's list. Returns whether there was one
-    /// and it took the message.
+    /// Delivers a message to the subscriber at this index in the address's list. Returns whether it exists and accepted
+    /// the message.
     pub(super) fn send(&self, address: &str, place: u64, message: Message) -> bool {
         let mut subscribers = locked(&self.subscribers);
         let Some(all) = subscribers.get_mut(address) else {
@@ -150,7 +149,7 @@ impl LocalBus {
         is_taken
     }
 
-    /// Counts the messages that are sent to an address, from 0: its subscribers take turns.
+    /// Advances the round-robin cursor of an address, and returns its previous value.
     pub(super) fn turn(&self, address: &Arc<str>) -> u64 {
         let mut turns = locked(&self.turns);
         if turns.len() >= TURNS_MAX && !turns.contains_key(address) {
@@ -161,7 +160,7 @@ impl LocalBus {
         *turn - 1
     }
 
-    /// Waits for a reply, under a token that nobody can guess; none when too many wait.
+    /// Registers a sender that awaits a reply, under an unguessable token; `None` if too many senders are waiting.
     pub(super) fn wait(self: &Arc<Self>, member: u64) -> Option<Wait> {
         let mut waiting = locked(&self.waiting);
         if waiting.len() >= WAITING_MAX {
@@ -191,7 +190,7 @@ impl LocalBus {
         })
     }
 
-    /// Gives a reply to the sender that waits for it. Returns whether one still waited.
+    /// Delivers a reply to its sender. Returns whether the sender was still waiting.
     pub(super) fn reply(&self, token: Token, value: Value) -> bool {
         let mut waiting = locked(&self.waiting);
         let is_known = waiting
@@ -231,7 +230,7 @@ mod tests {
     use super::*;
     use crate::budget::tests::budget;
 
-    /// The next message; none if the subscriber would have to wait.
+    /// The next message; `None` if the subscriber would have to wait.
     fn next(subscription: &Subscription) -> Option<Option<Message>> {
         subscription.messages.next().now_or_never()
     }

@@ -1,5 +1,4 @@
-//! The batcher: it sends proposals to the leader, many in one log entry. Those that wait while others are under
-//! way go together.
+//! Batches proposals: those that queue up while earlier log entries are in flight are sent to the leader as one entry.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,40 +14,40 @@ use super::leader::{LeaderClient, NoOutcome};
 use super::numbers::Numbers;
 use crate::deadline::{Deadline, reached};
 
-/// Proposals that wait in the queue; further callers wait until there is room.
+/// Maximum number of queued proposals. Further callers wait.
 const QUEUE_MAX: usize = 4096;
-/// Requests in one log entry.
+/// Maximum number of requests in one log entry.
 const BATCH_REQUESTS_MAX: usize = 1024;
-/// Bytes of keys and values in one log entry, beyond which no further request is added.
+/// A log entry takes no more requests once its keys and values reach this size.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Log entries under way at a time. With more of them, each would hold fewer requests, and every entry has a
-/// cost of its own.
+/// Maximum number of log entries in flight. With more, each entry would hold fewer requests, and every entry has a
+/// fixed cost.
 const UNDER_WAY_MAX: usize = 3;
 
-/// A request for the leader, with the way back for its outcome.
+/// A request for the leader, with the channel for its outcome.
 pub(crate) struct Proposal {
     session: u64,
     seq: u64,
-    /// The lowest number that a client still waits for in its own session; none for a request in this
-    /// member's session.
+    /// The lowest sequence number whose response the client still awaits; `None` for a request in this member's
+    /// session.
     floor: Option<u64>,
     owner: Owner,
     change: Change,
-    /// Whether a quorum must confirm the leader before the request is handed over, so that it does not get
-    /// into doubt.
+    /// Whether a quorum must confirm the leader before the request is sent. A lost quorum then gives a timeout instead
+    /// of an unknown outcome.
     confirmed: bool,
     is_taken: Arc<AtomicBool>,
     outcome: oneshot::Sender<Result<Outcome, NoOutcome>>,
 }
 
-/// The caller's end of a [`Proposal`]. Dropping it takes the request back, if that is still in the queue.
+/// The caller's end of a [`Proposal`]. Dropping it withdraws the request if it is still queued.
 pub(crate) struct PendingRequest {
     is_taken: Arc<AtomicBool>,
     outcome: oneshot::Receiver<Result<Outcome, NoOutcome>>,
 }
 
 impl Proposal {
-    /// A request that its caller has numbered; `floor` is none for a request in this member's session.
+    /// Creates a proposal with a request ID. `floor` is `None` for a request in this member's session.
     pub(crate) fn numbered(
         (session, seq): (u64, u64),
         floor: Option<u64>,
@@ -78,8 +77,8 @@ impl PendingRequest {
         (&mut self.outcome).await.unwrap_or(Err(NoOutcome::InDoubt))
     }
 
-    /// Waits for the outcome until the deadline. Then the request is taken back; if it was handed to the leader
-    /// already, this waits until the answer is `unknown`.
+    /// Waits for the outcome until the deadline, then withdraws the request. If it has already been sent to the leader,
+    /// waits until `deadline.unknown_at` instead.
     pub(crate) async fn outcome_by(&mut self, deadline: Deadline) -> Result<Outcome, NoOutcome> {
         if !deadline.is_over() {
             tokio::select! {
@@ -140,12 +139,12 @@ async fn run(mut queue: Queue, leader: Arc<LeaderClient>, numbers: Arc<Numbers>)
     let mut under_way = FuturesUnordered::new();
     loop {
         tokio::select! {
-            // A new batch is sent before the next one is gathered.
+            // Poll the batches in flight first, so that a new one is sent before the next is collected.
             biased;
             Some(_) = under_way.next() => {}
             batch = queue.next_batch(), if under_way.len() < UNDER_WAY_MAX => match batch {
                 Some(batch) if batch.requests.is_empty() => {}
-                // A panic ends this batch and not the batcher: its callers are told that they are in doubt.
+                // A panic fails only this batch, not the batcher. Its callers see an unknown outcome.
                 Some(batch) => {
                     under_way.push(AssertUnwindSafe(batch.send(&leader, numbers.floor())).catch_unwind());
                 }
@@ -156,16 +155,16 @@ async fn run(mut queue: Queue, leader: Arc<LeaderClient>, numbers: Arc<Numbers>)
     while under_way.next().await.is_some() {}
 }
 
-/// The proposals that wait.
+/// The queued proposals.
 struct Queue {
     proposals: mpsc::Receiver<Proposal>,
-    /// A proposal that did not fit into the batch before.
+    /// A proposal that did not fit into the previous batch.
     next: Option<Proposal>,
 }
 
 impl Queue {
-    /// Waits for a proposal, and adds those that wait behind it; none once nobody can propose any more. May be
-    /// cancelled: nothing is lost.
+    /// Waits for a proposal, and batches it with those queued behind it; `None` once all senders are dropped.
+    /// Cancel-safe.
     async fn next_batch(&mut self) -> Option<Batch> {
         let first = match self.next.take() {
             Some(proposal) => proposal,
@@ -175,8 +174,8 @@ impl Queue {
         batch.add(first);
         while batch.has_room() {
             match self.proposals.try_recv() {
-                // Requests with and without `confirmed` go into separate entries: those without it may wait
-                // for long, and must not hold up the others.
+                // Requests with and without `confirmed` go into separate entries: unconfirmed ones may wait for a long
+                // time, and must not block the others.
                 Ok(proposal) if proposal.confirmed != batch.confirmed => {
                     self.next = Some(proposal);
                     break;
@@ -193,7 +192,7 @@ impl Queue {
 #[derive(Default)]
 struct Batch {
     requests: Vec<Request>,
-    /// For each request, whether it is in this member's own session: then `send` sets its floor.
+    /// For each request, whether it is in this member's own session. `send` sets the floor of those.
     own: Vec<bool>,
     outcomes: Vec<oneshot::Sender<Result<Outcome, NoOutcome>>>,
     bytes: usize,
@@ -205,7 +204,7 @@ impl Batch {
         self.requests.len() < BATCH_REQUESTS_MAX && self.bytes < BATCH_BYTES_MAX
     }
 
-    /// Adds a request, unless it was taken back, or its client has left and nobody waits for the outcome.
+    /// Adds a request, unless it was withdrawn or its client has disconnected.
     fn add(&mut self, proposal: Proposal) {
         if self.requests.is_empty() {
             self.confirmed = proposal.confirmed;
@@ -228,7 +227,7 @@ impl Batch {
         self.outcomes.push(proposal.outcome);
     }
 
-    /// Drops the requests whose clients have left: these must not take place any more.
+    /// Drops the requests whose clients have disconnected, so that they are not applied.
     fn leave_out_the_abandoned(&mut self) {
         let is_awaited: Vec<bool> = self.outcomes.iter().map(|outcome| !outcome.is_closed()).collect();
         let mut awaited = is_awaited.iter();
@@ -237,7 +236,7 @@ impl Batch {
         self.outcomes.retain(|_| awaited.next() == Some(&true));
     }
 
-    /// Has the leader order the requests, and tells their callers the outcomes.
+    /// Proposes the requests to the leader, and sends each caller its outcome.
     async fn send(mut self, leader: &LeaderClient, (session, floor): (u64, u64)) {
         for (request, own) in self.requests.iter_mut().zip(&self.own) {
             if *own && request.session == session {
@@ -248,7 +247,7 @@ impl Batch {
             true => leader.confirm().await.map_err(NoOutcome::NotOrdered),
             false => Ok(()),
         };
-        // The confirmation may have taken as long as clients wait.
+        // Clients may have timed out during the confirmation.
         self.leave_out_the_abandoned();
         let ordered = match is_led {
             Ok(()) if self.requests.is_empty() => return,
@@ -258,7 +257,7 @@ impl Batch {
         match ordered {
             Ok(outcomes) => {
                 for (caller, outcome) in self.outcomes.into_iter().zip(outcomes) {
-                    // Fails when the client has gone.
+                    // Fails if the client has disconnected.
                     caller.send(Ok(outcome)).ok();
                 }
             }
@@ -271,7 +270,7 @@ impl Batch {
     }
 }
 
-/// The bytes of a change's keys and values.
+/// The total size of a change's keys and values, in bytes.
 fn size(change: &Change) -> usize {
     match change {
         Change::Set { key, value } => key.len() + value.as_ref().len(),
@@ -292,7 +291,7 @@ fn size(change: &Change) -> usize {
         | Change::KeepPast { .. }
         | Change::GrantAs { .. }
         | Change::Compact { .. }
-        // A cache does not batch what it takes in.
+        // An edge cache proposes these directly, without the batcher.
         | Change::Mirror(_) => 0,
         Change::Merge { remembered, .. } => remembered.iter().map(size_of_one).sum(),
         Change::MergeFor { remembered, .. } => remembered.iter().map(|(_, one)| size_of_one(one)).sum(),

@@ -1,4 +1,4 @@
-//! The client of the leader, whether that is this member or another one.
+//! Sends proposals and read-index requests to the leader, whether that is this member or another one.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -15,17 +15,18 @@ use super::outcomes::Outcomes;
 use crate::deadline::{now, reached};
 use crate::peer::{self, NotOrdered, Question, Reply};
 
-/// How old a quorum's confirmation of the leader may be when a request that must not get into doubt is handed
-/// over. A quorum that is lost within this time leaves the request in doubt all the same.
+/// Maximum age of a quorum's confirmation of the leader when a `confirmed` request is sent. If the quorum is lost
+/// within this window, the request's outcome is still unknown.
 pub(crate) const CONFIRMED_AGE_MAX: Duration = Duration::from_millis(5);
-/// How long to wait for a quorum's confirmation: longer than a lost packet takes, and than most pauses.
+/// Timeout for a quorum's confirmation. It is longer than a TCP retransmission and than most process pauses.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);
-/// How long `Change::Expire` waits for a new leader to renew the leases. Enough for all but the longest
+/// How long `Change::Expire` waits for a new leader to renew the leases. This suffices after all but the longest
 /// outages.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
-/// Largest answer that is read from a peer.
+/// Maximum size of a peer's response.
 const REPLY_BYTES_MAX: usize = 256 << 20;
-/// Bytes of large outcomes that the leader sends for one log entry to an older member, which cannot gather them itself.
+/// Maximum bytes of large outcomes that the leader sends per log entry to an older member, which cannot collect them
+/// from its own state machine.
 const SENT_OUTCOMES_BYTES_MAX: usize = 16 << 20;
 
 /// Delay before a request to the leader is retried.
@@ -34,23 +35,23 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// Why a request has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NoOutcome {
-    /// Nothing was ordered.
+    /// The request was not appended to the log.
     NotOrdered(NotOrdered),
-    /// The request may have been ordered.
+    /// The request may have been appended to the log.
     InDoubt,
-    /// The request was taken back before it was handed to the leader.
+    /// The request was withdrawn before it was sent to the leader.
     TakenBack,
-    /// The request is still under way, and its caller waits no longer.
+    /// The request is still in flight, but its caller has stopped waiting.
     Late,
 }
 
 pub(crate) struct LeaderClient {
     pub(crate) replica: Replica<KvState>,
     pub(crate) peers: Peers<KvState>,
-    /// The last leader that a quorum confirmed, and when it was asked.
+    /// The last leader that a quorum confirmed, and when that confirmation was requested.
     confirmed: watch::Sender<Option<(NodeId, Instant)>>,
-    /// While there are leases: the latest time that an entry ordered here may have, in milliseconds since the
-    /// Unix epoch.
+    /// While leases exist: the latest timestamp that an entry proposed here may have, in milliseconds since the Unix
+    /// epoch.
     latest_ms: watch::Sender<u64>,
 
     pub(crate) outcomes: Arc<Outcomes>,
@@ -69,7 +70,7 @@ impl LeaderClient {
         }
     }
 
-    /// The log index up to which this member must have applied the log to read linearizably.
+    /// The log index that this member must have applied for a linearizable read.
     pub(crate) async fn read_index(&self) -> Result<u64, NotOrdered> {
         match self.peers.leader() {
             Leader::Here => self.index_here(Duration::ZERO).await,
@@ -82,9 +83,8 @@ impl LeaderClient {
         }
     }
 
-    /// Orders a command, and returns the outcomes of its requests. With `confirmed`, the caller has just
-    /// called [`LeaderClient::confirm`], and another member that is asked confirms its leadership before it orders
-    /// anything.
+    /// Commits a command, and returns the outcomes of its requests. With `confirmed`, the caller has just called
+    /// [`LeaderClient::confirm`], and a remote leader confirms its leadership again before it appends the command.
     pub(crate) async fn order(&self, command: Command, confirmed: bool) -> Result<Vec<Outcome>, NoOutcome> {
         match self.peers.leader() {
             Leader::Here => self.order_here(command).await,
@@ -104,7 +104,7 @@ impl LeaderClient {
         }
     }
 
-    /// Makes sure that a quorum follows the leader, or did at most [`CONFIRMED_AGE_MAX`] ago.
+    /// Checks that a quorum has acknowledged the leader within the last [`CONFIRMED_AGE_MAX`].
     pub(crate) async fn confirm(&self) -> Result<(), NotOrdered> {
         match self.peers.leader() {
             Leader::Here => self.confirm_here().await,
@@ -145,14 +145,13 @@ impl LeaderClient {
         })
     }
 
-    /// While there are leases, lets the log's time pass up to `latest_ms` and no further. The head of
-    /// `leases.rs` says why.
+    /// While leases exist, lets the log's time advance to `latest_ms` and no further. `leases/expiry.rs` explains why.
     pub(crate) fn let_time_pass_until(&self, latest_ms: u64) {
         self.latest_ms.send_replace(latest_ms);
     }
 
-    /// The latest time that an entry ordered here may have, in milliseconds since the Unix epoch; no limit
-    /// while there are no leases.
+    /// The latest timestamp that an entry proposed here may have, in milliseconds since the Unix epoch. There is no
+    /// limit without leases.
     pub(crate) fn time_may_pass_until(&self) -> u64 {
         let latest_ms = *self.latest_ms.borrow();
         self.with_leases_until(latest_ms)
@@ -165,15 +164,15 @@ impl LeaderClient {
         }
     }
 
-    /// Waits until the log's time has caught up with the clock, for [`CATCH_UP_WAIT`] at most. Until then,
-    /// what ended during an outage is still there.
+    /// Waits up to [`CATCH_UP_WAIT`] for the log's time to catch up with the clock. Until then, items that expired
+    /// during an outage still exist.
     async fn time_goes_on(&self) {
         let mut latest = self.latest_ms.subscribe();
         let goes_on = latest.wait_for(|latest| self.with_leases_until(*latest) > self.replica.unix_ms());
         tokio::time::timeout(CATCH_UP_WAIT, goes_on).await.ok();
     }
 
-    /// Orders a command as the leader.
+    /// Commits a command on the leader itself.
     pub(crate) async fn order_here(&self, command: Command) -> Result<Vec<Outcome>, NoOutcome> {
         let Command::Batch(requests) = &command;
         if requests.iter().any(|request| request.change == Change::Expire) {
@@ -188,7 +187,8 @@ impl LeaderClient {
         })
     }
 
-    /// Orders a command for a member that does not know [`Outcome::Withheld`], and gathers its reads in that member's place.
+    /// Commits a command for a member that does not know [`Outcome::Withheld`], and collects the large outcomes on its
+    /// behalf.
     pub(crate) async fn order_for_older_member(&self, command: Command) -> Result<Vec<Outcome>, NoOutcome> {
         let Command::Batch(requests) = &command;
         let bytes_left = Arc::new(AtomicUsize::new(SENT_OUTCOMES_BYTES_MAX));
@@ -210,13 +210,13 @@ impl LeaderClient {
         Ok(whole.collect())
     }
 
-    /// Asks the leader; none if no answer came, or if another member became the leader meanwhile.
+    /// Sends a request to the leader; `None` if no response arrives, or the leader changes meanwhile.
     async fn ask(&self, peer: NodeId, question: Bytes) -> Option<Reply> {
         let reply = self.peers.ask_leader(peer, question).await?;
         peer::decode(&reply).ok()
     }
 
-    /// Asks another member; none when no answer came.
+    /// Sends a request to another member; `None` if no response arrives.
     pub(crate) async fn ask_member(&self, peer: NodeId, question: &Question) -> Option<Reply> {
         let reply = self.peers.ask(peer, peer::encode(question)).await?;
         peer::decode(&reply).ok()

@@ -1,28 +1,29 @@
-//! This member's session: which of its requests are unanswered, so that the group can forget the others.
+//! Sequence numbers in this member's session. Tracks which requests are pending, so that the group can drop its
+//! deduplication records for the rest.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kv_store::Owner;
 
-/// Requests that were answered with `unknown` and whose outcome the group keeps until their clients have
-/// asked for it. At the limit, the oldest is given up.
+/// Maximum number of requests with an `unknown` response whose outcome the group keeps until the client looks it up. At
+/// the limit, the oldest is released.
 const UNKNOWN_MAX: usize = 1024;
 
-/// The numbers of one member's requests.
+/// Assigns and tracks the sequence numbers of this member's requests.
 #[derive(Debug, Default)]
 pub(crate) struct Numbers(Mutex<Held>);
 
 #[derive(Debug, Default)]
 struct Held {
-    /// 0 before a session is open.
+    /// The session's ID; 0 until one is open.
     session: u64,
     next: u64,
     unanswered: BTreeSet<u64>,
     unknown: VecDeque<(u64, Owner)>,
 }
 
-/// The number of a request in this member's session. The request counts as unanswered until this is dropped.
+/// The ID of a request in this member's session. The request is pending until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Number {
     pub(crate) session: u64,
@@ -36,12 +37,12 @@ impl Numbers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The id of the session; 0 before one is open.
+    /// The session's ID; 0 until one is open.
     pub(crate) fn session(&self) -> u64 {
         self.held().session
     }
 
-    /// Goes on in a new session.
+    /// Switches to a new session.
     pub(crate) fn begin(&self, session: u64) {
         *self.held() = Held {
             session,
@@ -49,7 +50,7 @@ impl Numbers {
         };
     }
 
-    /// The number of an owner's next request; none before a session is open.
+    /// Assigns the next sequence number; `None` until a session is open.
     pub(crate) fn next(self: &Arc<Self>, owner: Owner) -> Option<Number> {
         let mut held = self.held();
         if held.session == 0 {
@@ -66,14 +67,14 @@ impl Numbers {
         })
     }
 
-    /// The session, and the lowest of its numbers that is unanswered.
+    /// The session's ID and its lowest pending sequence number.
     pub(crate) fn floor(&self) -> (u64, u64) {
         let held = self.held();
         let lowest = held.unanswered.first().copied().unwrap_or(held.next + 1);
         (held.session, lowest)
     }
 
-    /// Lets the group forget a request that was answered with `unknown`: its owner has learnt the outcome.
+    /// Releases a request with an `unknown` response, because its owner has now learned the outcome.
     pub(crate) fn settle(&self, owner: Owner, session: u64, seq: u64) {
         let mut held = self.held();
         if held.session == session && held.unknown.contains(&(seq, owner)) {
@@ -84,7 +85,7 @@ impl Numbers {
 }
 
 impl Number {
-    /// Keeps the request unanswered after this is dropped: its client was told `unknown`, and may ask later.
+    /// Keeps the request pending after this is dropped: its client got `unknown`, and may look the outcome up later.
     pub(crate) fn leave_unknown(&self) {
         let mut held = self.numbers.held();
         if held.session != self.session {

@@ -1,5 +1,5 @@
-//! Large outcomes, which this member takes from its own state machine instead of the leader's response. They share their
-//! values with the store, and never travel between members. `state/reads.rs` is the other end.
+//! Collects large outcomes from this member's own state machine instead of the leader's response. They then share their
+//! values with the store, and never cross the network.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -11,33 +11,33 @@ use replication::Replica;
 
 use crate::deadline::{Deadline, now, reached};
 
-/// How long a member may take to apply an entry that was committed at or after the client's deadline.
+/// Minimum time to wait for this member to apply an entry, even if it was committed at or after the client's deadline.
 const APPLY_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// The requests whose outcomes this member waits for.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
-    /// The number tells apart two copies of a request that a client has sent to this member.
+    /// The counter in the key distinguishes concurrent attempts of the same request.
     slots: Mutex<BTreeMap<(RequestId, u64), Slot>>,
     next: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Slot {
-    /// Bytes that this and other slots may still take together; none for no limit.
+    /// The bytes that all slots sharing this counter may still take; `None` for no limit.
     bytes_left: Option<Arc<AtomicUsize>>,
     /// The latest outcome, with the index of its log entry.
     outcome: Option<(u64, Outcome)>,
 }
 
-/// Waits for the outcome of one request until it is dropped.
+/// A registration for the outcome of one request. Dropping it unregisters the request.
 pub(crate) struct Expected<'a> {
     outcomes: &'a Outcomes,
     key: (RequestId, u64),
 }
 
 impl Outcomes {
-    /// Has the state machine gather what a request reads. Call it before the request is proposed.
+    /// Makes the state machine collect what a request reads. Call it before proposing the request.
     pub(crate) fn expect<'a>(
         self: &'a Arc<Self>,
         replica: &Replica<KvState>,
@@ -85,17 +85,18 @@ impl OutcomeSink for Outcomes {
 }
 
 impl Expected<'_> {
-    /// The outcome of the log entry at `index`, if this member has applied that entry and gathered it.
+    /// The outcome of the log entry at `index`, if this member has applied the entry and collected its outcome.
     pub(crate) fn take(&self, index: u64) -> Option<Outcome> {
         let mut slots = self.outcomes.slots();
         let outcome = &mut slots.get_mut(&self.key)?.outcome;
-        // An earlier copy that changed nothing is not remembered by its session, so this one may have done something else.
+        // Sessions do not record attempts that changed nothing, so an earlier attempt's outcome may differ from this
+        // one's.
         let (_, outcome) = outcome.take_if(|(at, _)| *at >= index)?;
         Some(outcome)
     }
 
-    /// As [`Expected::take`], once this member has applied the entry. None if the deadline comes first, if a snapshot took the
-    /// entry's place, or if the request read more than a transaction may.
+    /// Like [`Expected::take`], after waiting for this member to apply the entry. Returns `None` if the deadline passes
+    /// first, a snapshot replaced the entry, or the request read more than a transaction may.
     pub(crate) async fn applied(
         &self,
         replica: &Replica<KvState>,

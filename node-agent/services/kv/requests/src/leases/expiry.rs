@@ -75,13 +75,13 @@ impl Expiry {
         });
         match due.map(|due| due.saturating_sub(now)) {
             None => {
-                // Fails when the process ends.
+                // Fails only at shutdown.
                 applied.changed().await.ok();
                 tokio::time::sleep(CHECK_EVERY).await;
             }
             Some(0) => {
                 self.batcher.propose_internal(Change::Expire).await.ok();
-                // The command may not have been ordered.
+                // The proposal may have failed, so do not retry in a tight loop.
                 if replica.local(KvState::first_due) == due {
                     tokio::time::sleep(CHECK_EVERY).await;
                 }

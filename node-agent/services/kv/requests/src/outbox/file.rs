@@ -1,4 +1,4 @@
-//! The outbox's file.
+//! Reads, appends to and rewrites the outbox file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -11,31 +11,32 @@ use tracing::error;
 use super::log::{self, Recovered, Stored};
 use super::queue;
 
-/// A longer file is begun anew, with the remembered writes alone.
+/// A larger file is rewritten with only the writes that are still queued.
 const FILE_BYTES_MAX: u64 = 3 * queue::BYTES_MAX as u64;
 
-/// The file, open for appending.
+/// The outbox file, open for appending.
 pub(super) struct Disk {
     path: PathBuf,
     file: File,
     length: u64,
-    /// The file is empty, torn or damaged, and the disk had no room to replace it. Nothing may be appended.
+    /// Set if the file is empty, torn or damaged, and the disk was too full to rewrite it. Appends fail until it is
+    /// rewritten.
     needs_rewrite: bool,
 }
 
-/// A write to the file that failed.
+/// A failed write to the outbox file.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Broken {
-    /// The file is as it was before.
+    /// The file is unchanged, so the write can be retried.
     #[error("{0}")]
     Once(io::Error),
-    /// What is on the disk is not known.
+    /// The file's contents on disk are unknown.
     #[error("{0}")]
     ForGood(io::Error),
 }
 
 impl Disk {
-    /// Opens the file and reads what it holds; a damaged one is kept aside.
+    /// Opens the file and recovers its records. A copy of a damaged file is kept with the extension `damaged`.
     pub(super) fn open(path: &Path) -> io::Result<(Self, Recovered)> {
         let mut options = OpenOptions::new();
         let mut file = options
@@ -57,7 +58,8 @@ impl Disk {
             let aside = path.with_extension("damaged");
             error!(aside = %aside.display(), "the outbox is damaged: what could be read is used, the file is kept aside");
             match fs::write(&aside, &bytes) {
-                // A second name needs no space, and a damaged file is only ever replaced by a rename.
+                // A hard link needs no space. It stays intact, because a damaged file is only ever replaced by a
+                // rename.
                 Err(error) if is_disk_full(&error) => {
                     fs::remove_file(&aside).ok();
                     fs::hard_link(path, &aside).ok();
@@ -79,12 +81,12 @@ impl Disk {
         Ok((disk, recovered))
     }
 
-    /// Whether it is time to begin the file anew.
+    /// Whether the file should be rewritten.
     pub(super) fn wants_rewrite(&self) -> bool {
         self.needs_rewrite || self.length > FILE_BYTES_MAX
     }
 
-    /// Begins the file anew: writes it beside the old one, syncs it, renames it, and syncs the directory.
+    /// Atomically replaces the file with one that holds these records, and syncs the file and its directory.
     pub(super) fn begin(&mut self, records: &[Stored]) -> Result<(), Broken> {
         let bytes = log::encode(records, true);
         let replace = || {
@@ -102,7 +104,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Appends records; they are on the disk when this returns.
+    /// Appends records and syncs them to disk.
     pub(super) fn append(&mut self, records: &[Stored]) -> Result<(), Broken> {
         if records.is_empty() {
             return Ok(());
@@ -116,7 +118,7 @@ impl Disk {
             self.file.set_len(self.length).map_err(Broken::ForGood)?;
             return Err(Broken::Once(error));
         }
-        // A failed sync cannot be tried again: the kernel reports only once that it failed to write pages.
+        // A failed fsync cannot be retried: the kernel reports a writeback error only once.
         self.file.sync_data().map_err(Broken::ForGood)?;
         self.length += bytes.len() as u64;
         Ok(())

@@ -17,15 +17,15 @@ use super::queue::Own;
 
 const MAGIC: &[u8; 8] = b"QROUTB01";
 const HEAD_BYTES: usize = 8;
-/// A record of the longest key and value.
+/// Maximum size of a record: enough for the largest key and value.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
-/// One record. A stored format: variants and fields are only appended.
+/// One record of the outbox file. A stored format: only append variants and fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stored {
-    /// The last number that was used before this file began.
+    /// The last sequence number that was used before this file was created.
     Last(u64),
-    /// A write, and the node id that the member had when it accepted it.
+    /// A write, with the node ID that the member had when it accepted the write.
     Write(NodeId, OfflineWrite),
     /// As [`Stored::Write`], with the owner of the original request.
     WriteFor(NodeId, OfflineWrite, Owner),
@@ -40,20 +40,20 @@ impl From<Own> for Stored {
     }
 }
 
-/// What could be read of a file.
+/// The records that were recovered from an outbox file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The last number that was used.
+    /// The last sequence number that was used.
     pub last: u64,
     /// The writes, in order.
     pub writes: Vec<Own>,
-    /// The length of what could be read without a gap.
+    /// Length of the file's intact prefix, in bytes.
     pub good_bytes: usize,
     /// Whether acknowledged records may be missing.
     pub is_damaged: bool,
 }
 
-/// The bytes of these records. A new file begins with the magic.
+/// Encodes records. A new file needs `with_magic`.
 #[must_use]
 pub fn encode<'a>(records: impl IntoIterator<Item = &'a Stored>, with_magic: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -70,7 +70,7 @@ pub fn encode<'a>(records: impl IntoIterator<Item = &'a Stored>, with_magic: boo
     bytes
 }
 
-/// Reads the bytes of a file. Never fails: what cannot be read is left out, and the result says so.
+/// Decodes a file. Never fails: unreadable records are skipped, and the result reports the damage.
 #[must_use]
 pub fn recover(bytes: &[u8]) -> Recovered {
     let mut recovered = Recovered::default();
@@ -86,7 +86,7 @@ pub fn recover(bytes: &[u8]) -> Recovered {
     while at < bytes.len() {
         match record_at(bytes, at) {
             Some((record, end)) => {
-                // A readable record behind a gap shows that the gap is no torn tail.
+                // A valid record after a gap proves that the gap is corruption and not a torn tail.
                 recovered.is_damaged |= !is_whole;
                 recovered.take(record);
                 at = end;

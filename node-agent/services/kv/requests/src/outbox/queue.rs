@@ -1,5 +1,5 @@
-//! The outbox: writes that a member accepted while there was no quorum. They are bounded, in order, and kept
-//! until they are merged into the replicated state. Pure; `server` reads and writes the file.
+//! The in-memory queue of offline writes, which a member accepted without a quorum. It is bounded and ordered, and
+//! keeps each write until it is merged into the replicated state. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,32 +9,33 @@ use replication::NodeId;
 
 use super::log::Recovered;
 
-/// Writes that the outbox holds at a time.
+/// Maximum number of queued writes.
 pub const WRITES_MAX: usize = 65_536;
-/// Bytes that the writes of the outbox may count together, as [`size`] counts them.
+/// Maximum total [`size`] of the queued writes, in bytes.
 pub const BYTES_MAX: usize = 16 << 20;
-/// Bytes that each write counts besides its key and value.
+/// Overhead that each write counts in addition to its key and value.
 const WRITE_BYTES: usize = 64;
-/// Limits of one log entry with remembered writes. A reader sees either all writes of an entry or none.
+/// Limits for one log entry that merges offline writes. Readers see all writes of an entry or none.
 const MERGE_WRITES_MAX: usize = 4096;
 const MERGE_BYTES_MAX: usize = 1 << 20;
 
-/// A write in the outbox.
+/// A queued offline write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Own {
-    /// Node id that the member had when it accepted the write.
+    /// The node ID that the member had when it accepted the write.
     pub member: NodeId,
     /// The write, as it will be merged.
     pub write: OfflineWrite,
-    /// Owner of the original request: always at an edge cache, and at a member if the leader may have ordered the request.
+    /// Owner of the original request. Always set at an edge cache; on a member, only if the leader may have logged the
+    /// request.
     pub owner: Owner,
 }
 
-/// The remembered writes, and the room that is reserved for further ones.
+/// The queued writes, and the space reserved for further ones.
 #[derive(Debug, Default)]
 pub struct Writes {
     writes: BTreeMap<u64, Own>,
-    /// For each key, the numbers of its writes, in order.
+    /// For each key, the sequence numbers of its writes, in order.
     chains: BTreeMap<Arc<str>, Vec<u64>>,
     bytes: usize,
     promised: usize,
@@ -43,20 +44,20 @@ pub struct Writes {
     last_ms: u64,
 }
 
-/// A write that is to be remembered, before it has a number.
+/// An offline write that has no sequence number yet.
 #[derive(Debug, Clone)]
 pub struct Draft {
     /// Node id of the member that accepts the write.
     pub member: NodeId,
     /// The key to write.
     pub key: Arc<str>,
-    /// The new value; none removes the key.
+    /// The new value; `None` deletes the key.
     pub value: Option<Value>,
-    /// Session and number of the original request, if the leader may have ordered that already; else zeros.
+    /// Session and sequence number of the original request, if the leader may have logged it already; otherwise zeros.
     pub request: (u64, u64),
     /// Owner of the original request.
     pub owner: Owner,
-    /// What happens if a quorum writes the key before the merge.
+    /// The conflict policy, which applies if a quorum writes the key before the merge.
     pub policy: Policy,
     /// When the member accepts the write, by its clock, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
@@ -69,7 +70,7 @@ pub fn size(key: &str, value: Option<&Value>) -> usize {
 }
 
 impl Writes {
-    /// The writes that its file holds.
+    /// Builds the queue from a recovered file.
     #[must_use]
     pub fn of(recovered: &Recovered) -> Self {
         let mut outbox = Self {
@@ -82,36 +83,36 @@ impl Writes {
         outbox
     }
 
-    /// How many writes are remembered.
+    /// The number of queued writes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.writes.len()
     }
 
-    /// Whether nothing is remembered.
+    /// Whether no write is queued.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// Bytes that the remembered writes count together.
+    /// The total [`size`] of the queued writes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The number of the last write that was ever remembered.
+    /// The highest sequence number assigned so far.
     #[must_use]
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// The remembered writes, in the order of their numbers.
+    /// The queued writes, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Own> {
         self.writes.values()
     }
 
-    /// Reserves room for a write of so many bytes; `false` when there is none.
+    /// Reserves space for a write of this size. Returns `false` if the queue is full.
     pub fn promise(&mut self, bytes: usize) -> bool {
         let fits = self.writes.len() + self.promised < WRITES_MAX
             && self.bytes + self.promised_bytes + bytes <= BYTES_MAX;
@@ -122,14 +123,14 @@ impl Writes {
         fits
     }
 
-    /// Gives back room that [`Writes::promise`] reserved.
+    /// Releases space that [`Writes::promise`] reserved.
     pub fn release(&mut self, bytes: usize) {
         self.promised -= 1;
         self.promised_bytes -= bytes;
     }
 
-    /// Numbers a write. `present` is the key's item as the member knows it, `merged` the last number of the
-    /// member that the group has merged.
+    /// Assigns a sequence number to a write. `present` is the key's item in this member's state, and `merged` is this
+    /// member's last sequence number that the group has merged.
     pub fn draw_up(&mut self, draft: Draft, present: Option<&Item>, merged: u64) -> Own {
         self.last = self.last.max(merged) + 1;
         // A later write gets a later time, even if the clock went back.
@@ -162,7 +163,7 @@ impl Writes {
         }
     }
 
-    /// Adds a write that is on the disk, or on its way there.
+    /// Adds a write that is on disk or is being written.
     pub fn keep(&mut self, own: Own) {
         let write = &own.write;
         self.last = self.last.max(write.number);
@@ -175,7 +176,7 @@ impl Writes {
         self.writes.insert(write.number, own);
     }
 
-    /// Removes a write that was merged, or did not get onto the disk.
+    /// Removes a write that was merged or could not be stored.
     pub fn forget(&mut self, number: u64) {
         let Some(own) = self.writes.remove(&number) else {
             return;
@@ -189,8 +190,8 @@ impl Writes {
         }
     }
 
-    /// Numbers of the writes that the group has merged. `merged` returns the number of a member's last merged
-    /// write.
+    /// The sequence numbers of the queued writes that the group has merged. `merged` returns a member's last merged
+    /// sequence number.
     pub fn merged(&self, merged: impl Fn(NodeId) -> u64) -> Vec<u64> {
         let done = self
             .writes
@@ -199,8 +200,8 @@ impl Writes {
         done.map(|own| own.write.number).collect()
     }
 
-    /// The first writes up to the number `upto`, as many as fit into one log entry, with the owners of their
-    /// requests; and the node id under which the member accepted them.
+    /// The oldest writes up to sequence number `upto` that fit into one log entry, with their owners, and the node ID
+    /// under which they were accepted.
     #[must_use]
     pub fn first_batch(&self, upto: u64) -> Option<(NodeId, Vec<(Owner, OfflineWrite)>)> {
         let member = self.writes.values().next()?.member;
@@ -220,9 +221,9 @@ impl Writes {
         (!batch.is_empty()).then_some((member, batch))
     }
 
-    /// What the member shows of a key whose item in the replicated state is `present`: what the key will hold
-    /// once the writes are merged, if nothing else happens. None when nothing up to the number `upto` is
-    /// remembered for the key.
+    /// The item that a key will have after the merge if no other write intervenes. `present` is its item in the
+    /// replicated state. Returns `None` if no write up to sequence number `upto` is queued for the key, or all of them
+    /// would lose their conflict.
     #[must_use]
     pub fn shows(&self, key: &str, present: Option<&Item>, upto: u64) -> Option<Shown> {
         let chain = self.chains.get(key)?;
@@ -253,7 +254,7 @@ impl Writes {
     }
 }
 
-/// What a member shows of a key: an item, or that there is none.
+/// A key's item with the queued writes applied; `None` if they delete it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown(pub Option<Item>);
 

@@ -1,94 +1,94 @@
-//! How a cache learns what its group holds: the question, and what a member makes of it.
+//! The feed that keeps an edge cache in sync: its request, and how a member computes the response.
 //!
-//! A cache that knows the group's state at some revision asks for the changes after it, and is told them as they come. If
-//! the member has forgotten some of these, the cache walks through all keys instead. What it has already comes without its
-//! value then, so that a long outage costs little more than what has changed.
+//! An edge cache that knows the group's state at some revision requests the changes after it, and receives them as they
+//! happen. If some have been compacted, the cache scans all keys instead. Values that it already has are omitted, so
+//! resynchronizing after a long outage costs little more than the changed data.
 
 use kv_store::{Copied, Key, KvState, Merged};
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of keys and values in one part of an answer, beyond which nothing is added: a quarter of a second on a line of a
-/// megabit. What is under way when the line breaks comes twice.
+/// A part of a feed ends once its keys and values reach this size: a quarter of a second at 1 Mbit/s. A part that is in
+/// flight when the WAN link fails is sent again.
 const PART_BYTES: usize = 32 << 10;
-/// Changes or keys that are looked at in one go, under the state's lock.
+/// Maximum number of changes or keys examined at a time under the state's lock.
 const LOOKED_AT_MAX: usize = 1024;
-/// Bytes that a key counts besides itself and its value.
+/// Overhead that each key counts in addition to its name and value.
 const KEY_BYTES: usize = 16;
 
-/// What a cache asks of a member of its group.
+/// An edge cache's request for a feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Follow {
-    /// UUID of the group that the cache knows; 0 for none.
+    /// UUID of the group that the edge cache has copied; 0 for none.
     pub group: u128,
-    /// How the keys begin that it wants; at least one prefix, and none of them begins with another one.
+    /// The key prefixes to copy. There is at least one, and none is a prefix of another.
     pub prefixes: Vec<Key>,
-    /// The keys from this one on are not held by the cache; none if there is no such border.
+    /// The edge cache holds only keys that sort before this one; `None` if there is no such limit.
     pub held_to: Option<Key>,
-    /// The cache has seen the group's state at this revision. A member that lags behind it answers later.
+    /// The revision that the edge cache has seen. A member that lags behind it waits before it responds.
     pub seen: u64,
-    /// The id under which the cache numbers its writes.
+    /// The ID under which the edge cache numbers its offline writes.
     pub member: NodeId,
-    /// Number of the last one that it knows to be merged.
+    /// The last of those writes that the edge cache knows to be merged.
     pub merged: u64,
-    /// What is to be told.
+    /// Whether to send changes or all keys.
     pub wanted: Wanted,
 }
 
-/// What a cache wants to be told.
+/// What a feed contains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wanted {
-    /// The changes after the revision that it has seen, of the keys that it holds.
+    /// The changes after the revision `seen`, for the keys that the edge cache holds.
     Changes,
-    /// All keys from this one on.
+    /// A scan of all keys, starting at `from`.
     Keys {
-        /// The first key that may be told.
+        /// The first key to send.
         from: Key,
-        /// The cache has the items of this revision and of earlier ones, where it holds the key.
+        /// For the keys that it holds, the edge cache already has the values up to this revision.
         known: u64,
     },
 }
 
-/// A part of the answer to a [`Follow`].
+/// One part of the response to a [`Follow`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
-    /// The member is in this group, and not in the one that the cache knows. Ends the answer.
+    /// The member belongs to this group, not to the one that the edge cache has copied. Ends the feed.
     Group(u128),
-    /// The member has forgotten some of the changes: the cache has to walk through the keys. Ends the answer.
+    /// Some of the changes are compacted, so the edge cache must scan all keys. Ends the feed.
     Forgotten,
-    /// What the keys hold that have changed, in the order of revisions.
+    /// The current items of changed keys, in revision order.
     Changes {
-        /// All changes up to this revision have been told.
+        /// All changes up to this revision have been sent.
         revision: u64,
-        /// The keys that have changed. One whose next change is still to be told may be left out.
+        /// The changed keys. A key may be omitted if a later change to it is still to be sent.
         keys: Vec<(Key, Copied)>,
-        /// Further writes of the cache that the group has merged. What has been told shows them.
+        /// Further offline writes of the edge cache that the group has merged. The changes sent so far include them.
         merged: Option<Merged>,
     },
-    /// Keys, in their order.
+    /// A page of a scan, in key order.
     Keys {
-        /// The group's revision when the member looked.
+        /// The group's revision when the member read the page.
         revision: u64,
-        /// All keys before this one have been told; none if there are no further ones. Then the answer ends.
+        /// The first key of the next page; `None` on the last page, which ends the feed.
         next: Option<Key>,
-        /// The keys, and what they hold.
+        /// The keys and their items.
         keys: Vec<(Key, Copied)>,
     },
 }
 
-/// What a member does next for a cache.
+/// The member's next step in a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// It tells this, and looks again.
+    /// Send this part, then continue.
     Tell(Told),
-    /// It looks again.
+    /// Continue; there is nothing to send yet.
     Look,
-    /// It waits until its state has changed.
+    /// Wait until the state changes.
     Wait,
 }
 
 impl Told {
-    /// Whether the answer ends with this part.
+    /// Whether this part ends the feed.
     #[must_use]
     pub const fn is_last(&self) -> bool {
         matches!(
@@ -99,7 +99,7 @@ impl Told {
 }
 
 impl Follow {
-    /// What follows from a member's state. The question then asks for the rest.
+    /// Computes the next step from a member's state, and advances the request past it.
     pub fn next(&mut self, state: &KvState) -> Next {
         if state.revision() < self.seen {
             return Next::Wait;
@@ -116,7 +116,7 @@ impl Follow {
         }
     }
 
-    /// The end of an answer for which there was nothing more to tell.
+    /// The last part of a feed that timed out without further changes.
     #[must_use]
     pub const fn nothing_more(&self) -> Told {
         Told::Changes {
@@ -132,7 +132,7 @@ impl Follow {
         };
         let (mut keys, mut bytes, mut is_cut) = (Vec::new(), 0, false);
         for (looked_at, event) in events.enumerate() {
-            // Changes that were made together are told together.
+            // The changes of one revision are never split across parts.
             let begins_revision = event.revision > self.seen;
             if begins_revision && (looked_at >= LOOKED_AT_MAX || bytes >= PART_BYTES) {
                 is_cut = true;
@@ -145,14 +145,14 @@ impl Follow {
             let copied = match (state.get(&event.key), &event.value) {
                 (Some(item), Some(_)) if item.revision == event.revision => Copied::Item(item.clone()),
                 (None, None) => Copied::Removed(event.revision),
-                // A later event tells what the key holds now.
+                // A later event carries the key's current item.
                 _ => continue,
             };
             bytes += event.bytes() + KEY_BYTES;
             keys.push((event.key.clone(), copied));
         }
         let merged = if is_cut {
-            // The writes may be among what is still to be told.
+            // The merged writes may be among the changes that are not sent yet.
             None
         } else {
             self.seen = state.revision();
@@ -177,7 +177,7 @@ impl Follow {
         self.held_to.as_ref().is_none_or(|border| *key < **border)
     }
 
-    /// The wanted keys from one on, and the first that is left for later.
+    /// A page of the wanted keys starting at `from`, and the first key of the next page.
     fn keys(&self, state: &KvState, from: &[u8], known: u64) -> (Told, Option<Key>) {
         let wanted = self.prefixes.iter().flat_map(|prefix| {
             let keys = state.range_from(from.max(&**prefix));

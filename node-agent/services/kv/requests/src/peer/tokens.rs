@@ -1,5 +1,4 @@
-//! What an edge cache knows of its group's tokens. A format between members and edge caches, and on the disk of an edge
-//! cache: variants are only appended.
+//! An edge cache's copy of its group's tokens. This is both a wire format and a stored format, so only append variants.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -7,31 +6,31 @@ use sha2::{Digest as _, Sha256};
 use super::{decode, encode};
 use crate::access::TokenTable;
 
-/// The first bytes of the file. A CRC-32C of the rest follows.
+/// The file's magic number. A CRC-32C of the remaining bytes follows it.
 const MAGIC: &[u8] = b"QRKVTOK1";
 
-/// Whether a group asks for tokens, and for which.
+/// Whether a group requires tokens, and which ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupTokens {
-    /// It has no tokens file.
+    /// The group has no tokens file.
     Open,
-    /// It asks for tokens, but its members are too old to list them.
+    /// The group requires tokens, but its members are too old to list them.
     Unlisted,
     /// The group requires one of these tokens.
     Listed(TokenTable),
 }
 
-/// What an edge cache has learned from a member.
+/// The token information that a member sends to an edge cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokensCopy {
     /// The group's tokens.
     pub tokens: GroupTokens,
-    /// Whether all members take digests for tokens, and check the owners of offline writes.
+    /// Whether all members accept digests in place of tokens, and check the owners of offline writes.
     pub is_upgraded: bool,
 }
 
 impl TokensCopy {
-    /// Equal for equal copies, so that an unchanged one need not cross the WAN link.
+    /// A hash of the copy, so that an unchanged copy need not cross the WAN link.
     pub fn fingerprint(&self) -> [u8; 32] {
         Sha256::digest(encode(self)).into()
     }
@@ -42,7 +41,7 @@ impl TokensCopy {
         [MAGIC, &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
     }
 
-    /// The inverse of [`TokensCopy::to_file`]; none for damaged bytes.
+    /// The inverse of [`TokensCopy::to_file`]; `None` if the bytes are damaged.
     pub fn of_file(bytes: &[u8]) -> Option<Self> {
         let (sum, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
         decode(body)

@@ -90,7 +90,7 @@ impl ReadBarrier {
         let mut applied = self.replica.applied();
         while !self.replica.has_recovered() {
             tokio::select! {
-                // A member that joins its group applies a first entry, which is seen here.
+                // A member that joins its group applies a first entry, which wakes this loop.
                 _ = applied.changed() => {}
                 () = reached(deadline.at) => return false,
             }
@@ -218,7 +218,7 @@ impl ReadBarrier {
     /// The log index that this member must have applied to see every write acknowledged before the call.
     async fn read_index(&self) -> Result<u64, NotOrdered> {
         let (reader, index) = oneshot::channel();
-        // Fails only while the process ends.
+        // Fails only at shutdown.
         self.queue.send(reader).await.map_err(|_| NotOrdered::Stopping)?;
         index.await.unwrap_or(Err(NotOrdered::Stopping))
     }
@@ -241,10 +241,10 @@ async fn request_read_indexes(
         }
         let leader = leader.clone();
         tasks.spawn(async move {
-            // The leader is asked after all of these readers had come, so the answer holds for each of them.
+            // The request is sent after all of these readers arrived, so its index is valid for each of them.
             let index = leader.read_index().await;
             for reader in waiting {
-                // Fails when the reader has gone.
+                // Fails if the reader has stopped waiting.
                 reader.send(index.clone()).ok();
             }
             drop(slot);

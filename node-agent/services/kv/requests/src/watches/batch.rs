@@ -1,5 +1,5 @@
-//! The events that watchers are sent. A watcher keeps a few small ones by itself. A large revision is gathered once, takes room
-//! in the budget once, and is shared by all watchers, which pick their events from it while they send them.
+//! Batches of events for watches. Each stream copies small batches for itself. A large revision is loaded and charged
+//! to the memory budget once, and is shared by all streams, which filter it while they send it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -12,10 +12,10 @@ use tokio::sync::OnceCell;
 
 use crate::budget::{Budget, Taken};
 
-/// The most memory of events that a stream gathers for itself.
+/// Maximum memory of the events that a stream copies for itself.
 const OWN_BYTES_MAX: usize = 32 << 10;
 
-/// Events of whole revisions, in their order.
+/// The events of one or more complete revisions, in order. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Batch(Arc<OnceCell<Gathered>>);
 
@@ -25,27 +25,28 @@ struct Gathered {
     room: Taken,
 }
 
-/// The large revisions that watchers wait for or are sending.
+/// The large revisions that streams are currently loading or sending.
 #[derive(Default)]
 struct LargeRevisions(Mutex<BTreeMap<u64, Weak<OnceCell<Gathered>>>>);
 
-/// What a watcher finds in the history.
+/// The result of [`search`].
 pub(crate) enum Next {
-    /// All wanted events before the revision `next`; there may be none.
+    /// All wanted events before the revision `next`; possibly none.
     Small { events: Vec<Event>, next: u64 },
-    /// The next wanted events are in this revision: ask [`EventSource::large_revision`].
+    /// The next wanted events are in this revision, which must be loaded with [`EventSource::large_revision`].
     Large(u64),
 }
 
-/// The events of a batch whose keys a watcher of the store's own API wants. Caches are sent a list of them.
+/// The events of a batch that one watch of the native API wants. It is serialized for edge caches as a plain list.
 #[derive(Debug, Clone)]
 pub struct Changes {
     batch: Batch,
-    /// None for all keys.
+    /// The watched keys; `None` for all keys.
     span: Option<Span>,
 }
 
-/// Looks for wanted events from the revision `from` on. Stops at the end of a revision once it has seen `seen_max` events.
+/// Searches the history for wanted events, starting at the revision `from`. Stops at the first revision boundary after
+/// `seen_max` events.
 pub(crate) fn search(
     state: &KvState,
     from: u64,
@@ -64,7 +65,7 @@ pub(crate) fn search(
         }
         bytes += event.memory();
         if bytes > OWN_BYTES_MAX {
-            // Changes that were made together are sent together.
+            // The events of one revision are never split.
             events.truncate(events.partition_point(|earlier| earlier.revision < revision));
             return Ok(match events.is_empty() {
                 true => Next::Large(revision),
@@ -76,7 +77,7 @@ pub(crate) fn search(
         }
         events.push(event.clone());
     }
-    // A cache has no events for changes that it was not told.
+    // An edge cache's revision advances without events for the keys that it does not hold.
     let next = from.max(state.revision().max(revision) + 1);
     Ok(Next::Small { events, next })
 }
@@ -97,7 +98,7 @@ impl EventSource {
         }
     }
 
-    /// All events of a revision, once there is room for them; none if the history has dropped them meanwhile.
+    /// Loads all events of a revision once there is memory for them; `None` if the revision was compacted meanwhile.
     pub(crate) async fn large_revision(&self, revision: u64) -> Option<Batch> {
         let batch = self.large_revisions.batch(revision);
         let gather = async || -> Result<Gathered, Compacted> {
@@ -140,12 +141,12 @@ impl Batch {
         self.0.get().map_or(&[], |gathered| &gathered.events)
     }
 
-    /// The room that the events take. A message that refers to them must hold it, so that a slow client can be evicted.
+    /// The batch's reservation. A message that refers to the events must hold it, so that a slow client can be evicted.
     pub fn room(&self) -> Taken {
         self.0.get().and_then(|gathered| gathered.room.clone())
     }
 
-    /// The wanted events among those at these places, as an iterator that keeps the batch.
+    /// The wanted events in an index range, as an iterator that owns the batch.
     pub fn select<F: Fn(&Event) -> bool>(
         self,
         places: std::ops::Range<usize>,
@@ -166,7 +167,7 @@ impl Changes {
         events.filter(|event| self.span.as_ref().is_none_or(|span| span.has(&event.key)))
     }
 
-    /// As [`Changes::iter`], for a message that is sent later.
+    /// Like [`Changes::iter`], as an iterator that owns the batch.
     pub fn into_events(self) -> impl Iterator<Item = Event> {
         let (all, span) = (0..self.batch.events().len(), self.span);
         self.batch.select(all, move |event| {

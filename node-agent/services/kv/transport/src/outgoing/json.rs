@@ -1,4 +1,4 @@
-//! JSON whose values are written while it is sent. serde writes everything else, with empty values in their places.
+//! JSON whose values are encoded while it is sent. serde encodes the rest, with empty placeholders for the values.
 
 use std::mem;
 
@@ -6,12 +6,12 @@ use kv_api::{ApiResponse, Row, Value};
 
 use super::{Form, Outgoing};
 
-/// An empty value. These bytes occur nowhere else, since quotes within strings are escaped.
+/// The placeholder for a value. These bytes occur nowhere else, because quotes within strings are escaped.
 const EMPTY: &str = r#""value":"""#;
 
-/// The same bytes as [`ApiResponse::to_json`].
+/// Encodes a response to the same bytes as [`ApiResponse::to_json`].
 pub fn answer(mut answer: ApiResponse) -> Outgoing {
-    // In the order of the fields.
+    // The values must be in the order in which serde writes the fields.
     let lists = [&mut answer.items, &mut answer.results, &mut answer.entries];
     let rows = lists.into_iter().flatten().flatten();
     let mut values = vec![mem::take(&mut answer.value)];
@@ -27,7 +27,7 @@ pub fn row(mut row: Row, out: &mut Outgoing) {
     fill(&row, [value], out);
 }
 
-/// Appends `outline` with `values` in the places of its empty ones.
+/// Appends `outline`, replacing its placeholders with `values`.
 fn fill(outline: &impl serde::Serialize, values: impl IntoIterator<Item = Value>, out: &mut Outgoing) {
     let outline = serde_json::to_string(outline).expect("strings and numbers always serialise");
     let mut values = values.into_iter();
@@ -46,7 +46,7 @@ fn fill(outline: &impl serde::Serialize, values: impl IntoIterator<Item = Value>
     }
 }
 
-/// The letter of a byte's escape (RFC 8259 §7); none if the byte stands for itself.
+/// The letter of a byte's escape sequence (RFC 8259 §7); `None` if the byte needs no escape.
 const fn escape_letter(byte: u8) -> Option<u8> {
     match byte {
         b'"' | b'\\' => Some(byte),
@@ -60,7 +60,7 @@ const fn escape_letter(byte: u8) -> Option<u8> {
     }
 }
 
-/// The bytes that [`escape`] writes.
+/// The number of bytes that [`escape`] writes.
 pub(super) fn escaped_len(text: &[u8]) -> usize {
     let length = |byte: &u8| match escape_letter(*byte) {
         None => 1,
@@ -70,7 +70,7 @@ pub(super) fn escaped_len(text: &[u8]) -> usize {
     text.iter().map(length).sum()
 }
 
-/// Writes part of a string's content. Unlike serde, this takes a part that ends within a character.
+/// Escapes a part of a string. Unlike serde, this accepts a part that ends within a UTF-8 character.
 pub(super) fn escape(text: &[u8], buffer: &mut Vec<u8>) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     let mut plain_from = 0;

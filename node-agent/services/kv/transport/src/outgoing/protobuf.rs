@@ -1,7 +1,7 @@
-//! Protobuf whose values are shared, and gRPC around it.
+//! Protobuf encoding that shares values instead of copying them, and gRPC framing.
 //!
-//! tonic encodes each message into one buffer. So a service returns an empty message with the real body beside it
-//! ([`streamed`]), and [`with_streamed_body`] puts that in its place.
+//! tonic encodes each message into one buffer. To avoid that, a service returns an empty message with the real body in
+//! the response's extensions ([`streamed`]), and [`with_streamed_body`] swaps it in.
 
 use std::future::ready;
 use std::sync::{Arc, Mutex};
@@ -18,12 +18,12 @@ use tonic::{Extensions, Status};
 
 use super::{Outgoing, chunks};
 
-/// The body of a response, in its extensions. These must be `Clone` and `Sync`.
+/// The real body of a response, stored in its extensions, which must be `Clone` and `Sync`.
 #[derive(Clone)]
 struct Streamed(Arc<Mutex<Body>>);
 
 impl Outgoing {
-    /// A copy of a message. Further fields may be appended.
+    /// Encodes a message. Further fields may be appended.
     pub fn of(message: &impl Message) -> Self {
         message.encode_to_vec().into()
     }
@@ -33,7 +33,7 @@ impl Outgoing {
         message.encode(&mut self.tail).expect("a vector grows as needed");
     }
 
-    /// Appends a number, unless it is 0.
+    /// Appends a varint field, unless it is 0.
     pub fn number(&mut self, tag: u32, number: u64) {
         if number != 0 {
             encode_key(tag, WireType::Varint, &mut self.tail);
@@ -41,13 +41,13 @@ impl Outgoing {
         }
     }
 
-    /// Begins a field whose content has `bytes`.
+    /// Starts a length-delimited field with `bytes` bytes of content.
     pub fn begin(&mut self, tag: u32, bytes: usize) {
         encode_key(tag, WireType::LengthDelimited, &mut self.tail);
         encode_varint(bytes as u64, &mut self.tail);
     }
 
-    /// Appends a field of bytes without copying them, unless there are none.
+    /// Appends a bytes field without copying it, unless it is empty.
     pub fn value(&mut self, tag: u32, value: impl AsRef<[u8]> + Into<Bytes>) {
         if !value.as_ref().is_empty() {
             self.begin(tag, value.as_ref().len());
@@ -61,7 +61,7 @@ impl Outgoing {
         self.append(message);
     }
 
-    /// The message as a Length-Prefixed-Message of "gRPC over HTTP2".
+    /// Adds the gRPC prefix (Length-Prefixed-Message in "gRPC over HTTP2").
     fn framed(mut self) -> Result<Self, Status> {
         let length = u32::try_from(self.len()).map_err(|_| {
             Status::resource_exhausted("the response is larger than 4 GiB: ask for fewer keys")
@@ -77,7 +77,7 @@ impl Outgoing {
     }
 }
 
-/// The bytes that [`Outgoing::number`] writes.
+/// The number of bytes that [`Outgoing::number`] writes.
 pub fn number_len(tag: u32, number: u64) -> usize {
     match number {
         0 => 0,
@@ -85,12 +85,12 @@ pub fn number_len(tag: u32, number: u64) -> usize {
     }
 }
 
-/// The bytes of a field whose content has `bytes`.
+/// The encoded size of a length-delimited field with `bytes` bytes of content.
 pub fn field_len(tag: u32, bytes: usize) -> usize {
     key_len(tag) + encoded_len_varint(bytes as u64) + bytes
 }
 
-/// The bytes that [`Outgoing::value`] writes.
+/// The number of bytes that [`Outgoing::value`] writes.
 pub fn value_len(tag: u32, bytes: usize) -> usize {
     match bytes {
         0 => 0,
@@ -98,12 +98,12 @@ pub fn value_len(tag: u32, bytes: usize) -> usize {
     }
 }
 
-/// The response of a unary call.
+/// The streamed response of a unary call.
 pub fn streamed<M: Default>(message: Outgoing) -> tonic::Response<M> {
     beside(M::default(), stream::once(ready(Ok(message))))
 }
 
-/// The response of a call with a stream of messages. The first error ends it.
+/// The response of a server-streaming call. The first error ends the stream.
 pub fn streamed_all<M: Send + 'static>(
     messages: impl Stream<Item = Result<Outgoing, Status>> + Send + 'static,
 ) -> tonic::Response<BoxStream<'static, Result<M, Status>>> {
@@ -132,13 +132,13 @@ fn beside<T>(
     response
 }
 
-/// Takes the body that [`streamed`] or [`streamed_all`] has put beside a response.
+/// Takes the body that [`streamed`] or [`streamed_all`] stored in a response's extensions.
 pub fn streamed_body(extensions: &mut Extensions) -> Option<Body> {
     let Streamed(body) = extensions.remove()?;
     Arc::into_inner(body)?.into_inner().ok()
 }
 
-/// The response of a generated server, with its real body.
+/// Replaces the body of a generated server's response with the streamed one, if there is one.
 pub fn with_streamed_body(mut response: hyper::Response<Body>) -> hyper::Response<Body> {
     if let Some(body) = streamed_body(response.extensions_mut()) {
         *response.body_mut() = body;

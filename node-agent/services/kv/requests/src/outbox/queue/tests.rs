@@ -52,7 +52,7 @@ fn last_write_shows_until_it_is_merged() {
     assert_eq!(shown(&outbox, "k", Some(&present)), Some(None));
     add(&mut outbox, "k", Some("2"), Policy::Arrival, Some(&present));
     assert_eq!(shown(&outbox, "k", Some(&present)), Some(Some("2".into())));
-    // What is not on the disk yet is not shown.
+    // A write is not visible until it is on disk.
     assert_eq!(outbox.shows("k", Some(&present), 0), None);
     for number in outbox.merged(|_| 2) {
         outbox.forget(number);
