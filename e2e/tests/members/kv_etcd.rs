@@ -471,8 +471,8 @@ fn etcdctl_is_told_why_where_it_cannot_do_what_it_does_on_etcd() {
     expect![[r#"
         {
             "Error: rpc error: code = Unimplemented desc = members are managed by the operator (`spec.replicas`), or by `quorate-agent members`",
-            "Error: rpc error: code = Unimplemented desc = the version is that of the program: see `kubectl quorate upgrade --check`",
-            "Error: rpc error: code = Unimplemented desc = users and roles are the entries of the tokens file: change it there",
+            "Error: rpc error: code = Unimplemented desc = the version is determined by the deployed binary: see `kubectl quorate upgrade --check`",
+            "Error: rpc error: code = Unimplemented desc = users and roles are defined in the tokens file: edit that file to change them",
         }
     "#]].assert_debug_eq(&reasons);
 }

@@ -34,7 +34,7 @@ impl From<Refusal> for ForwardedPart {
 
 /// The error for a response stream that ended before its first part.
 pub(crate) fn ended() -> AskError {
-    AskError("the answer ended early".to_owned())
+    AskError("the response ended early".to_owned())
 }
 
 #[cfg(test)]

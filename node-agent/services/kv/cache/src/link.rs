@@ -178,8 +178,8 @@ impl Cache {
                 self.0.line.turn();
                 in_words(&error)
             })?;
-            let told: Told =
-                peer::decode(&reply).map_err(|error| format!("an answer does not decode: {error}"))?;
+            let told: Told = peer::decode(&reply)
+                .map_err(|error| format!("cannot decode a member's response: {error}"))?;
             self.check_group(replica, copying, &told).await?;
             self.note_news();
             has_heard = true;
@@ -197,7 +197,7 @@ impl Cache {
         }
         match has_heard {
             true => Ok(()),
-            false => Err("the answer ended early".to_owned()),
+            false => Err("the response ended early".to_owned()),
         }
     }
 
@@ -223,7 +223,7 @@ impl Cache {
             let asked = self.0.line.ask(FOLLOWING, question, None).await;
             let first = asked.map_err(|error| in_words(&error))?.next().await;
             let first = first
-                .ok_or("the answer ended early")?
+                .ok_or("the response ended early")?
                 .map_err(|error| in_words(&error))?;
             if !matches!(peer::decode(&first), Ok(Told::Keys { keys, .. }) if !keys.is_empty()) {
                 return Err(self.0.line.refuse_empty_group());
@@ -245,7 +245,10 @@ impl Cache {
     fn note_trouble(&self, why: &str) {
         let mut heard = self.heard();
         if heard.trouble.is_none() {
-            warn!(why, "no news of the group: this cache answers with what it has");
+            warn!(
+                why,
+                "lost the feed from the group: this edge cache serves possibly stale data"
+            );
             heard.trouble = Some((now(), why.to_owned()));
         }
     }
@@ -254,7 +257,7 @@ impl Cache {
         let mut heard = self.heard();
         heard.at = Some(now());
         if let Some((since, _)) = heard.trouble.take() {
-            info!(after = ?since.elapsed(), "there is news of the group again");
+            info!(after = ?since.elapsed(), "the feed from the group has resumed");
         }
     }
 
@@ -317,7 +320,7 @@ impl Cache {
     pub(crate) async fn ask_for_one<T: DeserializeOwned>(&self, question: &Question) -> Result<T, AskError> {
         let part = self.ask(question, false).await?.next().await;
         let part = part.ok_or_else(|| AskError("the response ended early".to_owned()))??;
-        peer::decode(&part).map_err(|error| AskError(format!("a response does not decode: {error}")))
+        peer::decode(&part).map_err(|error| AskError(format!("cannot decode a member's response: {error}")))
     }
 
     /// Sends a request with a streamed response. With `once`, it goes only to the member that responded last, without a
@@ -358,7 +361,7 @@ async fn enter(replica: &Replica<KvState>, part: Mirrored) -> Result<(), String>
     let entered = replica.propose(Command::Batch(vec![request])).await;
     entered
         .map(drop)
-        .map_err(|error| format!("this cache cannot store what has come: {error}"))
+        .map_err(|error| format!("this edge cache cannot store the received keys: {error}"))
 }
 
 /// The message for a failed request, with advice if the members are too old.
@@ -366,7 +369,7 @@ fn in_words(error: &AskError) -> String {
     let AskError(why) = error;
     // Older members respond with this text to a request that they cannot decode.
     if why.contains("no question: ") {
-        return format!("the members run a version that knows no caches of keys: upgrade them ({why})");
+        return format!("the members run a version that does not support edge caches: upgrade them ({why})");
     }
     why.clone()
 }
@@ -381,7 +384,7 @@ mod tests {
         let error = peer::decode::<Question>(b"\x7f").unwrap_err();
         let why = in_words(&AskError(format!("10.0.0.1:7411: no question: {error}")));
         assert!(
-            why.starts_with("the members run a version that knows no caches of keys"),
+            why.starts_with("the members run a version that does not support edge caches"),
             "{why}"
         );
         let other = AskError("no answer within 20 s".to_owned());

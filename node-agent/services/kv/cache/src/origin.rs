@@ -82,7 +82,7 @@ impl Origin {
     pub fn serve(self: &Arc<Self>, request: &Bytes) -> Option<ReplyStream> {
         if self.handles.cluster.is_edge_cache() {
             return Some(front::refused(
-                "this is a cache itself: a cache follows members of the group",
+                "this is an edge cache: an edge cache must connect to members of the group",
             ));
         }
         if !peer::is_answered_in_parts(request) {
@@ -115,7 +115,9 @@ impl Origin {
         F: Future<Output = ()> + Send + 'static,
     {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
-            return front::refused("this member answers as many caches as it can: ask another one");
+            return front::refused(
+                "this member has reached its limit of requests from edge caches: use another member",
+            );
         };
         let (parts, told) = mpsc::channel(PARTS_MAX);
         let working = work(self.clone(), parts.clone());
@@ -200,7 +202,7 @@ impl Origin {
         let refuse = async |why: &str| parts.send(Err(AskError(why.to_owned()))).await.is_ok();
         match self.replica.group() {
             0 => {
-                refuse("this member is in no group yet").await;
+                refuse("this member has not joined a group yet").await;
                 return;
             }
             _ if !self.replica.is_caught_up() => {

@@ -207,7 +207,7 @@ impl CacheRouter {
         Ok(match first {
             ForwardedPart::Answer(json) => {
                 let answer: ApiResponse = serde_json::from_slice(json.as_ref())
-                    .map_err(|error| AskError(format!("an answer does not decode: {error}")))?;
+                    .map_err(|error| AskError(format!("cannot decode a member's response: {error}")))?;
                 if answer.timeout {
                     // This member may be partitioned from its quorum, so try another one next time.
                     self.cache.note_silence();
@@ -298,7 +298,7 @@ fn forwarded_request(
     if path.len() + body.len() > REQUEST_BYTES_MAX {
         return Err(Refusal {
             sentence: format!(
-                "a cache hands on requests of up to {REQUEST_BYTES_MAX} bytes: send this one to a member of its group"
+                "an edge cache forwards requests of up to {REQUEST_BYTES_MAX} bytes: send this one to a member of its group"
             ),
             ..Refusal::too_large(REQUEST_BYTES_MAX)
         });
@@ -314,11 +314,11 @@ fn forwarded_request(
 async fn next(replies: &mut ReplyStream) -> Option<Result<ForwardedPart, AskError>> {
     let part = replies.next().await?;
     let decode = |part: bytes::Bytes| {
-        peer::decode(&part).map_err(|error| AskError(format!("an answer does not decode: {error}")))
+        peer::decode(&part).map_err(|error| AskError(format!("cannot decode a member's response: {error}")))
     };
     Some(part.and_then(decode))
 }
 
 fn late() -> AskError {
-    AskError("no answer in time".to_owned())
+    AskError("timed out waiting for a member's response".to_owned())
 }

@@ -63,7 +63,7 @@ impl CopiedTokens {
         if let Err(error) = &read
             && error.kind() != io::ErrorKind::NotFound
         {
-            warn!(%error, path = %path.display(), "the copy of the group's tokens cannot be read: it is fetched again");
+            warn!(%error, path = %path.display(), "cannot read the stored copy of the group's tokens; fetching it again");
         }
         let copy = read.ok().map(Arc::new);
         Self(Arc::new(Shared {
@@ -98,7 +98,7 @@ impl CopiedTokens {
     pub(crate) fn alarm(&self) -> Option<String> {
         let held = self.held();
         let why = match held.copy.as_ref().map(|copy| &copy.tokens) {
-            None => "no member has told it yet",
+            None => "no member has sent them yet",
             Some(GroupTokens::Unlisted) => "the members are too old to list them: upgrade them",
             Some(GroupTokens::Open | GroupTokens::Listed(_)) => return held.unstored.clone(),
         };
@@ -185,7 +185,7 @@ impl CopiedTokens {
         match alarm {
             alarm if alarm == logged => {}
             Some(alarm) => warn!("{alarm}"),
-            None => info!("the group's tokens are in force, and stored"),
+            None => info!("the group's tokens are stored and in effect"),
         }
         fetched.map(drop)
     }

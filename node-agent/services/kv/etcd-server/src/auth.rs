@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use crate::service::{EtcdCaller, EtcdService};
 
 /// The error for calls that would change users or roles.
-const IN_THE_FILE: &str = "users and roles are the entries of the tokens file: change it there";
+const IN_THE_FILE: &str = "users and roles are defined in the tokens file: edit that file to change them";
 
 fn unchangeable<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented(IN_THE_FILE))

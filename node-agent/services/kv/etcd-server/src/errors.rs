@@ -63,9 +63,7 @@ pub(crate) const fn declined(why: Declined) -> Error {
 
 /// The status for an outcome that the submitted change cannot have. This is a bug.
 pub(crate) fn unexpected(outcome: &Outcome) -> Status {
-    Status::internal(format!(
-        "the store answered in another shape than expected: {outcome:?}"
-    ))
+    Status::internal(format!("internal error: unexpected outcome {outcome:?}"))
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ async fn call(
         return Ok(streamed(None, answers));
     }
     let Some(answer) = answers.next().await else {
-        return Err(Status::internal("the store answered nothing"));
+        return Err(Status::internal("internal error: the call returned no response"));
     };
     let mut reply = match answers.writer {
         None => complete(StatusCode::OK, JSON, answer?),
@@ -139,7 +139,11 @@ impl Answers {
     async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
             match self.translate() {
-                None => return Some(Err(Status::internal("the answer cannot be written as JSON"))),
+                None => {
+                    return Some(Err(Status::internal(
+                        "internal error: the response cannot be converted to JSON",
+                    )));
+                }
                 Some(text) if text.is_empty() => {}
                 Some(text) => return Some(Ok(text)),
             }

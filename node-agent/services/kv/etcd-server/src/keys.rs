@@ -192,8 +192,8 @@ async fn put_or_queue(
             .check_span(Level::Write, &Span::one(put.key.clone()))
             .map_err(refused)?;
         return Err(Status::invalid_argument(
-            "without a quorum, a member remembers a value for a key in UTF-8, without a lease, and answers no \
-             previous value",
+            "a put with `quorate-consistent: false` needs a UTF-8 key and a value, and supports neither leases \
+             nor `prev_kv`",
         ));
     };
     let written = service

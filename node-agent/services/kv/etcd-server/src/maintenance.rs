@@ -198,7 +198,7 @@ impl Maintenance for EtcdService {
 
     async fn downgrade(&self, _: Request<DowngradeRequest>) -> Result<Response<DowngradeResponse>, Status> {
         Err(Status::unimplemented(
-            "the version is that of the program: see `kubectl quorate upgrade --check`",
+            "the version is determined by the deployed binary: see `kubectl quorate upgrade --check`",
         ))
     }
 }

@@ -124,7 +124,7 @@ impl EtcdService {
     pub(crate) fn anonymous(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
         if self.handles.cluster.is_edge_cache() {
             return Err(Status::unimplemented(
-                "this is a cache, which does not speak etcd's API: ask a member of its group",
+                "an edge cache does not serve etcd's API: connect to a member of its group",
             ));
         }
         Ok(EtcdCaller {
@@ -141,7 +141,7 @@ impl EtcdService {
             Ok(()) => Ok(caller),
             Err(HistoryError::Late) => Err(Error::NoLeader.into()),
             Err(HistoryError::Outdated(member)) => Err(Status::unavailable(format!(
-                "member {member} runs a version that does not know etcd's API: upgrade it"
+                "member {member} runs a version that does not support etcd's API: upgrade it"
             ))),
         }
     }

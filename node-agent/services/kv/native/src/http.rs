@@ -161,5 +161,5 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {
     let revision = id.to_str().ok().and_then(|id| id.parse().ok());
     revision
         .map(Some)
-        .ok_or_else(|| Refusal::bad("`Last-Event-ID` is no revision"))
+        .ok_or_else(|| Refusal::bad("`Last-Event-ID` must be a revision number"))
 }

@@ -63,7 +63,7 @@ pub type Taken = Option<Arc<Room>>;
 /// No memory became available in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this member's memory budget is taken by other large requests: nothing was done; retry, or ask another member"
+    "other large requests are using this member's memory budget: nothing was changed; retry, or use another member"
 )]
 pub struct Busy;
 

@@ -126,7 +126,7 @@ impl Bus {
         let Some(mut wait) = self.local.wait(self.replica.id()) else {
             return Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "too many senders wait for replies at this member: try another one, or later",
+                "too many senders are waiting for replies on this member: retry later, or use another member",
             ));
         };
         tokio::select! {
@@ -141,7 +141,7 @@ impl Bus {
             }),
             () = reached(deadline.at) => Ok(ApiResponse {
                 unknown: true,
-                error: Some("a subscriber was given the message, and did not reply in time".to_owned()),
+                error: Some("a subscriber received the message but did not reply in time".to_owned()),
                 ..ApiResponse::default()
             }),
         }
@@ -228,7 +228,7 @@ impl Bus {
         match taken {
             Some(0) => Err(Refusal::new(
                 StatusCode::GONE,
-                "nobody waits for this reply (any more)",
+                "no sender is waiting for this reply: it has timed out or already received one",
             )),
             Some(_) => Ok(ApiResponse {
                 valid: true,
@@ -236,7 +236,7 @@ impl Bus {
             }),
             None => Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the member at which the sender waits does not answer: the reply may have been lost",
+                "the sender's member did not respond: the reply may have been lost",
             )),
         }
     }

@@ -23,7 +23,7 @@ pub enum RequestError {
     },
     /// A transaction would read more than [`kv_store::KvState::pairs_max`] allows.
     #[error(
-        "the transaction would read 250,000 keys more than the store holds: nothing was done; split it, or give its ranges a limit"
+        "the transaction would read over 250,000 keys more than the store holds: nothing was changed; split it, or set a limit on its ranges"
     )]
     ReadsTooMuch,
     /// No memory for the response became available in time.
@@ -33,24 +33,24 @@ pub enum RequestError {
     #[error("no quorum responded before the deadline")]
     Timeout,
     /// The deadline passed before this member had replayed its log after a restart.
-    #[error("this member does not know yet what it knew before it was started")]
+    #[error("this member is still replaying its log after a restart: retry, or use another member")]
     Recovering,
     /// The write may still be applied. The client can look its outcome up by this ticket.
     #[error("the outcome of the request is not known yet")]
     Unknown(Ticket),
     /// No quorum confirmed in time who owns a lease, and an earlier attempt of this request may have been applied.
-    #[error("no quorum says whose the lease is: try again")]
+    #[error("the lease's owner cannot be verified without a quorum: retry the request")]
     LeaseOwnerUnknown,
     /// The write would exceed the storage quota.
     #[error("{0}")]
     QuotaExceeded(String),
     /// The write would exceed the quota, and an earlier attempt of this request may have been applied.
     #[error(
-        "there is no room, and no quorum said in time whether the request was carried out before: ask again"
+        "the storage quota is exceeded, and no quorum confirmed in time whether an earlier attempt was applied: retry the request"
     )]
     QuotaInDoubt,
     /// No quorum committed a cancellation in time. It may still be committed.
-    #[error("no quorum settled the request in time: it is as it was, or cancelled; ask again")]
+    #[error("no quorum confirmed the cancellation in time, so it may or may not have taken effect: retry it")]
     CancelInDoubt,
     /// The leader refused the proposal, and a retry would not help.
     #[error(transparent)]
@@ -59,19 +59,19 @@ pub enum RequestError {
     #[error("{0}")]
     LimitReached(String),
     /// The lease does not exist or has expired.
-    #[error("there is no such lease (any more): nothing was done")]
+    #[error("no such lease (never granted, or expired): nothing was changed")]
     NoLease,
     /// The store declined the request.
     #[error("{0}")]
     Declined(Declined),
     /// The client's session does not exist, has expired, or belongs to another token.
-    #[error("there is no session {} (any more), or another token opened it: nothing was done", .0.session)]
+    #[error("session {} does not exist, has expired, or belongs to another token: nothing was changed", .0.session)]
     NoSession(Ticket),
     /// The request was applied earlier, and the group no longer keeps its outcome.
-    #[error("request {} of session {} was answered long ago, and its answer is forgotten", .0.seq, .0.session)]
+    #[error("request {} of session {} was already processed, and its response is no longer stored", .0.seq, .0.session)]
     Forgotten(Ticket),
     /// An offline write needs a node ID, which this member does not have yet.
-    #[error("this member has not joined its group yet: it can remember nothing")]
+    #[error("this member has not joined its group yet, so it cannot queue offline writes")]
     NotJoined,
     /// The outbox is full or its file cannot be written.
     #[error("{reason}")]

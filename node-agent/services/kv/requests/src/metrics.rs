@@ -44,19 +44,19 @@ impl BudgetMetrics {
             registry.register(Box::new(counter.clone())).map(|()| counter)
         };
         Ok(Self {
-            bytes: gauge("bytes", "Bytes of the memory budget that are taken.")?,
+            bytes: gauge("bytes", "Bytes currently reserved in the memory budget.")?,
             bytes_max: gauge("bytes_max", "Size of the memory budget, in bytes.")?,
             waiting: gauge(
                 "waiting",
-                "Requests and streams that wait for room in the memory budget.",
+                "Requests and streams that are waiting for memory in the budget.",
             )?,
             refused: counter(
                 "refused_total",
-                "Requests that were refused for lack of room in the memory budget.",
+                "Requests refused because the memory budget was exhausted.",
             )?,
             evicted: counter(
                 "evicted_total",
-                "Slow transfers that were ended because other requests needed their room.",
+                "Slow transfers aborted because other requests needed their memory.",
             )?,
         })
     }
@@ -76,11 +76,11 @@ impl Metrics {
     pub fn register(registry: &Registry, status: StatusHandle) -> Result<Self, prometheus::Error> {
         let requests = Opts::new(
             "quorate_kv_requests_total",
-            "Requests that were answered, by operation and by what came of them.",
+            "Completed client requests, by operation and outcome.",
         );
         let seconds = HistogramOpts::new(
             "quorate_kv_request_seconds",
-            "From a request's head to its answer, by operation, in seconds.",
+            "Request latency from the headers to the response, by operation, in seconds.",
         )
         .buckets(prometheus::exponential_buckets(0.000_1, 2.0, 18)?);
         let metrics = Self {
@@ -197,9 +197,12 @@ impl StatusGauges {
             status,
             pending: gauge(
                 "outbox_pending",
-                "Writes that this member remembers and no quorum has stored yet.",
+                "Offline writes queued on this member that no quorum has committed yet.",
             )?,
-            pending_bytes: gauge("outbox_bytes", "Bytes of those writes.")?,
+            pending_bytes: gauge(
+                "outbox_bytes",
+                "Total size of the queued offline writes, in bytes.",
+            )?,
             access_alarm: gauge(
                 "access_alarm",
                 "1 while a changed tokens file or certificate cannot be used, or an edge cache lacks its group's tokens.",

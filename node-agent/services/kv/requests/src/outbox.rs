@@ -116,7 +116,7 @@ impl Outbox {
         if !writes.is_empty() {
             info!(
                 writes = writes.len(),
-                "the outbox holds writes that are not committed yet"
+                "the outbox has queued offline writes that are not committed yet"
             );
         }
         let held = Held {
@@ -155,7 +155,7 @@ impl Outbox {
         }
         if !held.writes.promise(bytes) {
             return Err(format!(
-                "the outbox of this member is full: it holds {} writes of {} bytes that no quorum has taken yet",
+                "the outbox of this member is full: {} offline writes of {} bytes in total are waiting for a quorum",
                 held.writes.len(),
                 held.writes.bytes()
             ));
@@ -312,9 +312,9 @@ impl Outbox {
                     let all = remembered.iter().map(|(_, write)| write);
                     for lost in all.filter(|write| dropped.contains(&write.number)) {
                         warn!(key = &*lost.key, policy = ?lost.policy, number = lost.number,
-                            "a remembered write lost a conflict, or its token the right, and was dropped");
+                            "dropped a queued offline write: it lost a conflict, or its token may no longer write the key");
                     }
-                    info!(stored, dropped = dropped.len(), "remembered writes are committed");
+                    info!(stored, dropped = dropped.len(), "committed queued offline writes");
                     tokio::time::timeout(SHOWN_WITHIN, self.merged_to(last))
                         .await
                         .ok();
@@ -403,7 +403,8 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
                 match blocking(store).await {
                     Ok((taken, outcome)) if !matches!(outcome, Err(Broken::ForGood(_))) => {
                         disk = Some(taken);
-                        outcome.map_err(|broken| format!("nothing can be remembered at the moment: {broken}"))
+                        outcome
+                            .map_err(|broken| format!("cannot queue offline writes at the moment: {broken}"))
                     }
                     Ok((_, Err(broken))) => Err(shared.fail(&broken.to_string())),
                     Ok((_, Ok(()))) => Ok(()),
@@ -437,7 +438,7 @@ impl Shared {
 
     /// Refuses all further writes until this member is restarted. Returns the reason.
     fn fail(&self, reason: &str) -> String {
-        let failed = format!("nothing is remembered any more until this member is restarted: {reason}");
+        let failed = format!("cannot queue offline writes until this member is restarted: {reason}");
         error!(failed, "the outbox failed");
         self.held().failed = Some(failed.clone());
         failed

@@ -144,7 +144,7 @@ pub enum Reply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NotOrdered {
     /// The recipient is not the leader, or has lost its quorum.
-    #[error("no member leads with a quorum at the moment")]
+    #[error("the group currently has no leader with a quorum")]
     NoLeader {
         /// The leader, if known.
         leader: Option<NodeId>,

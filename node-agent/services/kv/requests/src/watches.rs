@@ -140,7 +140,9 @@ fn compacted(from: u64, oldest: u64) -> Refusal {
         oldest: Some(oldest),
         ..Refusal::new(
             StatusCode::GONE,
-            format!("revision {from} is forgotten, the oldest that is known is {oldest}: read the keys anew"),
+            format!(
+                "revision {from} has been compacted, the oldest available is {oldest}: read the keys again"
+            ),
         )
     }
 }

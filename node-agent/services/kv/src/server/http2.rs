@@ -99,6 +99,6 @@ pub(super) async fn serve(
         }
     };
     if let Err(error) = outcome {
-        debug!(%error, "a client's connection broke");
+        debug!(%error, "a client connection failed");
     }
 }

@@ -81,7 +81,7 @@ impl ClientConnection {
         let response = if self.is_full {
             kv_native::http::refused(&Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "this member has as many clients as it may have (connectionsMax): ask another one",
+                "this member has reached its connection limit (connectionsMax): use another member",
             ))
         } else if kv_etcd_server::is_json_path(request.uri().path()) {
             kv_etcd_server::serve_json(&self.handles, &self.signals, request).await
@@ -133,7 +133,7 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
                 _ => serve_http1(stream, client).await,
             }
         }
-        Ok(Err(error)) => debug!(%error, "a client did not agree on TLS"),
+        Ok(Err(error)) => debug!(%error, "the TLS handshake with a client failed"),
         Err(_) => debug!("a client did not finish its TLS handshake in time"),
     }
 }
@@ -173,6 +173,6 @@ async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client:
         }
     };
     if let Err(error) = outcome {
-        debug!(%error, "a client's connection broke");
+        debug!(%error, "a client connection failed");
     }
 }

@@ -36,7 +36,7 @@ pub use kv_requests::history::Retention;
 pub const BUGS: &[Bug] = &[
     (
         "local-read",
-        "A consistent read is answered from the state of the member that was asked, which may be old.",
+        "A linearizable read is served from the member's local state, which may be stale.",
     ),
     (
         "ends-by-own-clock",
@@ -48,7 +48,7 @@ pub const BUGS: &[Bug] = &[
     ),
     (
         "swap-decided-outside",
-        "A swap is decided by the member that was asked, and stored as a plain set.",
+        "A swap is decided by the member that received it, and stored as a plain set.",
     ),
     (
         "transaction-in-parts",
@@ -58,21 +58,18 @@ pub const BUGS: &[Bug] = &[
         "timeout-without-cancel",
         "A write that timed out is not cancelled through the log, so it may still take effect.",
     ),
-    (
-        "ended-lease-kept-alive",
-        "A lease that has ended is kept alive like others.",
-    ),
+    ("ended-lease-kept-alive", "Renewing an expired lease succeeds."),
     (
         "old-read-shows-present",
         "A client of etcd's API that reads an old revision is shown the newest values.",
     ),
     (
         "past-kept-too-long",
-        "A group keeps four times as much of its past as it is to.",
+        "A group keeps four times the configured MVCC history.",
     ),
     (
         "past-dropped-early",
-        "A group keeps a quarter of the past that it is to keep.",
+        "A group keeps a quarter of the configured MVCC history.",
     ),
 ];
 

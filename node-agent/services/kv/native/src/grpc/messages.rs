@@ -165,7 +165,7 @@ pub(super) fn watched(event: StreamEvent) -> Result<Outgoing, Status> {
         })),
         StreamEvent::Changes(changes) => Ok(large::changes(changes)),
         StreamEvent::Compacted { oldest } => Err(forgotten(
-            "this watch was too slow: what comes next is forgotten; read the keys anew",
+            "the watch fell behind, and its next revision has been compacted: read the keys again",
             oldest,
         )),
         StreamEvent::Refused { status, sentence } => Err(withdrawn(status, sentence)),
@@ -183,7 +183,7 @@ pub(super) fn received(event: StreamEvent) -> Option<Result<Outgoing, Status>> {
             token: message.token.map(|token| token.to_string()).unwrap_or_default(),
         }))),
         StreamEvent::Overrun => Some(Err(Status::resource_exhausted(
-            "this subscriber let too many messages wait: further ones are lost",
+            "the subscriber was too slow and its queue overflowed: later messages are lost; subscribe again",
         ))),
         StreamEvent::Refused { status, sentence } => Some(Err(withdrawn(status, sentence))),
         // HTTP/2 has its own keepalive, and the response headers already confirm the subscription.
@@ -223,7 +223,7 @@ fn forgotten(sentence: &str, oldest: u64) -> Status {
 
 /// The status for a response of the wrong kind. This is a bug.
 pub(super) fn another_shape() -> Status {
-    Status::internal("the store answered in another shape than expected")
+    Status::internal("internal error: the operation returned an unexpected kind of response")
 }
 
 /// The gRPC code for an HTTP status.

@@ -183,14 +183,14 @@ impl Authenticator {
             warn!(
                 cache,
                 writes = forbidden,
-                "offline writes of an edge cache are dropped: no token allows them now"
+                "dropped offline writes of an edge cache: their tokens may no longer write those keys"
             );
         }
         if unchecked > 0 {
             warn!(
                 cache,
                 writes = unchecked,
-                "offline writes from an older edge cache name no token, and are merged unchecked"
+                "merging offline writes without an access check: the edge cache is too old to record their tokens"
             );
         }
     }
@@ -308,16 +308,16 @@ fn random_proof() -> Result<Arc<str>, ServeError> {
     let filled = rustls::crypto::ring::default_provider()
         .secure_random
         .fill(&mut bytes);
-    filled.map_err(|_| ServeError("the system gives no random numbers".to_owned()))?;
+    filled.map_err(|_| ServeError("the system's random number generator failed".to_owned()))?;
     Ok(format!("{SCHEME} {} ", BASE64_STANDARD.encode(bytes)).into())
 }
 
 fn log_change(alarm: Option<&str>) {
     match alarm {
-        None => info!("changed token files and certificates are in force"),
+        None => info!("reloaded the tokens file or the client TLS certificate"),
         Some(alarm) => warn!(
             alarm,
-            "a changed token file or certificate is not used; the former one stays in force"
+            "cannot reload the tokens file or the client TLS certificate; the previous one stays in effect"
         ),
     }
 }

@@ -97,12 +97,12 @@ impl TokenTable {
     pub(crate) fn grant(&self, credential: Option<&Credential>) -> Result<Grant, Refusal> {
         let unauthorized = |sentence| Refusal::new(StatusCode::UNAUTHORIZED, sentence);
         let credential = credential
-            .ok_or_else(|| unauthorized("this store asks for a token: send `Authorization: Bearer TOKEN`"))?;
+            .ok_or_else(|| unauthorized("this store requires a token: send `Authorization: Bearer TOKEN`"))?;
         let granted = self
             .digest_of(credential)
             .and_then(|digest| self.granted(&digest));
         Ok(Grant {
-            granted: Some(granted.ok_or_else(|| unauthorized("this store knows no such token"))?),
+            granted: Some(granted.ok_or_else(|| unauthorized("the token is not valid for this store"))?),
             ..Grant::unrestricted(Some(credential))
         })
     }

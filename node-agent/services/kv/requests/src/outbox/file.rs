@@ -56,7 +56,7 @@ impl Disk {
         };
         if recovered.is_damaged {
             let aside = path.with_extension("damaged");
-            error!(aside = %aside.display(), "the outbox is damaged: what could be read is used, the file is kept aside");
+            error!(aside = %aside.display(), "the outbox file is damaged: recovered the readable writes, and kept a copy of the file");
             match fs::write(&aside, &bytes) {
                 // A hard link needs no space. It stays intact, because a damaged file is only ever replaced by a
                 // rename.

@@ -232,7 +232,7 @@ async fn request_read_indexes(
     let slots = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     while let Some(first) = readers.recv().await {
         let slot = slots.clone().acquire_owned().await;
-        let slot = slot.expect("nobody closes the semaphore");
+        let slot = slot.expect("the semaphore is never closed");
         let mut waiting = vec![first];
         while waiting.len() < QUEUE_MAX
             && let Ok(reader) = readers.try_recv()

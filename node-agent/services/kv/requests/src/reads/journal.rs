@@ -21,9 +21,7 @@ pub(super) fn page(
                 oldest: Some(oldest),
                 ..Refusal::new(
                     StatusCode::GONE,
-                    format!(
-                        "these entries have made room for newer ones: the oldest that is kept is {oldest}"
-                    ),
+                    format!("these journal entries have been discarded: the oldest available is {oldest}"),
                 )
             });
         }

@@ -9,7 +9,7 @@ pub(super) fn excess(state: &KvState, change: &Change, quota: u64) -> Option<Str
         return None;
     }
     Some(format!(
-        "no room: the store holds {used} of {quota} bytes (storageBytesMax), and this needs {growth} more; remove \
-         something, or raise the quota"
+        "storage quota exceeded: the store holds {used} of {quota} bytes (storageBytesMax), and this write needs \
+         {growth} more; delete data, or raise the quota"
     ))
 }
