@@ -33,7 +33,7 @@ const PURE_IN_KV: &[&str] = &[
     "requests/src/peer.rs",
     "requests/src/peer",
     "requests/src/writes/quota.rs",
-    "cache/src/copying.rs",
+    "cache/src/sync.rs",
 ];
 
 /// The operator's pure files and folders. Each uses only those before it.

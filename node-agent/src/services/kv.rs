@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use kv::server::Shown;
+use kv::server::StatusHandle;
 use kv::state::Policy;
 use kv::{AccessFiles, Kv, Metrics, Options};
 use operator_api::Bytes;
@@ -48,7 +48,7 @@ pub(super) async fn start(kv: &KvConfig, member: Member<'_>) -> anyhow::Result<S
         Some(_) => u64::MAX,
         None => quota(kv.limits.storage_bytes_max),
     };
-    let shown = Shown::default();
+    let shown = StatusHandle::default();
     let metrics = Metrics::register(registry, shown.clone()).context("registering metrics")?;
     let options = Options {
         listen: client_address,
@@ -96,7 +96,7 @@ fn options(
     kv: &KvConfig,
     data_dir: &Path,
     quota_bytes: u64,
-    (metrics, shown): (Metrics, Shown),
+    (metrics, shown): (Metrics, StatusHandle),
 ) -> anyhow::Result<Options> {
     let limits = &kv.limits;
     let policies = kv.conflicts.iter();

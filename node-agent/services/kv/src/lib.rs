@@ -11,8 +11,10 @@
 mod compat;
 pub mod server;
 
+#[doc(hidden)]
+pub use compat::server::{Cache, CacheTerms};
 pub use compat::{access, outbox, peer};
 pub use kv_api as api;
 pub use kv_native::proto;
 pub use kv_store as state;
-pub use server::{AccessFiles, Cache, CacheTerms, Kv, Metrics, Options};
+pub use server::{AccessFiles, Kv, KvCacheLink, KvCacheOptions, Metrics, Options};

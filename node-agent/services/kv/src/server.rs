@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use front::{ConnectionLimit, Connections, LeaderPort, Listener};
-use kv_requests::Settings;
+use kv_requests::RequestSettings;
 use kv_requests::history::Retention;
 use kv_store::{KvState, Policy};
 use replication::{Replica, ServeError, Service, Shutdown};
 use tokio_util::task::TaskTracker;
 
 pub use crate::compat::server::*;
-pub use kv_cache::{Cache, CacheTerms};
+pub use kv_cache::{KvCacheLink, KvCacheOptions};
 pub use kv_requests::access::AccessFiles;
 pub use kv_requests::metrics::Metrics;
 pub use kv_requests::status::{StatusHandle, alarm_at, detail};
@@ -55,12 +55,12 @@ pub struct Options {
     /// Filled when the service starts, for the status page and the metrics.
     pub shown: StatusHandle,
     /// The link to the upstream group, if this process is an edge cache.
-    pub cache: Option<Cache>,
+    pub cache: Option<KvCacheLink>,
 }
 
 impl Options {
-    fn settings(&self) -> Settings {
-        Settings {
+    fn settings(&self) -> RequestSettings {
+        RequestSettings {
             value_bytes_max: self.value_bytes_max,
             quota_bytes: self.quota_bytes,
             doubt: self.doubt,

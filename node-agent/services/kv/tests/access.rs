@@ -342,13 +342,13 @@ fn certificate(directory: &Path) -> RootCertStore {
 }
 
 /// A certificate that a client shows, and its key.
-type Own = (CertificateDer<'static>, PrivateKeyDer<'static>);
+type ClientIdentity = (CertificateDer<'static>, PrivateKeyDer<'static>);
 
 async fn open_tls(
     group: &Group,
     number: usize,
     roots: &RootCertStore,
-    own: Option<&Own>,
+    own: Option<&ClientIdentity>,
 ) -> std::io::Result<TlsStream<TcpStream>> {
     let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -405,20 +405,20 @@ async fn clients_speak_tls_and_a_renewed_certificate_is_shown() {
     }
 }
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
-fn authority() -> Authority {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap()
+fn ca() -> Ca {
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap()
 }
 
 /// A client's certificate with this common name.
-fn signed(authority: &Authority, name: &str) -> Own {
+fn signed(ca: &Ca, name: &str) -> ClientIdentity {
     let mut client = CertificateParams::default();
     client.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().unwrap();
-    let certificate = client.signed_by(&key, authority).unwrap();
+    let certificate = client.signed_by(&key, ca).unwrap();
     (
         certificate.der().clone(),
         PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
@@ -430,7 +430,7 @@ async fn ask_with(
     group: &Group,
     number: usize,
     roots: &RootCertStore,
-    own: Option<&Own>,
+    own: Option<&ClientIdentity>,
     (method, path): (&str, &str),
 ) -> Option<Answer> {
     let asked =
@@ -450,7 +450,7 @@ async fn ask_with(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_need_a_certificate_and_have_the_rights_of_its_name() {
-    let (trusted, other) = (authority(), authority());
+    let (trusted, other) = (ca(), ca());
     let mut roots = None;
     let mut group = Group::with(|directory| {
         roots = Some(certificate(directory));
@@ -500,7 +500,7 @@ async fn clients_need_a_certificate_and_have_the_rights_of_its_name() {
     fs::write(group.directory().join("clients.pem"), other.pem()).unwrap();
     for number in 0..3 {
         let ops = signed(&other, "ops");
-        eventually("the other authority is trusted", async || {
+        eventually("the other CA is trusted", async || {
             ask_with(&group, number, &roots, Some(&ops), put).await.is_some()
         })
         .await;

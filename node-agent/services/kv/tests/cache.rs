@@ -91,7 +91,7 @@ async fn events_come_through_a_cache() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn remembered_writes_are_merged_by_their_policy() {
+async fn offline_writes_are_merged_by_their_policy() {
     let (group, cache) = with_cache().await;
     let write = "/v1/kv/held/mine?consistent=false";
     let remembered = group.ask(cache, "PUT", write, "mine").await;

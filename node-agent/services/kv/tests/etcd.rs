@@ -253,11 +253,11 @@ async fn a_large_revision_comes_in_fragments_only_to_who_asks_for_them() {
         });
         let mut answers = watch(&channel, [request]).await;
         assert!(answers.message().await.unwrap().unwrap().created);
-        let (mut events, mut goes_on) = (Vec::new(), true);
-        while goes_on {
+        let (mut events, mut has_more) = (Vec::new(), true);
+        while has_more {
             let answer = answers.message().await.unwrap().unwrap();
             events.push(answer.events.len());
-            goes_on = answer.fragment;
+            has_more = answer.fragment;
         }
         assert_eq!(events, expected);
     }
@@ -573,7 +573,7 @@ async fn a_lock_goes_to_who_waits_longest_and_still_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_alone_remembers_values_and_shows_them() {
+async fn a_member_without_a_quorum_queues_puts_and_shows_them() {
     let mut group = Group::of_three().await;
     let mut keys = KvClient::new(channel(&group, 0).await);
     let stored = keys

@@ -37,7 +37,7 @@ async fn any_member_takes_any_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn request_repeated_at_any_member_acts_once_also_under_the_next_leader() {
+async fn request_retried_at_any_member_is_applied_once_even_after_a_failover() {
     let mut group = Group::of_three().await;
     let session = group.ask(0, "POST", "/v1/sessions", "").await.json["session"]
         .as_u64()
@@ -81,7 +81,7 @@ async fn request_repeated_at_any_member_acts_once_also_under_the_next_leader() {
 
 /// The member still has another offline write queued, which it cannot merge within the retry's short timeout.
 #[tokio::test(flavor = "multi_thread")]
-async fn repeat_of_a_write_that_was_carried_out_is_never_called_timed_out() {
+async fn retry_of_an_applied_write_never_reports_a_timeout() {
     let mut group = Group::of_three().await;
     let opened = group.ask(0, "POST", "/v1/sessions", "").await;
     let session = opened.json["session"].as_u64().unwrap();
@@ -122,7 +122,7 @@ async fn member_shows_at_once_what_it_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn last_member_alone_remembers_and_what_timed_out_never_appears() {
+async fn last_member_queues_offline_writes_and_timed_out_writes_never_appear() {
     let mut group = Group::of_three().await;
     assert!(group.ask(0, "PUT", "/v1/kv/k", "before").await.valid());
     assert!(group.ask(0, "PUT", "/v1/kv/other", "stays").await.valid());
@@ -349,12 +349,12 @@ async fn many_keys_at_once() {
     let keys: Vec<_> = items.iter().map(|item| item["key"].as_str().unwrap()).collect();
     assert_eq!(keys, ["m/a", "m/c", "m/d"]);
     assert_eq!(items[2]["remembered"], true);
-    let nobody = group.ask(last, "GET", "/v1/kv?timeoutMs=50", "").await;
-    assert_eq!((nobody.status, nobody.timeout()), (504, true));
+    let timed_out = group.ask(last, "GET", "/v1/kv?timeoutMs=50", "").await;
+    assert_eq!((timed_out.status, timed_out.timeout()), (504, true));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_and_leases_end_under_any_leader() {
+async fn values_and_leases_expire_under_any_leader() {
     let mut group = Group::of_three().await;
     let set = group.ask(0, "PUT", "/v1/kv/short?ttlSeconds=1", "v").await;
     assert!(set.valid(), "{set:?}");
@@ -538,8 +538,12 @@ async fn journals_are_appended_to_and_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_reach_subscribers_wherever_they_are_connected() {
     let group = Group::of_three().await;
-    let nobody = group.ask(0, "POST", "/v1/bus/jobs/send?timeoutMs=100", "x").await;
-    assert_eq!((nobody.status, nobody.timeout()), (504, true), "{nobody:?}");
+    let timed_out = group.ask(0, "POST", "/v1/bus/jobs/send?timeoutMs=100", "x").await;
+    assert_eq!(
+        (timed_out.status, timed_out.timeout()),
+        (504, true),
+        "{timed_out:?}"
+    );
     let mut subscribers = Vec::new();
     for number in 0..3 {
         let mut events = Events::of(group.address(number), "/v1/bus/jobs/subscribe", "").await;

@@ -196,7 +196,7 @@ async fn keys_of_a_prefix_are_removed_so_many_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_finds_no_place_is_told_so() {
+async fn client_over_the_connection_limit_is_refused() {
     let group = Group::of_three().await;
     let mut others = Vec::new();
     let refused = loop {

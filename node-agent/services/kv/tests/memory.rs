@@ -17,7 +17,7 @@ use etcd_api::etcdserverpb::{
 };
 use futures::stream;
 use kv::AccessFiles;
-use kv::peer::{self, Question, Reply};
+use kv::peer::{self, PeerRequest, PeerResponse};
 use kv::state::{self, Change, Command, Outcome};
 use serde_json::json;
 use support::{Events, Group, VALUE_BYTES_MAX, connect, eventually, within};
@@ -116,7 +116,7 @@ async fn the_leader_sends_large_outcomes_only_to_members_of_older_versions() {
         floor: 0,
         change: Change::swap("k/00".into(), "other".into(), "".into(), state::Lifetime::Forever),
     };
-    let order = Question::Order {
+    let order = PeerRequest::Order {
         confirmed: false,
         command: Command::Batch(vec![swap]),
     };
@@ -124,7 +124,7 @@ async fn the_leader_sends_large_outcomes_only_to_members_of_older_versions() {
     for question in [peer::encode(&order), peer::encode_order(&order)] {
         loop {
             let leader = group.leader().await;
-            if let Reply::Ordered(ordered) = group
+            if let PeerResponse::Ordered(ordered) = group
                 .ask_as_peer((leader + 1) % 3, leader, question.clone())
                 .await
             {

@@ -53,5 +53,5 @@ async fn leases_outlast_an_outage_that_is_longer() {
     let own = group.ask(1, "GET", "/v1/kv/own", "").await;
     assert_eq!((own.valid(), own.timeout()), (false, false), "{own:?}");
     let got = group.ask(1, "GET", "/v1/kv/held", "").await;
-    assert!(got.valid(), "nobody could renew it: {got:?}");
+    assert!(got.valid(), "no client could renew it: {got:?}");
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kv::state::KvState;
-use kv::{Cache, CacheTerms};
+use kv::{KvCacheLink, KvCacheOptions};
 use operator_api::AgentConfig;
 use replication::{Node, Replica};
 use serde_json::Value;
@@ -16,19 +16,19 @@ pub(super) async fn follow(
     terms: &machine::Cache,
     node: &Node,
     config: &AgentConfig,
-) -> anyhow::Result<Cache> {
+) -> anyhow::Result<KvCacheLink> {
     let client_address = config.client_address.as_deref().unwrap_or_default();
     let line = terms.line(node, client_address).await?;
-    let terms = CacheTerms {
+    let terms = KvCacheOptions {
         prefixes: terms.prefixes.clone(),
         bytes_max: terms.budget,
         rate_max: terms.rate,
     };
-    Ok(Cache::new(line, terms))
+    Ok(KvCacheLink::new(line, terms))
 }
 
 /// Adds the edge cache's own state to the service's status.
-pub(super) fn shown(cache: Cache, replica: Replica<KvState>, started: Started) -> Started {
+pub(super) fn shown(cache: KvCacheLink, replica: Replica<KvState>, started: Started) -> Started {
     let (told, held, of_store) = (cache.clone(), replica.clone(), started.detail);
     Started {
         detail: Arc::new(move || detail(&told, &held, of_store())),
@@ -38,7 +38,7 @@ pub(super) fn shown(cache: Cache, replica: Replica<KvState>, started: Started) -
 }
 
 /// The store's part of the status, with the edge cache's synchronization state.
-fn detail(cache: &Cache, replica: &Replica<KvState>, mut of_store: Value) -> Value {
+fn detail(cache: &KvCacheLink, replica: &Replica<KvState>, mut of_store: Value) -> Value {
     let Some(fields) = of_store.as_object_mut() else {
         return of_store;
     };

@@ -13,7 +13,7 @@ use replication::{NodeId, Replica};
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-use crate::link::Cache;
+use crate::link::KvCacheLink;
 use crate::router::CacheRouter;
 use crate::tokens::CopiedTokens;
 
@@ -22,14 +22,14 @@ const GROUP_TOKENS_FILE: &str = "group-tokens";
 
 /// The link to the upstream group, and the copy of its tokens.
 pub struct EdgeCache {
-    cache: Cache,
+    cache: KvCacheLink,
     tokens: CopiedTokens,
 }
 
 impl EdgeCache {
     /// Loads the stored copy of the group's tokens. `has_tokens_file` says whether the edge cache also has tokens of its own.
     #[must_use]
-    pub fn open(cache: Cache, outbox_file: &Path, has_tokens_file: bool) -> Self {
+    pub fn open(cache: KvCacheLink, outbox_file: &Path, has_tokens_file: bool) -> Self {
         let file = outbox_file.with_file_name(GROUP_TOKENS_FILE);
         Self {
             tokens: CopiedTokens::open(cache.clone(), file, has_tokens_file),

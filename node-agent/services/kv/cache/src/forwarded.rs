@@ -42,7 +42,7 @@ mod tests {
     use super::*;
     use hyper::StatusCode;
     use kv_api::ApiResponse;
-    use kv_requests::bus::Message;
+    use kv_requests::bus::BusMessage;
     use kv_requests::peer;
     use kv_requests::rows::timeout;
 
@@ -61,10 +61,10 @@ mod tests {
         assert_eq!(&bytes(&refusal.into())[..], b"\x01\x9a\x03\x02no\0\x01\x07");
         let event = |event| bytes(&ForwardedPart::Event(event));
         assert_eq!(&event(StreamEvent::Watching { next: 3 })[..], b"\x02\0\x03");
-        let message = Message {
+        let message = BusMessage {
             value: "m".into(),
             token: "1.2.f".parse().ok(),
-            room: None,
+            reserved: None,
         };
         assert_eq!(
             &event(StreamEvent::Message(message))[..],

@@ -4,20 +4,20 @@
 //! `consistent=false` and watches from its own disk, and queues writes with `consistent=false` in its outbox. It forwards
 //! all other requests to a member.
 //!
-//! - `link`: the connection to the group, and the loop that copies the keys; `copying` decides what to copy
+//! - `link`: the connection to the group, and the loop that copies the keys; `sync` decides what to copy
 //! - `tokens`: the copy of the group's tokens
 //! - `router`: serves a client's request locally or forwards it, in the messages of `forwarded`
 //! - `origin`: the member's side, which feeds edge caches and executes their forwarded requests
 
-mod copying;
 mod edge;
 mod forwarded;
 mod link;
 mod origin;
 mod router;
+mod sync;
 mod tokens;
 
-pub use copying::{Copying, Step, Taken};
 pub use edge::EdgeCache;
-pub use link::{Cache, CacheTerms};
-pub use origin::Origin;
+pub use link::{KvCacheLink, KvCacheOptions};
+pub use origin::CacheOrigin;
+pub use sync::{CacheSync, SyncStep, SyncUpdate};

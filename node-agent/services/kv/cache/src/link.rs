@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::StreamExt as _;
 use kv_requests::deadline::now;
-use kv_requests::peer::{self, Question, Reply, Told};
+use kv_requests::peer::{self, FeedPart, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
 use replication::{AskError, Leadership, Line, NodeId, Replica, ReplyStream, same_lineage};
 use serde::de::DeserializeOwned;
@@ -16,22 +16,22 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::copying::{Copying, Step, Taken};
+use crate::sync::{CacheSync, SyncStep, SyncUpdate};
 use crate::tokens::CopiedTokens;
 
 /// The feed has its own connection, so that other requests never queue behind it.
-const FOLLOWING: usize = 0;
-const ASKING: usize = 1;
+const FEED_CONNECTION: usize = 0;
+const REQUEST_CONNECTION: usize = 1;
 /// Delay before a request without a response is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The link counts as up if a member has responded within this time.
-const HEARD_LATELY: Duration = Duration::from_secs(1);
+const LINK_UP_WITHIN: Duration = Duration::from_secs(1);
 /// Maximum size of a response that is buffered whole. The largest is the outcome of a merge.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Which keys an edge cache holds, and its resource limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CacheTerms {
+pub struct KvCacheOptions {
     /// The key prefixes to cache; empty for all keys.
     pub prefixes: Vec<String>,
     /// Maximum total size of the cached keys, counted as for the storage quota.
@@ -42,16 +42,16 @@ pub struct CacheTerms {
 
 /// An edge cache's link to its upstream group. Clones share it.
 #[derive(Clone)]
-pub struct Cache(Arc<Inner>);
+pub struct KvCacheLink(Arc<LinkShared>);
 
-struct Inner {
+struct LinkShared {
     line: Line,
-    terms: CacheTerms,
-    heard: Mutex<Heard>,
+    options: KvCacheOptions,
+    link_state: Mutex<LinkState>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct LinkState {
     /// When a member last responded.
     at: Option<Instant>,
     /// Since when the feed has been failing, and why.
@@ -60,29 +60,29 @@ struct Heard {
     doubts_group: bool,
 }
 
-impl std::fmt::Debug for Cache {
+impl std::fmt::Debug for KvCacheLink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Cache").field(&self.0.terms).finish()
+        f.debug_tuple("Cache").field(&self.0.options).finish()
     }
 }
 
-impl Cache {
+impl KvCacheLink {
     /// Creates an edge cache of the group that `line` connects to.
     #[must_use]
-    pub fn new(line: Line, terms: CacheTerms) -> Self {
+    pub fn new(line: Line, options: KvCacheOptions) -> Self {
         line.expect_small_messages();
-        Self(Arc::new(Inner {
+        Self(Arc::new(LinkShared {
             line,
-            terms,
-            heard: Mutex::default(),
+            options,
+            link_state: Mutex::default(),
         }))
     }
 
     /// For how long the feed from the group has been failing, and why; `None` while it works.
     #[must_use]
     pub fn trouble(&self) -> Option<(Duration, String)> {
-        let heard = self.heard();
-        let trouble = heard.trouble.as_ref();
+        let link_state = self.link_state();
+        let trouble = link_state.trouble.as_ref();
         trouble.map(|(since, why)| (since.elapsed(), why.clone()))
     }
 
@@ -118,8 +118,8 @@ impl Cache {
         self.0.line.cache_id()
     }
 
-    fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.0.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn link_state(&self) -> MutexGuard<'_, LinkState> {
+        self.0.link_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps the cached keys in sync with the group. Never returns.
@@ -130,8 +130,8 @@ impl Cache {
         if leads.await.is_err() {
             return std::future::pending().await;
         }
-        let terms = &self.0.terms;
-        let mut copying = Copying::new(self.id(), &terms.prefixes, terms.bytes_max);
+        let options = &self.0.options;
+        let mut sync = CacheSync::new(self.id(), &options.prefixes, options.bytes_max);
         let mut failures = 0_u32;
         // The group whose tokens were fetched since the last failure.
         let mut tokens_of = None;
@@ -143,10 +143,10 @@ impl Cache {
                 if tokens_of != Some(group) {
                     tokens.refresh(group).await.map_err(|error| {
                         self.0.line.turn();
-                        in_words(&error)
+                        describe_error(&error)
                     })?;
                 }
-                self.listen(replica, &mut copying).await
+                self.listen(replica, &mut sync).await
             };
             let listened = listened.await;
             tokens_of = listened.is_ok().then_some(group);
@@ -157,40 +157,43 @@ impl Cache {
             failures = failures.saturating_add(1);
             // A single failure is not reported: the next request resumes the feed.
             if failures > 1 {
-                self.note_trouble(&why);
+                self.record_feed_failure(&why);
             }
             sleep(RETRY_AFTER).await;
         }
     }
 
     /// Requests a feed, and applies its parts as they arrive. The error says why the feed failed.
-    async fn listen(&self, replica: &Replica<KvState>, copying: &mut Copying) -> Result<(), String> {
-        let question = match replica.local(|state| copying.step(state)) {
-            Step::Enter(part) => return enter(replica, part).await,
-            Step::Ask(question) => peer::encode(&Question::Follow(question)),
+    async fn listen(&self, replica: &Replica<KvState>, sync: &mut CacheSync) -> Result<(), String> {
+        let request = match replica.local(|state| sync.step(state)) {
+            SyncStep::Enter(part) => return apply_update(replica, part).await,
+            SyncStep::Ask(request) => peer::encode(&PeerRequest::Follow(request)),
         };
         // The lag is unknown until the whole feed has arrived, so 0 is reported.
-        let asked = self.0.line.ask(FOLLOWING, question, Some(0)).await;
-        let mut replies = asked.map_err(|error| in_words(&error))?;
+        let asked = self.0.line.ask(FEED_CONNECTION, request, Some(0)).await;
+        let mut replies = asked.map_err(|error| describe_error(&error))?;
         let mut has_heard = false;
         while let Some(reply) = replies.next().await {
             let reply = reply.map_err(|error| {
                 self.0.line.turn();
-                in_words(&error)
+                describe_error(&error)
             })?;
-            let told: Told = peer::decode(&reply)
+            let received: FeedPart = peer::decode(&reply)
                 .map_err(|error| format!("cannot decode a member's response: {error}"))?;
-            self.check_group(replica, copying, &told).await?;
-            self.note_news();
+            self.check_group(replica, sync, &received).await?;
+            self.record_feed_progress();
             has_heard = true;
-            let Taken { part, goes_on } = replica.local(|state| copying.take(state, told));
+            let SyncUpdate {
+                part,
+                goes_on: keep_reading,
+            } = replica.local(|state| sync.take(state, received));
             match part {
-                Some(part) => enter(replica, part).await?,
+                Some(part) => apply_update(replica, part).await?,
                 // This member may be lagging, so try another one.
-                None if !goes_on => self.0.line.turn(),
+                None if !keep_reading => self.0.line.turn(),
                 None => {}
             }
-            if !goes_on {
+            if !keep_reading {
                 return Ok(());
             }
             self.pause_after(reply.len()).await;
@@ -206,57 +209,57 @@ impl Cache {
     async fn check_group(
         &self,
         replica: &Replica<KvState>,
-        copying: &Copying,
-        told: &Told,
+        sync: &CacheSync,
+        received: &FeedPart,
     ) -> Result<(), String> {
         let (known, has_keys) = replica.local(|state| {
             let known = state.extent().map_or(0, |extent| extent.group);
             (Uuid::from_u128(known), state.range_from(b"").next().is_some())
         });
-        let group = match told {
-            Told::Group(group) => Uuid::from_u128(*group),
+        let group = match received {
+            FeedPart::Group(group) => Uuid::from_u128(*group),
             _ => known,
         };
         if has_keys && !same_lineage(known, group) {
-            self.heard().doubts_group = true;
-            let question = peer::encode(&Question::Follow(copying.first_keys(group.as_u128())));
-            let asked = self.0.line.ask(FOLLOWING, question, None).await;
-            let first = asked.map_err(|error| in_words(&error))?.next().await;
+            self.link_state().doubts_group = true;
+            let request = peer::encode(&PeerRequest::Follow(sync.first_keys(group.as_u128())));
+            let asked = self.0.line.ask(FEED_CONNECTION, request, None).await;
+            let first = asked.map_err(|error| describe_error(&error))?.next().await;
             let first = first
                 .ok_or("the response ended early")?
-                .map_err(|error| in_words(&error))?;
-            if !matches!(peer::decode(&first), Ok(Told::Keys { keys, .. }) if !keys.is_empty()) {
+                .map_err(|error| describe_error(&error))?;
+            if !matches!(peer::decode(&first), Ok(FeedPart::Keys { keys, .. }) if !keys.is_empty()) {
                 return Err(self.0.line.refuse_empty_group());
             }
         }
-        self.heard().doubts_group = false;
+        self.link_state().doubts_group = false;
         self.0.line.accept_group(Some(group));
         Ok(())
     }
 
     /// Enforces the rate limit by sleeping. Flow control then applies backpressure to the member.
     async fn pause_after(&self, bytes: usize) {
-        if let Some(rate) = self.0.terms.rate_max {
+        if let Some(rate) = self.0.options.rate_max {
             let micros = (bytes as u64).saturating_mul(1_000_000) / rate.max(1);
             sleep(Duration::from_micros(micros)).await;
         }
     }
 
-    fn note_trouble(&self, why: &str) {
-        let mut heard = self.heard();
-        if heard.trouble.is_none() {
+    fn record_feed_failure(&self, why: &str) {
+        let mut link_state = self.link_state();
+        if link_state.trouble.is_none() {
             warn!(
                 why,
                 "lost the feed from the group: this edge cache serves possibly stale data"
             );
-            heard.trouble = Some((now(), why.to_owned()));
+            link_state.trouble = Some((now(), why.to_owned()));
         }
     }
 
-    fn note_news(&self) {
-        let mut heard = self.heard();
-        heard.at = Some(now());
-        if let Some((since, _)) = heard.trouble.take() {
+    fn record_feed_progress(&self) {
+        let mut link_state = self.link_state();
+        link_state.at = Some(now());
+        if let Some((since, _)) = link_state.trouble.take() {
             info!(after = ?since.elapsed(), "the feed from the group has resumed");
         }
     }
@@ -264,12 +267,12 @@ impl Cache {
     /// Waits until the link is up: a member has responded recently, or responds now.
     pub(crate) async fn reach(&self) {
         loop {
-            let heard_at = self.heard().at;
-            if heard_at.is_some_and(|at| at.elapsed() < HEARD_LATELY) {
+            let heard_at = self.link_state().at;
+            if heard_at.is_some_and(|at| at.elapsed() < LINK_UP_WITHIN) {
                 return;
             }
             // Any response proves that the link is up.
-            if self.ask_any(&Question::Confirm).await.is_some() {
+            if self.ask_any(&PeerRequest::Confirm).await.is_some() {
                 return;
             }
             sleep(RETRY_AFTER).await;
@@ -283,13 +286,13 @@ impl Cache {
         remembered: Vec<(Owner, OfflineWrite)>,
     ) -> Option<Outcome> {
         // The queued writes would make an unrelated, empty group look like one that is in use.
-        let doubts_group = self.heard().doubts_group;
+        let doubts_group = self.link_state().doubts_group;
         let reply = match doubts_group {
             true => None,
-            false => self.ask_any(&Question::Merge { member, remembered }).await,
+            false => self.ask_any(&PeerRequest::Merge { member, remembered }).await,
         };
         match reply {
-            Some(Reply::Ordered(mut outcomes)) => outcomes.pop(),
+            Some(PeerResponse::Ordered(mut outcomes)) => outcomes.pop(),
             _ => {
                 sleep(RETRY_AFTER).await;
                 None
@@ -298,13 +301,17 @@ impl Cache {
     }
 
     /// Sends an idempotent request to any member that responds.
-    async fn ask_any(&self, question: &Question) -> Option<Reply> {
-        let asked = self.0.line.ask(ASKING, peer::encode(question), None).await;
+    async fn ask_any(&self, request: &PeerRequest) -> Option<PeerResponse> {
+        let asked = self
+            .0
+            .line
+            .ask(REQUEST_CONNECTION, peer::encode(request), None)
+            .await;
         let mut replies = asked.ok()?;
         let mut whole = BytesMut::new();
         while let Some(part) = replies.next().await {
             let Ok(part) = part else {
-                self.note_silence();
+                self.fail_over();
                 return None;
             };
             if whole.len() + part.len() > ANSWER_BYTES_MAX {
@@ -312,35 +319,38 @@ impl Cache {
             }
             whole.extend_from_slice(&part);
         }
-        self.note_answer();
+        self.record_response();
         peer::decode(&whole).ok()
     }
 
     /// Sends a request whose response has a single part.
-    pub(crate) async fn ask_for_one<T: DeserializeOwned>(&self, question: &Question) -> Result<T, AskError> {
-        let part = self.ask(question, false).await?.next().await;
+    pub(crate) async fn ask_for_one<T: DeserializeOwned>(
+        &self,
+        request: &PeerRequest,
+    ) -> Result<T, AskError> {
+        let part = self.ask(request, false).await?.next().await;
         let part = part.ok_or_else(|| AskError("the response ended early".to_owned()))??;
         peer::decode(&part).map_err(|error| AskError(format!("cannot decode a member's response: {error}")))
     }
 
     /// Sends a request with a streamed response. With `once`, it goes only to the member that responded last, without a
     /// retry.
-    pub(crate) async fn ask(&self, question: &Question, once: bool) -> Result<ReplyStream, AskError> {
-        let question = peer::encode(question);
+    pub(crate) async fn ask(&self, request: &PeerRequest, once: bool) -> Result<ReplyStream, AskError> {
+        let request = peer::encode(request);
         match once {
-            true => self.0.line.ask_once(ASKING, question).await,
-            false => self.0.line.ask(ASKING, question, None).await,
+            true => self.0.line.ask_once(REQUEST_CONNECTION, request).await,
+            false => self.0.line.ask(REQUEST_CONNECTION, request, None).await,
         }
     }
 
     /// Records that a member has just responded.
-    pub(crate) fn note_answer(&self) {
-        self.heard().at = Some(now());
+    pub(crate) fn record_response(&self) {
+        self.link_state().at = Some(now());
     }
 
     /// Marks the link as down, and fails over to the next member.
-    pub(crate) fn note_silence(&self) {
-        self.heard().at = None;
+    pub(crate) fn fail_over(&self) {
+        self.link_state().at = None;
         self.0.line.turn();
     }
 }
@@ -351,7 +361,7 @@ pub(crate) fn copied_group(replica: &Replica<KvState>) -> u128 {
 }
 
 /// Applies an update to the cache's own state.
-async fn enter(replica: &Replica<KvState>, part: Mirrored) -> Result<(), String> {
+async fn apply_update(replica: &Replica<KvState>, part: Mirrored) -> Result<(), String> {
     let request = Request {
         session: 0,
         seq: 0,
@@ -365,7 +375,7 @@ async fn enter(replica: &Replica<KvState>, part: Mirrored) -> Result<(), String>
 }
 
 /// The message for a failed request, with advice if the members are too old.
-fn in_words(error: &AskError) -> String {
+fn describe_error(error: &AskError) -> String {
     let AskError(why) = error;
     // Older members respond with this text to a request that they cannot decode.
     if why.contains("no question: ") {
@@ -381,13 +391,13 @@ mod tests {
     #[test]
     fn members_that_know_no_caches_are_to_be_upgraded() {
         // This is how members report a request that they cannot decode.
-        let error = peer::decode::<Question>(b"\x7f").unwrap_err();
-        let why = in_words(&AskError(format!("10.0.0.1:7411: no question: {error}")));
+        let error = peer::decode::<PeerRequest>(b"\x7f").unwrap_err();
+        let why = describe_error(&AskError(format!("10.0.0.1:7411: no question: {error}")));
         assert!(
             why.starts_with("the members run a version that does not support edge caches"),
             "{why}"
         );
         let other = AskError("no answer within 20 s".to_owned());
-        assert_eq!(in_words(&other), other.0);
+        assert_eq!(describe_error(&other), other.0);
     }
 }

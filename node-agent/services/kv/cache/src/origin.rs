@@ -13,11 +13,13 @@ use kv_api::http::{head, read_body};
 use kv_api::{ApiResponse, Refusal, Value};
 use kv_native::{NativeApi, NativeResponse};
 use kv_requests::access::Authorization;
-use kv_requests::budget::{Cutoff, Taken};
+use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::cluster::ClientEndpoint;
 use kv_requests::deadline::now;
 use kv_requests::events::StreamEvent;
-use kv_requests::peer::{self, Follow, Handed, Next, Question, Reply, TokensCopy, Told};
+use kv_requests::peer::{
+    self, FeedPart, FeedRequest, FeedStep, ForwardedRequest, PeerRequest, PeerResponse, TokensCopy,
+};
 use kv_requests::{Handles, metrics};
 use kv_store::{Event, KvState};
 use kv_transport::outgoing::json;
@@ -51,7 +53,7 @@ const DIGESTS_FORMAT: u32 = 3;
 type Parts = mpsc::Sender<Result<Bytes, AskError>>;
 
 /// Serves the peer requests that have streamed responses.
-pub struct Origin {
+pub struct CacheOrigin {
     replica: Replica<KvState>,
     handles: Arc<Handles>,
     api: Arc<NativeApi>,
@@ -62,7 +64,7 @@ pub struct Origin {
     runtime: Handle,
 }
 
-impl Origin {
+impl CacheOrigin {
     /// Call it on the service's runtime.
     #[must_use]
     pub fn new(handles: Arc<Handles>, api: Arc<NativeApi>, until: Shutdown, tasks: TaskTracker) -> Self {
@@ -89,19 +91,19 @@ impl Origin {
             return None;
         }
         Some(match peer::decode(request) {
-            Ok(Question::Follow(request)) => {
+            Ok(PeerRequest::Follow(request)) => {
                 self.spawn(|origin, parts| async move { origin.feed(request, &parts).await })
             }
-            Ok(Question::Perform(request)) => {
+            Ok(PeerRequest::Perform(request)) => {
                 self.spawn(|origin, parts| async move { origin.execute(request, &parts).await })
             }
-            Ok(Question::Tokens { group, known, wait }) => self.spawn(|origin, parts| async move {
+            Ok(PeerRequest::Tokens { group, known, wait }) => self.spawn(|origin, parts| async move {
                 let tokens = origin.tokens(group, known, wait).await;
                 parts.send(tokens.map(|tokens| peer::encode(&tokens))).await.ok();
             }),
-            Ok(Question::About) => {
+            Ok(PeerRequest::About) => {
                 let ClientEndpoint { port, tls } = self.handles.cluster.own_endpoint();
-                stream::iter([Ok(peer::encode(&Reply::About { port, tls }))]).boxed()
+                stream::iter([Ok(peer::encode(&PeerResponse::About { port, tls }))]).boxed()
             }
             // Other members match on the prefix `no question: ` to detect an older version.
             Ok(_) => front::refused("no question: it is not answered in parts"),
@@ -119,7 +121,7 @@ impl Origin {
                 "this member has reached its limit of requests from edge caches: use another member",
             );
         };
-        let (parts, told) = mpsc::channel(PARTS_MAX);
+        let (parts, receiver) = mpsc::channel(PARTS_MAX);
         let working = work(self.clone(), parts.clone());
         let task = async move {
             tokio::select! {
@@ -129,8 +131,8 @@ impl Origin {
             drop(permit);
         };
         self.tasks.spawn_on(task, &self.runtime);
-        stream::unfold(told, |mut told| async move {
-            told.recv().await.map(|part| (part, told))
+        stream::unfold(receiver, |mut receiver| async move {
+            receiver.recv().await.map(|part| (part, receiver))
         })
         .boxed()
     }
@@ -172,20 +174,20 @@ impl Origin {
         }
     }
 
-    /// Sends a part once there is memory for its encoded copy. `room` is the reservation for the values in it. Returns `false`
+    /// Sends a part once there is memory for its encoded copy. `reserved` is the reservation for the values in it. Returns `false`
     /// if the edge cache has disconnected, or was evicted for being slow.
-    async fn send_part<T: Serialize + Sync>(&self, part: &T, room: Taken, parts: &Parts) -> bool {
+    async fn send_part<T: Serialize + Sync>(&self, part: &T, reserved: Reserved, parts: &Parts) -> bool {
         let bytes = postcard::experimental::serialized_size(part).unwrap_or_default();
-        let cutoff = Cutoff::default();
+        let eviction = EvictionSignal::default();
         let sending = async {
-            let held = room.map(|room| cutoff.hold(room));
+            let held = reserved.map(|reserved| eviction.hold(reserved));
             let copy = self
                 .handles
                 .limits
                 .responses
                 .take(bytes)
                 .await
-                .map(|room| cutoff.hold(room));
+                .map(|reserved| eviction.hold(reserved));
             let is_sent = parts.send(Ok(peer::encode(part))).await.is_ok();
             // The queue has one place, which is free again once the connection has taken the part.
             is_sent && (held.is_none() && copy.is_none() || parts.reserve().await.is_ok())
@@ -193,12 +195,12 @@ impl Origin {
         tokio::select! {
             biased;
             is_sent = sending => is_sent,
-            () = cutoff.evicted() => false,
+            () = eviction.evicted() => false,
         }
     }
 
     /// Streams the requested keys or changes to an edge cache, for up to [`FEED_DURATION`].
-    async fn feed(&self, mut question: Follow, parts: &Parts) {
+    async fn feed(&self, mut request: FeedRequest, parts: &Parts) {
         let refuse = async |why: &str| parts.send(Err(AskError(why.to_owned()))).await.is_ok();
         match self.replica.group() {
             0 => {
@@ -209,8 +211,8 @@ impl Origin {
                 refuse(OUTDATED).await;
                 return;
             }
-            group if group != question.group => {
-                self.send_part(&Told::Group(group), None, parts).await;
+            group if group != request.group => {
+                self.send_part(&FeedPart::Group(group), None, parts).await;
                 return;
             }
             _ => {}
@@ -219,18 +221,18 @@ impl Origin {
         let mut over = pin!(sleep(FEED_DURATION));
         loop {
             applied.mark_unchanged();
-            match self.replica.local(|state| question.next(state)) {
-                Next::Tell(told) => {
-                    if !self.send_part(&told, None, parts).await || told.is_last() {
+            match self.replica.local(|state| request.next(state)) {
+                FeedStep::Tell(part) => {
+                    if !self.send_part(&part, None, parts).await || part.is_last() {
                         return;
                     }
                     continue;
                 }
-                Next::Look => {
+                FeedStep::Look => {
                     tokio::task::yield_now().await;
                     continue;
                 }
-                Next::Wait => {}
+                FeedStep::Wait => {}
             }
             // A partitioned member would present stale data as current.
             if !self.replica.is_caught_up() {
@@ -243,7 +245,7 @@ impl Origin {
                     Err(_) => return,
                 },
                 () = &mut over => {
-                    self.send_part(&question.nothing_more(), None, parts).await;
+                    self.send_part(&request.nothing_more(), None, parts).await;
                     return;
                 }
                 () = sleep(LEADER_CHECK_EVERY) => {}
@@ -252,7 +254,7 @@ impl Origin {
     }
 
     /// Executes a request that an edge cache has forwarded, and streams the response back.
-    async fn execute(&self, request: Handed, parts: &Parts) {
+    async fn execute(&self, request: ForwardedRequest, parts: &Parts) {
         let (began, mut label) = (now(), metrics::REFUSED);
         let performing = async {
             let method = Method::from_bytes(request.method.as_bytes())
@@ -279,17 +281,21 @@ impl Origin {
         let performed = performing.await;
         self.api.record(label, &performed, began.elapsed());
         match performed {
-            Ok((NativeResponse::Answer(answer), room)) => {
+            Ok((NativeResponse::Answer(answer), reserved)) => {
                 let part = ForwardedPart::Answer(Value::from(&bounded_json(answer)[..]));
-                self.send_part(&part, room, parts).await;
+                self.send_part(&part, reserved, parts).await;
             }
             // An edge cache lists its own outbox, and never forwards this operation.
             Ok((NativeResponse::Outbox(_), _)) => {}
             Ok((NativeResponse::Events(mut events), _)) => {
                 while let Some(event) = events.next().await {
                     let (event, is_last) = bounded_event(event);
-                    let room = event.room();
-                    if !self.send_part(&ForwardedPart::Event(event), room, parts).await || is_last {
+                    let reserved = event.reserved();
+                    if !self
+                        .send_part(&ForwardedPart::Event(event), reserved, parts)
+                        .await
+                        || is_last
+                    {
                         return;
                     }
                 }

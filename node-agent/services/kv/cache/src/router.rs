@@ -15,7 +15,7 @@ use kv_native::{EdgeRouter, NativeResponse};
 use kv_requests::budget::Backlog;
 use kv_requests::deadline::{is_past, now, reached};
 use kv_requests::events::{EventStream, StreamEvent};
-use kv_requests::peer::{self, Handed, Question};
+use kv_requests::peer::{self, ForwardedRequest, PeerRequest};
 use kv_requests::rows::timeout;
 use kv_requests::{Handles, Requester};
 use kv_store::KvState;
@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use crate::forwarded::{ForwardedPart, ended};
-use crate::link::Cache;
+use crate::link::KvCacheLink;
 
 /// Maximum size of a forwarded request: gRPC's limit of 4 MiB, less a margin for the envelope.
 const REQUEST_BYTES_MAX: usize = (4 << 20) - (16 << 10);
@@ -35,7 +35,7 @@ const EVENTS_MAX: usize = 64;
 
 /// Routes the operations of an edge cache's clients.
 pub(crate) struct CacheRouter {
-    cache: Cache,
+    cache: KvCacheLink,
     handles: Arc<Handles>,
     tasks: TaskTracker,
 }
@@ -57,7 +57,7 @@ impl EdgeRouter for CacheRouter {
 }
 
 impl CacheRouter {
-    pub(crate) const fn new(cache: Cache, handles: Arc<Handles>, tasks: TaskTracker) -> Self {
+    pub(crate) const fn new(cache: KvCacheLink, handles: Arc<Handles>, tasks: TaskTracker) -> Self {
         Self {
             cache,
             handles,
@@ -170,20 +170,20 @@ impl CacheRouter {
                     () = self.cache.reach() => {}
                 }
             }
-            let question = forwarded_request(operation, requester, in_doubt)?;
+            let request = forwarded_request(operation, requester, in_doubt)?;
             let until = if is_change {
                 deadline.unknown_at
             } else {
                 deadline.at
             };
             let answered = tokio::select! {
-                answered = self.send( &question, is_change) => answered,
+                answered = self.send( &request, is_change) => answered,
                 () = reached(until) => Err(late()),
             };
             if let Ok(reply) = answered {
                 return reply;
             }
-            self.cache.note_silence();
+            self.cache.fail_over();
             in_doubt = is_change;
             // With its number, a change acts once.
             let may_repeat = !is_change || terms.request.is_some();
@@ -198,19 +198,19 @@ impl CacheRouter {
     /// With `once`, at most one member has.
     async fn send(
         &self,
-        question: &Question,
+        request: &PeerRequest,
         once: bool,
     ) -> Result<Result<NativeResponse, Refusal>, AskError> {
-        let mut replies = self.cache.ask(question, once).await?;
+        let mut replies = self.cache.ask(request, once).await?;
         let first = next(&mut replies).await.unwrap_or_else(|| Err(ended()))?;
-        self.cache.note_answer();
+        self.cache.record_response();
         Ok(match first {
             ForwardedPart::Answer(json) => {
                 let answer: ApiResponse = serde_json::from_slice(json.as_ref())
                     .map_err(|error| AskError(format!("cannot decode a member's response: {error}")))?;
                 if answer.timeout {
                     // This member may be partitioned from its quorum, so try another one next time.
-                    self.cache.note_silence();
+                    self.cache.fail_over();
                 }
                 Ok(NativeResponse::Answer(answer))
             }
@@ -245,10 +245,10 @@ impl CacheRouter {
                 let Some(Ok(ForwardedPart::Event(event))) = event else {
                     return;
                 };
-                let Ok(room) = responses.try_take(event.memory()) else {
+                let Ok(reserved) = responses.try_take(event.memory()) else {
                     return;
                 };
-                if !queue.push(event.with_room(room.clone()), room) {
+                if !queue.push(event.with_reservation(reserved.clone()), reserved) {
                     return;
                 }
             }
@@ -284,7 +284,7 @@ fn forwarded_request(
     operation: &Operation,
     requester: Requester<'_>,
     in_doubt: bool,
-) -> Result<Question, Refusal> {
+) -> Result<PeerRequest, Refusal> {
     let left = requester
         .deadline
         .at
@@ -303,7 +303,7 @@ fn forwarded_request(
             ..Refusal::too_large(REQUEST_BYTES_MAX)
         });
     }
-    Ok(Question::Perform(Handed {
+    Ok(PeerRequest::Perform(ForwardedRequest {
         authorization: requester.grant.authorization().cloned(),
         method: method.to_string(),
         path,

@@ -11,7 +11,7 @@ use base::atomic::{self, FileMode, Fsync};
 use base::blocking;
 use hyper::Method;
 use kv_api::Value;
-use kv_requests::peer::{GroupTokens, Handed, Question, TokensCopy};
+use kv_requests::peer::{ForwardedRequest, GroupTokens, PeerRequest, TokensCopy};
 use kv_store::KvState;
 use replication::{AskError, Replica};
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::forwarded::{ForwardedPart, ended};
-use crate::link::{Cache, copied_group};
+use crate::link::{KvCacheLink, copied_group};
 
 /// Delay before a request without a response is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -31,13 +31,13 @@ const OLD_RESPONSES_MAX: u32 = 8;
 
 /// The copy of the group's tokens, and its synchronization. Clones share it.
 #[derive(Clone)]
-pub(crate) struct CopiedTokens(Arc<Shared>);
+pub(crate) struct CopiedTokens(Arc<TokensShared>);
 
-struct Shared {
-    cache: Cache,
+struct TokensShared {
+    cache: KvCacheLink,
     path: PathBuf,
     has_own_file: bool,
-    held: Mutex<Held>,
+    state: Mutex<CopyState>,
     /// The copy that is in the file. Locked while the file is written.
     stored: tokio::sync::Mutex<Option<Arc<TokensCopy>>>,
     /// Notified when the copy has changed.
@@ -45,7 +45,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct Held {
+struct CopyState {
     copy: Option<Arc<TokensCopy>>,
     /// Consecutive responses from members that cannot list their tokens.
     old_responses: u32,
@@ -57,7 +57,7 @@ struct Held {
 
 impl CopiedTokens {
     /// Loads the copy at `path`. An unreadable file is treated as missing.
-    pub(crate) fn open(cache: Cache, path: PathBuf, has_own_file: bool) -> Self {
+    pub(crate) fn open(cache: KvCacheLink, path: PathBuf, has_own_file: bool) -> Self {
         let read = fs::read(&path)
             .and_then(|bytes| TokensCopy::of_file(&bytes).ok_or_else(|| io::Error::other("it is damaged")));
         if let Err(error) = &read
@@ -66,14 +66,14 @@ impl CopiedTokens {
             warn!(%error, path = %path.display(), "cannot read the stored copy of the group's tokens; fetching it again");
         }
         let copy = read.ok().map(Arc::new);
-        Self(Arc::new(Shared {
+        Self(Arc::new(TokensShared {
             cache,
             path,
             has_own_file,
             stored: copy.clone().into(),
-            held: Mutex::new(Held {
+            state: Mutex::new(CopyState {
                 copy,
-                ..Held::default()
+                ..CopyState::default()
             }),
             changed: watch::channel(()).0,
         }))
@@ -81,7 +81,7 @@ impl CopiedTokens {
 
     /// The current copy; `None` until one has been loaded or fetched.
     pub(crate) fn get(&self) -> Option<Arc<TokensCopy>> {
-        self.held().copy.clone()
+        self.state().copy.clone()
     }
 
     /// The channel that is notified when the copy changes.
@@ -96,11 +96,11 @@ impl CopiedTokens {
 
     /// Why the group's tokens are not fully enforced here, and the consequence; `None` if they are.
     pub(crate) fn alarm(&self) -> Option<String> {
-        let held = self.held();
-        let why = match held.copy.as_ref().map(|copy| &copy.tokens) {
+        let state = self.state();
+        let why = match state.copy.as_ref().map(|copy| &copy.tokens) {
             None => "no member has sent them yet",
             Some(GroupTokens::Unlisted) => "the members are too old to list them: upgrade them",
-            Some(GroupTokens::Open | GroupTokens::Listed(_)) => return held.unstored.clone(),
+            Some(GroupTokens::Open | GroupTokens::Listed(_)) => return state.unstored.clone(),
         };
         let meanwhile = match self.0.has_own_file {
             true => "checks only its own tokensFile",
@@ -120,13 +120,13 @@ impl CopiedTokens {
                 // The long poll refers to a copy that has been replaced, so restart it.
                 _ = changes.changed() => continue,
             };
-            if self.take_in(fetched).await.is_err() {
+            if self.activate(fetched).await.is_err() {
                 sleep(RETRY_AFTER).await;
-            } else if self.held().old_responses > 0 {
+            } else if self.state().old_responses > 0 {
                 sleep(POLL_EVERY).await;
                 if self.get().is_some_and(|copy| copy.tokens != GroupTokens::Open) {
                     // Another member may be upgraded already.
-                    self.0.cache.note_silence();
+                    self.0.cache.fail_over();
                 }
             }
         }
@@ -134,7 +134,7 @@ impl CopiedTokens {
 
     /// Fetches the tokens now, if the members belong to the group with this UUID or it is 0.
     pub(crate) async fn refresh(&self, group: u128) -> Result<(), AskError> {
-        self.take_in(self.fetch(group, false).await).await
+        self.activate(self.fetch(group, false).await).await
     }
 
     /// Requests the tokens from a member. Returns `None` if the current copy stays.
@@ -143,22 +143,22 @@ impl CopiedTokens {
         match self
             .0
             .cache
-            .ask_for_one(&Question::Tokens { group, known, wait })
+            .ask_for_one(&PeerRequest::Tokens { group, known, wait })
             .await
         {
             // Older members respond with this text to a request that they cannot decode.
             Err(error) if error.0.contains("no question: ") => self.fetch_from_old_member().await.map(Some),
-            fetched => fetched.inspect(|_| self.held().old_responses = 0),
+            fetched => fetched.inspect(|_| self.state().old_responses = 0),
         }
     }
 
     async fn fetch_from_old_member(&self) -> Result<TokensCopy, AskError> {
         let asks_for_tokens = is_token_required(&self.0.cache).await?;
-        let mut held = self.held();
-        held.old_responses = held.old_responses.saturating_add(1);
-        let tokens = match held.copy.as_ref().map(|copy| &copy.tokens) {
+        let mut state = self.state();
+        state.old_responses = state.old_responses.saturating_add(1);
+        let tokens = match state.copy.as_ref().map(|copy| &copy.tokens) {
             Some(listed @ GroupTokens::Listed(_))
-                if !asks_for_tokens || held.old_responses <= OLD_RESPONSES_MAX =>
+                if !asks_for_tokens || state.old_responses <= OLD_RESPONSES_MAX =>
             {
                 listed.clone()
             }
@@ -172,16 +172,16 @@ impl CopiedTokens {
     }
 
     /// Activates and stores a fetched copy, and logs changes of the alarm.
-    async fn take_in(&self, fetched: Result<Option<TokensCopy>, AskError>) -> Result<(), AskError> {
+    async fn activate(&self, fetched: Result<Option<TokensCopy>, AskError>) -> Result<(), AskError> {
         if let Ok(Some(copy)) = &fetched
             && self.get().as_deref() != Some(copy)
         {
-            self.held().copy = Some(Arc::new(copy.clone()));
+            self.state().copy = Some(Arc::new(copy.clone()));
             self.0.changed.send_replace(());
         }
         self.store().await;
         let alarm = self.alarm();
-        let logged = std::mem::replace(&mut self.held().logged, alarm.clone());
+        let logged = std::mem::replace(&mut self.state().logged, alarm.clone());
         match alarm {
             alarm if alarm == logged => {}
             Some(alarm) => warn!("{alarm}"),
@@ -203,7 +203,7 @@ impl CopiedTokens {
         });
         let written = written.await.and_then(|written| written);
         *stored = written.is_ok().then_some(copy);
-        self.held().unstored = written.err().map(|error| {
+        self.state().unstored = written.err().map(|error| {
             format!(
                 "the group's tokens cannot be stored in {} ({error}): after a restart, this edge cache needs the WAN link \
                  to learn them",
@@ -212,8 +212,8 @@ impl CopiedTokens {
         });
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, CopyState> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -229,8 +229,8 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Probes whether a member refuses a request without a token. This works with members too old to list their tokens.
-async fn is_token_required(cache: &Cache) -> Result<bool, AskError> {
-    let harmless = Question::Perform(Handed {
+async fn is_token_required(cache: &KvCacheLink) -> Result<bool, AskError> {
+    let harmless = PeerRequest::Perform(ForwardedRequest {
         authorization: None,
         method: Method::GET.to_string(),
         path: "/v1/leases/9007199254740991?consistent=false".to_owned(),

@@ -11,7 +11,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, Response, StatusCode, Uri};
 use kv_requests::{Handles, access};
-use kv_transport::bodies::Arriving;
+use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::{ConnectionSignals, HEAD_BYTES, HttpResponse, JSON, complete};
 use replication::Leadership;
 use tonic::body::Body;
@@ -56,8 +56,8 @@ pub async fn serve_json(
         return refused(&Status::unimplemented("Method Not Allowed"));
     }
 
-    let mut arriving = Arriving::new(request, &handles.limits.bodies);
-    match call(service, method, &mut arriving).await {
+    let mut incoming = IncomingRequest::new(request, &handles.limits.bodies);
+    match call(service, method, &mut incoming).await {
         Ok(reply) => reply,
         Err(status) => refused(&status),
     }
@@ -67,9 +67,9 @@ pub async fn serve_json(
 async fn call(
     service: EtcdService,
     method: Method,
-    arriving: &mut Arriving<'_>,
+    incoming: &mut IncomingRequest<'_>,
 ) -> Result<HttpResponse, Status> {
-    let body = service.body(arriving).await?;
+    let body = service.body(incoming).await?;
     let (mut body, mut messages) = (&body[..], BytesMut::new());
     let bad = |error: serde_json::Error| Status::invalid_argument(error.to_string());
     loop {
@@ -84,7 +84,7 @@ async fn call(
     }
     let mut request = Request::post(method.grpc_path()).body(Body::new(Full::new(messages.freeze())));
     if let Ok(request) = &mut request {
-        *request.headers_mut() = arriving.request.headers().clone();
+        *request.headers_mut() = incoming.request.headers().clone();
         request
             .headers_mut()
             .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -97,7 +97,7 @@ async fn call(
         return Err(status);
     }
     let remembered = answer.headers().get(QUEUED).cloned();
-    let mut answers = Answers {
+    let mut answers = JsonResponses {
         body: answer.into_body(),
         arrived: BytesMut::new(),
         method,
@@ -126,7 +126,7 @@ fn put(messages: &mut BytesMut, message: &[u8]) {
 }
 
 /// Converts the messages of a gRPC response to JSON as they arrive.
-struct Answers {
+struct JsonResponses {
     body: Body,
     arrived: BytesMut,
     method: Method,
@@ -134,7 +134,7 @@ struct Answers {
     writer: Option<json::Writer>,
 }
 
-impl Answers {
+impl JsonResponses {
     /// The JSON for the next bytes of the gRPC response.
     async fn next(&mut self) -> Option<Result<String, Status>> {
         loop {
@@ -194,7 +194,7 @@ impl Answers {
 }
 
 /// A response that starts with `first`, and whose remainder is converted while it is sent.
-fn streamed(first: Option<String>, answers: Answers) -> HttpResponse {
+fn streamed(first: Option<String>, answers: JsonResponses) -> HttpResponse {
     let rest = stream::unfold(Some(answers), |answers| async move {
         let mut answers = answers?;
         Some(match answers.next().await? {

@@ -7,7 +7,7 @@ use etcd_api::etcdserverpb::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use kv_requests::access::Level;
-use kv_requests::budget::Taken;
+use kv_requests::budget::Reserved;
 use kv_requests::reads::Fetched;
 use kv_requests::writes::OfflineOutcome;
 use kv_store::etcd::{Put, Span, Step, StepDone, Txn, TxnDone};
@@ -35,12 +35,12 @@ impl Kv for EtcdService {
         let Fetched {
             value,
             revision,
-            room,
+            reserved,
         } = found.map_err(status)?;
         let header = self.header(reported(revision));
-        Ok(match room {
+        Ok(match reserved {
             None => Response::new(messages::found(value, header)),
-            room => self.streamed(large::found(value, header), room),
+            reserved => self.streamed(large::found(value, header), reserved),
         })
     }
 
@@ -54,7 +54,7 @@ impl Kv for EtcdService {
             return Box::pin(put_or_queue(self, request.metadata(), put)).await;
         }
         let caller = self.begin(request.metadata()).await?;
-        let (outcome, room) = write_reading(self, &caller, put_change(put)).await?;
+        let (outcome, reserved) = write_reading(self, &caller, put_change(put)).await?;
         let (revision, previous) = match outcome {
             Outcome::Done { revision } => (revision, None),
             Outcome::Txn { done, revision } => match only_step(done) {
@@ -63,8 +63,8 @@ impl Kv for EtcdService {
             },
             other => return Err(unexpected(&other)),
         };
-        if room.is_some() {
-            return Ok(self.streamed(large::put(previous, self.header(revision)), room));
+        if reserved.is_some() {
+            return Ok(self.streamed(large::put(previous, self.header(revision)), reserved));
         }
         Ok(Response::new(PutResponse {
             header: Some(self.header(revision)),
@@ -79,15 +79,17 @@ impl Kv for EtcdService {
         let delete = requests::delete(request.get_ref())?;
         let caller = self.begin(request.metadata()).await?;
 
-        let (outcome, room) = write_reading(self, &caller, alone(Step::Delete(delete))).await?;
+        let (outcome, reserved) = write_reading(self, &caller, alone(Step::Delete(delete))).await?;
         match outcome {
             Outcome::Txn { done, revision } => {
                 let (deleted, previous) = match only_step(done) {
                     Some(StepDone::Delete { deleted, previous }) => (deleted, previous),
                     _ => (0, Vec::new()),
                 };
-                if room.is_some() {
-                    return Ok(self.streamed(large::deleted(deleted, previous, self.header(revision)), room));
+                if reserved.is_some() {
+                    return Ok(
+                        self.streamed(large::deleted(deleted, previous, self.header(revision)), reserved)
+                    );
                 }
                 Ok(Response::new(DeleteRangeResponse {
                     header: Some(self.header(revision)),
@@ -103,27 +105,27 @@ impl Kv for EtcdService {
         let txn = requests::txn(request.get_ref())?;
         let is_serializable = requests::is_serializable(request.get_ref());
         let caller = self.begin_read(request.metadata(), is_serializable).await?;
-        let (done, revision, room) = if is_serializable || txn.only_reads() {
+        let (done, revision, reserved) = if is_serializable || txn.only_reads() {
             let fetched = self
                 .handles
                 .reads
                 .txn(&txn, caller.requester())
                 .await
                 .map_err(status)?;
-            (fetched.value, reported(fetched.revision), fetched.room)
+            (fetched.value, reported(fetched.revision), fetched.reserved)
         } else {
             if txn.bytes() / 2 > self.handles.limits.value_bytes_max {
                 caller.grant.check_txn(&txn).map_err(refused)?;
                 return Err(Error::RequestTooLarge.into());
             }
             match write_reading(self, &caller, Change::Txn(Box::new(txn))).await? {
-                (Outcome::Txn { done, revision }, room) => (done, revision, room),
+                (Outcome::Txn { done, revision }, reserved) => (done, revision, reserved),
                 (other, _) => return Err(unexpected(&other)),
             }
         };
-        Ok(match room {
+        Ok(match reserved {
             None => Response::new(messages::txn(done, self.header(revision))),
-            room => self.streamed(large::txn(done, self.header(revision)), room),
+            reserved => self.streamed(large::txn(done, self.header(revision)), reserved),
         })
     }
 
@@ -167,15 +169,15 @@ async fn write_reading(
     service: &EtcdService,
     caller: &EtcdCaller,
     change: Change,
-) -> Result<(Outcome, Taken), Status> {
+) -> Result<(Outcome, Reserved), Status> {
     let claim = service.handles.writes.claim_response(&change, caller.requester());
     let claim = claim.await.map_err(status)?;
     let outcome = service.write(caller, &change).await?;
-    let room = match (&outcome, claim) {
+    let reserved = match (&outcome, claim) {
         (Outcome::Txn { done, .. }, Some(claim)) => claim.settle(done.memory()),
         _ => None,
     };
-    Ok((outcome, room))
+    Ok((outcome, reserved))
 }
 
 /// Serves a put with [`CONSISTENT`] set to `false`.

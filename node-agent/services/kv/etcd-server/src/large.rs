@@ -7,7 +7,7 @@ use etcd_api::etcdserverpb::event::EventType;
 use etcd_api::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
 };
-use kv_requests::watches::Batch;
+use kv_requests::watches::EventBatch;
 use kv_store::etcd::{Found, Pair, Record, StepDone, TxnDone};
 use kv_store::{Event, Value};
 use kv_transport::outgoing::Outgoing;
@@ -129,7 +129,7 @@ fn steps(done: TxnDone, header: ResponseHeader, revision: &mut i64, after: i64) 
 }
 
 /// An `Event` that borrows its bytes.
-struct Told<'a> {
+struct EventRef<'a> {
     kind: u64,
     now: KeyValue<'a>,
     before: Option<KeyValue<'a>>,
@@ -138,7 +138,7 @@ struct Told<'a> {
 /// The field number of `events` in a `WatchResponse`.
 const EVENTS: u32 = 11;
 
-impl<'a> Told<'a> {
+impl<'a> EventRef<'a> {
     /// Returns `None` for an event from before the MVCC history was enabled. Events from the revision `previous_from`
     /// on include the previous value.
     fn of(event: &'a Event, previous_from: u64) -> Option<Self> {
@@ -179,22 +179,24 @@ impl<'a> Told<'a> {
 
 /// The encoded size of an event in a `WatchResponse`; see [`events`] for `previous_from`.
 pub(crate) fn event_len(event: &Event, previous_from: u64) -> usize {
-    Told::of(event, previous_from).map_or(0, |told| field_len(EVENTS, told.len()))
+    EventRef::of(event, previous_from).map_or(0, |told| field_len(EVENTS, told.len()))
 }
 
 /// Encodes `head`, followed by the wanted events in an index range of a batch. Events from the revision `previous_from`
 /// on include the previous value.
 pub(crate) fn events(
     head: &WatchResponse,
-    (batch, places): (&Batch, Range<usize>),
+    (batch, indexes): (&EventBatch, Range<usize>),
     wants: impl Fn(&Event) -> bool + Send + 'static,
     previous_from: u64,
 ) -> Outgoing {
-    let wanted = batch.events()[places.clone()].iter().filter(|event| wants(event));
+    let wanted = batch.events()[indexes.clone()]
+        .iter()
+        .filter(|event| wants(event));
     let bytes = wanted.map(|event| event_len(event, previous_from)).sum();
     let mut out = Outgoing::of(head);
-    out.items(bytes, batch.clone().select(places, wants), move |event, out| {
-        if let Some(told) = Told::of(&event, previous_from) {
+    out.items(bytes, batch.clone().select(indexes, wants), move |event, out| {
+        if let Some(told) = EventRef::of(&event, previous_from) {
             told.write(out);
         }
     });

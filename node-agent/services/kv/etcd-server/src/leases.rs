@@ -113,7 +113,7 @@ impl Lease for EtcdService {
         let Fetched {
             value: lease,
             revision,
-            room,
+            reserved,
         } = inspected.map_err(status)?;
         let answer = LeaseTimeToLiveResponse {
             header: Some(self.header(revision)),
@@ -131,7 +131,7 @@ impl Lease for EtcdService {
             keys: lease.keys.iter().map(messages::key).collect(),
             ..answer
         };
-        Ok(self.copied(response, room))
+        Ok(self.copied(response, reserved))
     }
 
     async fn lease_leases(
@@ -143,7 +143,7 @@ impl Lease for EtcdService {
         let Fetched {
             value: leases,
             revision,
-            room,
+            reserved,
         } = listed.map_err(status)?;
         let status = |lease: u64| LeaseStatus {
             id: lease.cast_signed(),
@@ -152,7 +152,7 @@ impl Lease for EtcdService {
             header: Some(self.header(revision)),
             leases: leases.into_iter().map(status).collect(),
         };
-        Ok(self.copied(response, room))
+        Ok(self.copied(response, reserved))
     }
 }
 

@@ -40,7 +40,7 @@ use hyper::{Request, Response};
 use kv_requests::Handles;
 use kv_requests::deadline::now;
 use kv_requests::metrics::Metrics;
-use kv_transport::bodies::Arriving;
+use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
 use kv_transport::outgoing::protobuf::with_streamed_body;
 use tokio::time::Instant;
@@ -84,10 +84,10 @@ pub async fn serve_grpc(
     if streams_requests(request.uri().path()) {
         return Box::pin(route(service, request.map(Body::new))).await;
     }
-    let mut arriving = Arriving::new(request, &handles.limits.bodies);
-    match service.body(&mut arriving).await {
+    let mut incoming = IncomingRequest::new(request, &handles.limits.bodies);
+    match service.body(&mut incoming).await {
         Ok(message) => {
-            let (mut request, began) = (arriving.request.map(|_| message), now());
+            let (mut request, began) = (incoming.request.map(|_| message), now());
             if let Some(response) = unary::answer(&service, &mut request).await {
                 count(
                     &handles.metrics,
@@ -112,7 +112,7 @@ pub async fn serve_grpc(
 pub async fn serve_in_process(handles: Arc<Handles>, request: Request<Body>) -> Response<Body> {
     let signals = ConnectionSignals {
         until: replication::Shutdown::new(),
-        cutoff: kv_requests::budget::Cutoff::default(),
+        eviction: kv_requests::budget::EvictionSignal::default(),
     };
     route(EtcdService::new(handles, signals), request).await
 }

@@ -106,7 +106,7 @@ impl Election for EtcdService {
         let Fetched {
             value,
             revision,
-            room,
+            reserved,
         } = holder.await.map_err(status)?;
         let value = value.ok_or_else(|| Status::unknown(NO_LEADER))?;
         Ok(streamed(leader_response(
@@ -114,7 +114,7 @@ impl Election for EtcdService {
             Fetched {
                 value,
                 revision,
-                room,
+                reserved,
             },
         )))
     }
@@ -152,7 +152,7 @@ fn leader_response(service: &EtcdService, leader: Fetched<Pair>) -> Outgoing {
         header: Some(service.header(leader.revision)),
         kv: None,
     };
-    service.holding(large::with_pairs(&head, 2, vec![leader.value]), leader.room)
+    service.holding(large::with_pairs(&head, 2, vec![leader.value]), leader.reserved)
 }
 
 fn contender(leader: Option<LeaderKey>) -> Result<Contender, Status> {

@@ -136,10 +136,13 @@ impl Maintenance for EtcdService {
         let caller = self.begin(request.metadata()).await?;
         check_administrator(&caller)?;
         let now_ms = self.replica().unix_ms();
-        let memory = |held: &SnapshotContents| held.pairs.iter().map(Pair::memory).sum();
+        let memory =
+            |snapshot_contents: &SnapshotContents| snapshot_contents.pairs.iter().map(Pair::memory).sum();
         let barrier = self.handles.reads.barrier();
-        let fetched = barrier.fetch(caller.deadline, |state| held(state, now_ms), memory);
-        let Fetched { value: all, room, .. } = fetched.await.map_err(status)?;
+        let fetched = barrier.fetch(caller.deadline, |state| snapshot_contents(state, now_ms), memory);
+        let Fetched {
+            value: all, reserved, ..
+        } = fetched.await.map_err(status)?;
         let SnapshotContents {
             revision,
             leases,
@@ -152,9 +155,9 @@ impl Maintenance for EtcdService {
         let file = SnapshotFile::try_new(revision, leases, keys);
         let file = file.map_err(|error| Status::internal(error.to_string()))?;
         let (header, left) = (self.header(revision), file.bytes());
-        let hold = room.map(|room| self.cutoff.hold(room));
-        let pieces = stream::iter(file).scan(left, move |left, piece| {
-            let answer = piece.map(|blob| {
+        let hold = reserved.map(|reserved| self.eviction.hold(reserved));
+        let chunks = stream::iter(file).scan(left, move |left, chunk| {
+            let answer = chunk.map(|blob| {
                 hold.iter().for_each(|hold| hold.moved(blob.len()));
                 *left = left.saturating_sub(blob.len() as u64);
                 SnapshotResponse {
@@ -169,7 +172,7 @@ impl Maintenance for EtcdService {
         Ok(Response::new(self.while_allowed(
             caller.grant,
             Grant::is_administrator,
-            pieces.boxed(),
+            chunks.boxed(),
         )))
     }
 
@@ -218,7 +221,7 @@ struct SnapshotContents {
 
 /// Collects all keys and leases. A key with a TTL of its own is given a lease, because etcd has no other form of
 /// expiry.
-fn held(state: &KvState, now_ms: u64) -> SnapshotContents {
+fn snapshot_contents(state: &KvState, now_ms: u64) -> SnapshotContents {
     let lease = |id: u64, ttl_ms: u64, left_ms: u64| Lease {
         id: id.cast_signed(),
         ttl: Duration::from_millis(ttl_ms),
@@ -289,7 +292,7 @@ mod tests {
     use kv_store::{Change, Command, Lifetime};
 
     #[test]
-    fn keys_that_end_by_themselves_share_leases() {
+    fn keys_with_a_ttl_share_leases() {
         let set = |seconds: u64| kv_store::Request {
             session: 0,
             seq: 0,
@@ -303,8 +306,12 @@ mod tests {
         let mut state = KvState::default();
         let now = LogTime { unix_ms: 0, index: 1 };
         state.apply(now, Command::Batch((1..=70_000).map(set).collect()));
-        let held = held(&state, 0);
-        assert_eq!(held.pairs.len(), 70_000);
-        assert!(held.leases.len() < 10_000, "{}", held.leases.len());
+        let snapshot_contents = snapshot_contents(&state, 0);
+        assert_eq!(snapshot_contents.pairs.len(), 70_000);
+        assert!(
+            snapshot_contents.leases.len() < 10_000,
+            "{}",
+            snapshot_contents.leases.len()
+        );
     }
 }

@@ -100,8 +100,8 @@ pub(crate) fn txn(message: &messages::TxnRequest) -> Result<Txn, Error> {
     if ops(&txn) > ALL_OPS_MAX {
         return Err(Error::TooManyOps);
     }
-    Written::by(&txn.then)?;
-    Written::by(&txn.otherwise)?;
+    WrittenKeys::by(&txn.then)?;
+    WrittenKeys::by(&txn.otherwise)?;
     Ok(txn)
 }
 
@@ -194,12 +194,12 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
 
 /// The keys that a branch writes. No key may be written twice, because both changes would have the same revision.
 #[derive(Default)]
-struct Written<'a> {
+struct WrittenKeys<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Vec<&'a Span>,
 }
 
-impl<'a> Written<'a> {
+impl<'a> WrittenKeys<'a> {
     fn by(steps: &'a [Step]) -> Result<Self, Error> {
         let mut written = Self::default();
         for step in steps {

@@ -11,12 +11,12 @@ use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use kv_api::{Refusal, RequestOptions};
 use kv_requests::access::{self, ETCD_TOKEN, Grant, ended_by};
-use kv_requests::budget::{Cutoff, Taken};
+use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::deadline::Deadline;
 use kv_requests::history::HistoryError;
 use kv_requests::{Handles, Requester};
 use kv_store::{Change, KvState, Outcome};
-use kv_transport::bodies::Arriving;
+use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
 use kv_transport::outgoing::Outgoing;
 use kv_transport::outgoing::protobuf::streamed;
@@ -40,7 +40,7 @@ const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 pub(crate) struct EtcdService {
     pub(crate) handles: Arc<Handles>,
     pub(crate) until: Shutdown,
-    pub(crate) cutoff: Cutoff,
+    pub(crate) eviction: EvictionSignal,
 }
 
 /// The client of one call: its rights and deadline.
@@ -77,7 +77,7 @@ impl EtcdService {
         Self {
             handles,
             until: signals.until,
-            cutoff: signals.cutoff,
+            eviction: signals.eviction,
         }
     }
 
@@ -86,18 +86,18 @@ impl EtcdService {
     }
 
     /// Reads a request's body. Only an authenticated client gets memory for a large one; calls that need no token are small.
-    pub(crate) async fn body(&self, arriving: &mut Arriving<'_>) -> Result<Bytes, Status> {
+    pub(crate) async fn body(&self, incoming: &mut IncomingRequest<'_>) -> Result<Bytes, Status> {
         let admit = |headers: &HeaderMap| match self.grant(headers) {
             Ok(_) => Ok(()),
             Err(error) => Err(Refusal::new(StatusCode::UNAUTHORIZED, error.text())),
         };
-        let body = arriving.body(self.request_bytes_max(), admit).await;
+        let body = incoming.body(self.request_bytes_max(), admit).await;
         // A candidate waits until it leads. gRPC and the gateway differ in the case of its path.
         if matches!(
-            arriving.request.uri().path().rsplit('/').next(),
+            incoming.request.uri().path().rsplit('/').next(),
             Some("Campaign" | "campaign")
         ) {
-            arriving.yield_room(&self.cutoff);
+            incoming.make_evictable(&self.eviction);
         }
         body.map_err(|refusal| match refusal.status {
             StatusCode::PAYLOAD_TOO_LARGE => Error::RequestTooLarge.into(),
@@ -208,7 +208,7 @@ impl EtcdService {
             )),
         };
         ended_by(responses, async move {
-            Err(refused(authenticator.withdrawn(&grant, check).await))
+            Err(refused(authenticator.revoked(&grant, check).await))
         })
     }
 
@@ -235,20 +235,20 @@ impl EtcdService {
     }
 
     /// Makes a message hold its memory reservation until it is sent.
-    pub(crate) fn holding(&self, message: Outgoing, room: Taken) -> Outgoing {
-        message.holding(room.map(|room| self.cutoff.hold(room)))
+    pub(crate) fn holding(&self, message: Outgoing, reserved: Reserved) -> Outgoing {
+        message.holding(reserved.map(|reserved| self.eviction.hold(reserved)))
     }
 
     /// A response that is encoded while it is sent, and holds its reservation until then.
-    pub(crate) fn streamed<M: Default>(&self, message: Outgoing, room: Taken) -> Response<M> {
-        streamed(self.holding(message, room))
+    pub(crate) fn streamed<M: Default>(&self, message: Outgoing, reserved: Reserved) -> Response<M> {
+        streamed(self.holding(message, reserved))
     }
 
     /// Like [`EtcdService::streamed`], for a message that shares no bytes with the store.
-    pub(crate) fn copied<M: prost::Message + Default>(&self, message: M, room: Taken) -> Response<M> {
-        match room {
+    pub(crate) fn copied<M: prost::Message + Default>(&self, message: M, reserved: Reserved) -> Response<M> {
+        match reserved {
             None => Response::new(message),
-            room => self.streamed(Outgoing::of(&message), room),
+            reserved => self.streamed(Outgoing::of(&message), reserved),
         }
     }
 }

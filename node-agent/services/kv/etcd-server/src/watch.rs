@@ -12,9 +12,9 @@ use etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use kv_requests::access::{Grant, Level};
-use kv_requests::budget::Transfer;
+use kv_requests::budget::MeteredTransfer;
 use kv_requests::deadline::{now, reached};
-use kv_requests::watches::{Batch, Cursor, WatchSet};
+use kv_requests::watches::{EventBatch, WatchCursor, WatchSet};
 use kv_store::etcd::{End, Span};
 use kv_store::{Event, Key, KvState};
 use kv_transport::outgoing::Outgoing;
@@ -79,7 +79,7 @@ impl Watch for EtcdService {
             next_id: 0,
             wants_progress: false,
             responses: responses.clone(),
-            transfer: self.cutoff.transfer(),
+            transfer: self.eviction.transfer(),
         };
         let running = driver.run(request.into_inner());
         self.handles.watches.spawn(async move {
@@ -114,7 +114,7 @@ struct StreamDriver {
     wants_progress: bool,
     responses: mpsc::Sender<Result<Outgoing, Status>>,
     /// Tracks how fast the client takes large revisions.
-    transfer: Arc<Transfer>,
+    transfer: Arc<MeteredTransfer>,
 }
 
 /// How one watch's responses are encoded.
@@ -287,7 +287,7 @@ impl StreamDriver {
     }
 
     /// Validates a create request. The error is the reason for the client.
-    fn cursor(&self, request: &WatchCreateRequest, revision: u64) -> Result<Cursor, &'static str> {
+    fn cursor(&self, request: &WatchCreateRequest, revision: u64) -> Result<WatchCursor, &'static str> {
         // In a watch, an empty key means the smallest key.
         let key = if request.key.is_empty() {
             &b"\0"[..]
@@ -313,7 +313,7 @@ impl StreamDriver {
             return Err(TOO_MANY);
         }
         let has_filter = |filter: FilterType| request.filters.contains(&filter.into());
-        Ok(Cursor {
+        Ok(WatchCursor {
             span,
             next: match requests::natural(request.start_revision) {
                 0 => revision + 1,
@@ -345,7 +345,8 @@ impl StreamDriver {
                 if self.have_tokens_changed() {
                     continue;
                 }
-                let has_events = |cursor: &Cursor| batch.events().iter().any(|event| cursor.wants(event));
+                let has_events =
+                    |cursor: &WatchCursor| batch.events().iter().any(|event| cursor.wants(event));
                 let receivers = self.watches.iter().filter(|(_, cursor, _)| has_events(cursor));
                 for id in receivers.map(|(id, ..)| id).collect::<Vec<_>>() {
                     self.send_events(id, batch, (scan.revision, scan.previous_from))
@@ -370,11 +371,11 @@ impl StreamDriver {
         }
     }
 
-    /// Sends one watch its events of a batch. `revision` and `previous_from` are as in [`kv_requests::watches::Scan`].
+    /// Sends one watch its events of a batch. `revision` and `previous_from` are as in [`kv_requests::watches::WatchScan`].
     async fn send_events(
         &mut self,
         id: i64,
-        batch: &Batch,
+        batch: &EventBatch,
         (revision, previous_from): (u64, u64),
     ) -> Result<(), StreamClosed> {
         let Some((cursor, options)) = self.watches.get_mut(id) else {
@@ -403,7 +404,7 @@ impl StreamDriver {
                 move |event| filter.wants(event),
                 previous_from,
             );
-            let message = message.holding(batch.room().map(|room| self.transfer.hold(room)));
+            let message = message.holding(batch.reserved().map(|reserved| self.transfer.hold(reserved)));
             self.responses.send(Ok(message)).await.map_err(|_| StreamClosed)?;
         }
         Ok(())
@@ -413,7 +414,7 @@ impl StreamDriver {
         // All events up to the reported revision must have been sent.
         self.catch_up().await?;
         let (revision, now) = (self.revision(), now());
-        let is_due = |(id, cursor, options): (i64, &Cursor, &mut WatchOptions)| {
+        let is_due = |(id, cursor, options): (i64, &WatchCursor, &mut WatchOptions)| {
             let due = options.progress_at.filter(|at| *at <= now)?;
             options.progress_at = Some(due.max(now) + PROGRESS_EVERY);
             cursor.is_at(revision).then_some(id)
@@ -427,7 +428,12 @@ impl StreamDriver {
 }
 
 /// Splits the events that a cursor wants into index ranges of up to `bytes_max` encoded bytes, one for each response.
-fn fragments(cursor: &Cursor, events: &[Event], previous_from: u64, bytes_max: usize) -> Vec<Range<usize>> {
+fn fragments(
+    cursor: &WatchCursor,
+    events: &[Event],
+    previous_from: u64,
+    bytes_max: usize,
+) -> Vec<Range<usize>> {
     let (mut fragments, mut bytes) = (Vec::<Range<usize>>::new(), 0);
     for (index, event) in events.iter().enumerate().filter(|(_, event)| cursor.wants(event)) {
         let size = large::event_len(event, previous_from);

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use hyper::header::HeaderMap;
 use kv_api::{ApiResponse, Operation, Outbox, Refusal, RequestOptions, Row, Step, Value};
 use kv_requests::access::{Grant, Level, ended_by};
-use kv_requests::budget::Taken;
+use kv_requests::budget::Reserved;
 use kv_requests::deadline::{Deadline, now};
 use kv_requests::events::{EventStream, StreamEvent};
 use kv_requests::{Handles, Requester, metrics};
@@ -84,7 +84,7 @@ impl NativeApi {
         terms: &RequestOptions,
         grant: &Grant,
         until: &Shutdown,
-    ) -> Result<(NativeResponse, Taken), Refusal> {
+    ) -> Result<(NativeResponse, Reserved), Refusal> {
         let (claim, mut terms) = (self.handles.limits.responses.claim(), *terms);
         let mut has_room = claim.covers(self.expected_bytes(&operation));
         loop {
@@ -129,7 +129,7 @@ impl NativeApi {
                 Some(name) => {
                     self.handles
                         .authenticator
-                        .withdrawn(grant, |grant| grant.check(Level::Read, name))
+                        .revoked(grant, |grant| grant.check(Level::Read, name))
                         .await
                 }
                 // A write may already be in the log, so a refusal could be wrong.
@@ -153,7 +153,7 @@ impl NativeApi {
     pub fn record(
         &self,
         operation: &str,
-        response: &Result<(NativeResponse, Taken), Refusal>,
+        response: &Result<(NativeResponse, Reserved), Refusal>,
         took: Duration,
     ) {
         let outcome = match response {
@@ -169,7 +169,7 @@ impl NativeApi {
         let (access, grant) = (self.handles.authenticator.clone(), grant.clone());
         ended_by(events, async move {
             let refusal = access
-                .withdrawn(&grant, |grant| grant.check(Level::Read, &name))
+                .revoked(&grant, |grant| grant.check(Level::Read, &name))
                 .await;
             StreamEvent::Refused {
                 status: refusal.status.as_u16(),

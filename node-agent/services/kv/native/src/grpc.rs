@@ -11,10 +11,10 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use kv_api::{Operation, Refusal, Value};
-use kv_requests::budget::{Cutoff, Taken};
+use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::events::{EventStream, StreamEvent};
 use kv_requests::{Handles, metrics};
-use kv_transport::bodies::Arriving;
+use kv_transport::bodies::IncomingRequest;
 use kv_transport::http::ConnectionSignals;
 use kv_transport::outgoing::Outgoing;
 use kv_transport::outgoing::protobuf::{streamed, streamed_all, with_streamed_body};
@@ -32,8 +32,8 @@ use crate::proto::{
 };
 use crate::{NativeApi, NativeResponse};
 use messages::{
-    another_shape, given, lifetime, limit, named, prefix, received, refused, refused_message, terms, ticket,
-    ttl_ms, watched,
+    given, lifetime, limit, named, prefix, received, refused, refused_message, terms, ticket, ttl_ms,
+    unexpected_response, watched,
 };
 
 /// Bytes that a message may have in addition to two values of the maximum size.
@@ -53,22 +53,22 @@ pub async fn serve(
     let bytes_max = 2 * limits.value_bytes_max + MESSAGE_MARGIN_BYTES;
     // Every call has exactly one request message, so it is read like an HTTP body, with the same timeout and memory
     // budget.
-    let mut arriving = Arriving::new(request, &limits.bodies);
-    let message = match arriving
+    let mut incoming = IncomingRequest::new(request, &limits.bodies);
+    let message = match incoming
         .body(bytes_max, |headers| authenticator.grant(headers).map(drop))
         .await
     {
         Ok(message) => message,
         Err(refusal) => return refused_message(refusal).into_http(),
     };
-    if arriving.request.uri().path().ends_with("/Send") {
-        arriving.yield_room(&signals.cutoff);
+    if incoming.request.uri().path().ends_with("/Send") {
+        incoming.make_evictable(&signals.eviction);
     }
-    let request = arriving.request.map(|_| Full::new(message));
+    let request = incoming.request.map(|_| Full::new(message));
     let service = GrpcService {
         api: api.clone(),
         until: signals.until,
-        cutoff: signals.cutoff,
+        eviction: signals.eviction,
     };
     let mut server = KvServer::new(service).max_decoding_message_size(bytes_max);
     match server.call(request).await {
@@ -81,20 +81,20 @@ pub async fn serve(
 struct GrpcService {
     api: Arc<NativeApi>,
     until: Shutdown,
-    cutoff: Cutoff,
+    eviction: EvictionSignal,
 }
 
 /// The operation and options decoded from a request message.
-type Asked = Result<(Operation, Option<Terms>), Refusal>;
-type Answered = Result<tonic::Response<Answer>, Status>;
+type DecodedCall = Result<(Operation, Option<Terms>), Refusal>;
+type UnaryResult = Result<tonic::Response<Answer>, Status>;
 
 impl GrpcService {
     /// Executes a call's operation, and records it in the metrics.
     async fn perform<M>(
         &self,
         request: tonic::Request<M>,
-        asked: impl FnOnce(M) -> Asked + Send,
-    ) -> Result<(NativeResponse, Taken), Status> {
+        asked: impl FnOnce(M) -> DecodedCall + Send,
+    ) -> Result<(NativeResponse, Reserved), Status> {
         let api = &self.api;
         let (began, mut label) = (Instant::now(), metrics::REFUSED);
         let (metadata, _, message) = request.into_parts();
@@ -113,24 +113,28 @@ impl GrpcService {
         performed.map_err(refused)
     }
 
-    async fn answer<M>(&self, request: tonic::Request<M>, asked: impl FnOnce(M) -> Asked + Send) -> Answered {
+    async fn answer<M>(
+        &self,
+        request: tonic::Request<M>,
+        asked: impl FnOnce(M) -> DecodedCall + Send,
+    ) -> UnaryResult {
         match self.perform(request, asked).await? {
             (NativeResponse::Answer(answer), None) => Ok(tonic::Response::new(answer.into())),
-            (NativeResponse::Answer(answer), Some(room)) => Ok(streamed(
-                large::answer(answer.into()).holding(Some(self.cutoff.hold(room))),
+            (NativeResponse::Answer(answer), Some(reserved)) => Ok(streamed(
+                large::answer(answer.into()).holding(Some(self.eviction.hold(reserved))),
             )),
-            (NativeResponse::Outbox(_) | NativeResponse::Events(_), _) => Err(another_shape()),
+            (NativeResponse::Outbox(_) | NativeResponse::Events(_), _) => Err(unexpected_response()),
         }
     }
 
     async fn events<M>(
         &self,
         request: tonic::Request<M>,
-        asked: impl FnOnce(M) -> Asked + Send,
+        asked: impl FnOnce(M) -> DecodedCall + Send,
     ) -> Result<EventStream, Status> {
         match self.perform(request, asked).await?.0 {
             NativeResponse::Events(events) => Ok(events),
-            NativeResponse::Outbox(_) | NativeResponse::Answer(_) => Err(another_shape()),
+            NativeResponse::Outbox(_) | NativeResponse::Answer(_) => Err(unexpected_response()),
         }
     }
 
@@ -140,9 +144,9 @@ impl GrpcService {
         events: EventStream,
         write: fn(StreamEvent) -> Option<Result<Outgoing, Status>>,
     ) -> tonic::Response<BoxStream<'static, Result<M, Status>>> {
-        let transfer = self.cutoff.transfer();
+        let transfer = self.eviction.transfer();
         streamed_all(events.filter_map(move |event| {
-            let hold = event.room().map(|room| transfer.hold(room));
+            let hold = event.reserved().map(|reserved| transfer.hold(reserved));
             std::future::ready(write(event).map(|written| written.map(|message| message.holding(hold))))
         }))
     }
@@ -150,7 +154,7 @@ impl GrpcService {
 
 #[tonic::async_trait]
 impl Kv for GrpcService {
-    async fn get(&self, request: tonic::Request<KeyRequest>) -> Answered {
+    async fn get(&self, request: tonic::Request<KeyRequest>) -> UnaryResult {
         self.answer(request, |KeyRequest { key, terms }| {
             Ok((
                 Operation::Get {
@@ -162,7 +166,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn set(&self, request: tonic::Request<SetRequest>) -> Answered {
+    async fn set(&self, request: tonic::Request<SetRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let set = Operation::Set {
                 key: named(&message.key, "key")?,
@@ -174,7 +178,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn delete(&self, request: tonic::Request<KeyRequest>) -> Answered {
+    async fn delete(&self, request: tonic::Request<KeyRequest>) -> UnaryResult {
         self.answer(request, |KeyRequest { key, terms }| {
             Ok((
                 Operation::Delete {
@@ -186,7 +190,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn swap(&self, request: tonic::Request<SwapRequest>) -> Answered {
+    async fn swap(&self, request: tonic::Request<SwapRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let swap = Operation::Swap {
                 key: named(&message.key, "key")?,
@@ -199,7 +203,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn range(&self, request: tonic::Request<RangeRequest>) -> Answered {
+    async fn range(&self, request: tonic::Request<RangeRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let after = (!message.after.is_empty()).then(|| prefix(&message.after, "`after`"));
             let range = Operation::Range {
@@ -212,7 +216,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn delete_range(&self, request: tonic::Request<DeleteRangeRequest>) -> Answered {
+    async fn delete_range(&self, request: tonic::Request<DeleteRangeRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let prefix = prefix(&message.prefix, "`prefix`")?;
             Ok((Operation::DeleteRange { prefix }, message.terms))
@@ -220,7 +224,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn transact(&self, request: tonic::Request<JsonRequest>) -> Answered {
+    async fn transact(&self, request: tonic::Request<JsonRequest>) -> UnaryResult {
         let value_bytes_max = self.api.handles.limits.value_bytes_max;
         self.answer(request, |JsonRequest { json, terms }| {
             let transaction = kv_api::http::transaction(json.as_bytes(), value_bytes_max)?;
@@ -229,7 +233,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn extract(&self, request: tonic::Request<ExtractRequest>) -> Answered {
+    async fn extract(&self, request: tonic::Request<ExtractRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let extract = Operation::Extract {
                 server: named(&message.server, "server")?,
@@ -241,7 +245,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn grant_lease(&self, request: tonic::Request<GrantLeaseRequest>) -> Answered {
+    async fn grant_lease(&self, request: tonic::Request<GrantLeaseRequest>) -> UnaryResult {
         self.answer(request, |GrantLeaseRequest { ttl_seconds, terms }| {
             let ttl_ms = ttl_ms(ttl_seconds)?;
             Ok((Operation::GrantLease { ttl_ms }, terms))
@@ -249,35 +253,35 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn get_lease(&self, request: tonic::Request<LeaseRequest>) -> Answered {
+    async fn get_lease(&self, request: tonic::Request<LeaseRequest>) -> UnaryResult {
         self.answer(request, |LeaseRequest { id: lease, terms }| {
             Ok((Operation::Lease { lease }, terms))
         })
         .await
     }
 
-    async fn keep_alive(&self, request: tonic::Request<LeaseRequest>) -> Answered {
+    async fn keep_alive(&self, request: tonic::Request<LeaseRequest>) -> UnaryResult {
         self.answer(request, |LeaseRequest { id: lease, terms }| {
             Ok((Operation::KeepAlive { lease }, terms))
         })
         .await
     }
 
-    async fn revoke_lease(&self, request: tonic::Request<LeaseRequest>) -> Answered {
+    async fn revoke_lease(&self, request: tonic::Request<LeaseRequest>) -> UnaryResult {
         self.answer(request, |LeaseRequest { id: lease, terms }| {
             Ok((Operation::Revoke { lease }, terms))
         })
         .await
     }
 
-    async fn open_session(&self, request: tonic::Request<OpenSessionRequest>) -> Answered {
+    async fn open_session(&self, request: tonic::Request<OpenSessionRequest>) -> UnaryResult {
         self.answer(request, |OpenSessionRequest { terms }| {
             Ok((Operation::OpenSession, terms))
         })
         .await
     }
 
-    async fn outcome(&self, request: tonic::Request<TicketRequest>) -> Answered {
+    async fn outcome(&self, request: tonic::Request<TicketRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let ticket = ticket(&message)?;
             Ok((Operation::Outcome { ticket }, without_number(message.terms)))
@@ -285,7 +289,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn cancel(&self, request: tonic::Request<TicketRequest>) -> Answered {
+    async fn cancel(&self, request: tonic::Request<TicketRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let ticket = ticket(&message)?;
             Ok((Operation::Cancel { ticket }, without_number(message.terms)))
@@ -295,12 +299,12 @@ impl Kv for GrpcService {
 
     async fn outbox(&self, request: tonic::Request<OutboxRequest>) -> Result<tonic::Response<Json>, Status> {
         match self.perform(request, |_| Ok((Operation::Outbox, None))).await? {
-            (NativeResponse::Outbox(outbox), room) => {
+            (NativeResponse::Outbox(outbox), reserved) => {
                 let json = String::from_utf8_lossy(&outbox.to_json()).into_owned();
-                let hold = room.map(|room| self.cutoff.hold(room));
+                let hold = reserved.map(|reserved| self.eviction.hold(reserved));
                 Ok(streamed(Outgoing::of(&Json { json }).holding(hold)))
             }
-            (NativeResponse::Answer(_) | NativeResponse::Events(_), _) => Err(another_shape()),
+            (NativeResponse::Answer(_) | NativeResponse::Events(_), _) => Err(unexpected_response()),
         }
     }
 
@@ -322,7 +326,7 @@ impl Kv for GrpcService {
         Ok(self.stream(events, |event| Some(watched(event))))
     }
 
-    async fn append(&self, request: tonic::Request<AppendRequest>) -> Answered {
+    async fn append(&self, request: tonic::Request<AppendRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let append = Operation::Append {
                 journal: named(&message.journal, "journal")?,
@@ -333,7 +337,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn entries(&self, request: tonic::Request<EntriesRequest>) -> Answered {
+    async fn entries(&self, request: tonic::Request<EntriesRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let entries = Operation::Entries {
                 journal: named(&message.journal, "journal")?,
@@ -345,7 +349,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn remove_journal(&self, request: tonic::Request<JournalRequest>) -> Answered {
+    async fn remove_journal(&self, request: tonic::Request<JournalRequest>) -> UnaryResult {
         self.answer(request, |JournalRequest { journal, terms }| {
             let journal = named(&journal, "journal")?;
             Ok((Operation::RemoveJournal { journal }, terms))
@@ -353,7 +357,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn publish(&self, request: tonic::Request<MessageRequest>) -> Answered {
+    async fn publish(&self, request: tonic::Request<MessageRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let publish = Operation::Publish {
                 address: named(&message.address, "address")?,
@@ -364,7 +368,7 @@ impl Kv for GrpcService {
         .await
     }
 
-    async fn send(&self, request: tonic::Request<MessageRequest>) -> Answered {
+    async fn send(&self, request: tonic::Request<MessageRequest>) -> UnaryResult {
         self.answer(request, |message| {
             let send = Operation::Send {
                 address: named(&message.address, "address")?,
@@ -389,7 +393,7 @@ impl Kv for GrpcService {
         Ok(self.stream(events, received))
     }
 
-    async fn reply(&self, request: tonic::Request<ReplyRequest>) -> Answered {
+    async fn reply(&self, request: tonic::Request<ReplyRequest>) -> UnaryResult {
         self.answer(request, |ReplyRequest { token, reply }| {
             let reply = Operation::Reply {
                 token: token.parse()?,

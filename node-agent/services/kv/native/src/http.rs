@@ -12,11 +12,11 @@ use hyper::header::{
 use hyper::{Method, Request, Response, StatusCode};
 use kv_api::http::{body_bytes_max, head, is_json, read_body};
 use kv_api::{ApiResponse, Operation, Refusal};
-use kv_requests::budget::{Cutoff, Taken};
+use kv_requests::budget::{EvictionSignal, Reserved};
 use kv_requests::deadline::now;
 use kv_requests::events::EventStream;
 use kv_requests::{access, metrics};
-use kv_transport::bodies::{Arriving, without_mark};
+use kv_transport::bodies::{IncomingRequest, without_bom};
 use kv_transport::http::{ConnectionSignals, HttpResponse, JSON, complete};
 use kv_transport::outgoing::{Outgoing, chunks, json};
 
@@ -37,9 +37,9 @@ pub async fn serve(api: &NativeApi, signals: &ConnectionSignals, request: Reques
     }
     let limits = &api.handles.limits;
     let (started, mut label, mut is_raw) = (now(), metrics::REFUSED, false);
-    let mut arriving = Arriving::new(request, &limits.bodies);
+    let mut incoming = IncomingRequest::new(request, &limits.bodies);
     let executing = async {
-        let request = &arriving.request;
+        let request = &incoming.request;
         let head = head(request.method(), request.uri().path(), request.uri().query())?;
         let (mut operation, terms) = (head.operation, head.terms);
         let grant = api.admit(&operation, request.headers())?;
@@ -55,32 +55,36 @@ pub async fn serve(api: &NativeApi, signals: &ConnectionSignals, request: Reques
             _ => {}
         }
         if let Some(bytes_max) = body_bytes_max(&operation, limits.value_bytes_max) {
-            let body = arriving.body(bytes_max, |_| Ok(())).await?;
+            let body = incoming.body(bytes_max, |_| Ok(())).await?;
             let body = if is_json(&operation) {
-                without_mark(body)
+                without_bom(body)
             } else {
                 body
             };
             read_body(&mut operation, &body, limits.value_bytes_max)?;
         }
         if matches!(operation, Operation::Send { .. }) {
-            arriving.yield_room(&signals.cutoff);
+            incoming.make_evictable(&signals.eviction);
         }
         api.respond(operation, &terms, &grant, &signals.until).await
     };
     let executed = executing.await;
     api.record(label, &executed, started.elapsed());
-    encode(executed, is_raw, &signals.cutoff)
+    encode(executed, is_raw, &signals.eviction)
 }
 
 /// Encodes a response; with `is_raw`, only its value.
-fn encode(executed: Result<(NativeResponse, Taken), Refusal>, is_raw: bool, cutoff: &Cutoff) -> HttpResponse {
+fn encode(
+    executed: Result<(NativeResponse, Reserved), Refusal>,
+    is_raw: bool,
+    eviction: &EvictionSignal,
+) -> HttpResponse {
     let (executed, hold) = match executed {
-        Ok((executed, room)) => (executed, room.map(|room| cutoff.hold(room))),
+        Ok((executed, reserved)) => (executed, reserved.map(|reserved| eviction.hold(reserved))),
         Err(refusal) => return refused(&refusal),
     };
     let (status, kind, body) = match executed {
-        NativeResponse::Events(stream) => return events(stream, cutoff),
+        NativeResponse::Events(stream) => return events(stream, eviction),
         NativeResponse::Outbox(outbox) => (StatusCode::OK, JSON, Outgoing::from(outbox.to_json())),
         NativeResponse::Answer(answer) => match status(&answer) {
             StatusCode::OK if is_raw && answer.valid && hold.is_none() => {
@@ -139,10 +143,10 @@ pub fn refused(refusal: &Refusal) -> HttpResponse {
 }
 
 /// A response of server-sent events. It continues until the client or the service ends it.
-fn events(stream: EventStream, cutoff: &Cutoff) -> HttpResponse {
-    let transfer = cutoff.transfer();
+fn events(stream: EventStream, eviction: &EvictionSignal) -> HttpResponse {
+    let transfer = eviction.transfer();
     let messages = stream.map(move |event| {
-        let hold = event.room().map(|room| transfer.hold(room));
+        let hold = event.reserved().map(|reserved| transfer.hold(reserved));
         sse::encode(event).holding(hold)
     });
     let mut response = streamed(messages);

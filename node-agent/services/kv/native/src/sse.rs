@@ -1,7 +1,7 @@
 //! Encodes the events of a stream as server-sent events (HTML Living Standard, 9.2.5).
 
 use kv_api::Row;
-use kv_requests::bus::Message;
+use kv_requests::bus::BusMessage;
 use kv_requests::events::StreamEvent;
 use kv_requests::rows;
 use kv_requests::watches::Changes;
@@ -18,7 +18,7 @@ pub(crate) fn encode(event: StreamEvent) -> Outgoing {
         StreamEvent::Changes(events) => return changes(events),
         StreamEvent::Compacted { oldest } => format!("event: compacted\ndata: {{\"oldest\":{oldest}}}\n\n"),
         StreamEvent::Subscribed => ": subscribed\n\n".to_owned(),
-        StreamEvent::Message(Message { value, token, .. }) => {
+        StreamEvent::Message(BusMessage { value, token, .. }) => {
             let name = if token.is_some() { "request" } else { "message" };
             let mut out = Outgoing::default();
             write_event(

@@ -95,7 +95,7 @@ impl Authorization {
 /// The rights of an authenticated client.
 #[derive(Debug, Clone)]
 pub struct Grant {
-    granted: Option<Granted>,
+    granted: Option<TokenRights>,
     /// The client's credential, kept to look its rights up again when the tokens change.
     credential: Option<Credential>,
     /// Set at an edge cache that does not know its group's tokens. A member must then authorize and execute the
@@ -106,13 +106,13 @@ pub struct Grant {
 }
 
 #[derive(Debug, Clone)]
-struct Granted {
+struct TokenRights {
     name: String,
     owner: Owner,
     rules: Vec<(Level, Arc<str>)>,
 }
 
-impl Granted {
+impl TokenRights {
     fn writable(&self) -> impl Iterator<Item = Arc<str>> {
         let rules = self.rules.iter().filter(|(has, _)| *has >= Level::Write);
         rules.map(|(_, prefix)| prefix.clone())
@@ -398,8 +398,8 @@ impl Grant {
     /// When the client lacks a right.
     pub fn check_operation(&self, operation: &Operation) -> Result<(), Refusal> {
         match need(operation) {
-            Need::On(level, name) => self.check(level, name),
-            Need::Somewhere(level) => match &self.granted {
+            Requirement::On(level, name) => self.check(level, name),
+            Requirement::Somewhere(level) => match &self.granted {
                 Some(granted) if granted.rules.iter().all(|(has, _)| *has < level) => self.check(level, ""),
                 _ => Ok(()),
             },
@@ -408,22 +408,22 @@ impl Grant {
 }
 
 /// The right that an operation needs, as far as it is known before the body is read.
-enum Need<'a> {
+enum Requirement<'a> {
     /// This level on the given name or prefix.
     On(Level, &'a str),
     /// This level on at least one prefix: the operation has no name, or its names are checked later.
     Somewhere(Level),
 }
 
-fn need(operation: &Operation) -> Need<'_> {
+fn need(operation: &Operation) -> Requirement<'_> {
     match operation {
-        Operation::Get { key } => Need::On(Level::Read, key),
+        Operation::Get { key } => Requirement::On(Level::Read, key),
         Operation::Set { key, .. } | Operation::Delete { key } | Operation::Swap { key, .. } => {
-            Need::On(Level::Write, key)
+            Requirement::On(Level::Write, key)
         }
         // The keys of a range, a transaction and a lease are checked later, once they are known.
         Operation::Range { .. } | Operation::Transact(_) | Operation::Lease { .. } => {
-            Need::Somewhere(Level::Read)
+            Requirement::Somewhere(Level::Read)
         }
         Operation::OpenSession
         | Operation::Outcome { .. }
@@ -431,18 +431,18 @@ fn need(operation: &Operation) -> Need<'_> {
         | Operation::DeleteRange { .. }
         | Operation::GrantLease { .. }
         | Operation::KeepAlive { .. }
-        | Operation::Revoke { .. } => Need::Somewhere(Level::Write),
+        | Operation::Revoke { .. } => Requirement::Somewhere(Level::Write),
         Operation::Watch { prefix: name, .. }
         | Operation::Entries { journal: name, .. }
-        | Operation::Subscribe { address: name } => Need::On(Level::Read, name),
+        | Operation::Subscribe { address: name } => Requirement::On(Level::Read, name),
         Operation::Extract { server: name, .. }
         | Operation::Append { journal: name, .. }
         | Operation::RemoveJournal { journal: name }
         | Operation::Publish { address: name, .. }
-        | Operation::Send { address: name, .. } => Need::On(Level::Write, name),
+        | Operation::Send { address: name, .. } => Requirement::On(Level::Write, name),
         // The reply token proves that the client received the message.
-        Operation::Reply { .. } => Need::Somewhere(Level::Read),
-        Operation::Outbox => Need::On(Level::Admin, ""),
+        Operation::Reply { .. } => Requirement::Somewhere(Level::Read),
+        Operation::Outbox => Requirement::On(Level::Admin, ""),
     }
 }
 
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_a_names_whatever_its_token_is() {
+    fn owner_depends_on_the_name_and_not_on_the_token() {
         let owner = |name: &str, token: &str| {
             let file = format!(r#"{{"tokens":[{{"name":"{name}","token":"{token}","access":"read"}}]}}"#);
             let mut headers = HeaderMap::new();

@@ -1,6 +1,6 @@
 //! Memory budgets: one for request bodies, one for responses.
 //!
-//! A budget has two pools, so that large transfers never block small ones. A request takes a [`Room`] from one pool, or
+//! A budget has two pools, so that large transfers never block small ones. A request takes a [`Reservation`] from one pool, or
 //! waits for it. While a request waits, slow clients in the same pool are evicted (`transfer.rs`).
 
 mod backlog;
@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 use crate::deadline::{now, reached};
 use crate::metrics::BudgetMetrics;
 pub use backlog::{Backlog, BacklogSender};
-pub use claim::Claim;
-pub use transfer::{Cutoff, Hold, Transfer};
+pub use claim::ResponseClaim;
+pub use transfer::{EvictionSignal, MeteredTransfer, ReservationHold};
 
 /// Base size of the budget for request bodies. A body uses about three times its size until it is in the log.
 const BODIES_BYTES: usize = 48 << 20;
@@ -52,20 +52,20 @@ pub struct Budget {
 }
 
 /// Bytes reserved in a budget. Dropping this releases them.
-pub struct Room {
+pub struct Reservation {
     pool: Arc<Pool>,
     bytes: usize,
 }
 
 /// A transfer's reservation, which several clients may share; `None` if the transfer is too small to need one.
-pub type Taken = Option<Arc<Room>>;
+pub type Reserved = Option<Arc<Reservation>>;
 
 /// No memory became available in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "other large requests are using this member's memory budget: nothing was changed; retry, or use another member"
 )]
-pub struct Busy;
+pub struct BudgetExhausted;
 
 struct Pool {
     bytes_max: usize,
@@ -81,9 +81,9 @@ struct Ledger {
     /// The last ID given to a waiting request or a hold.
     last: u64,
     /// The waiting requests by rank and ID, with the bytes that each needs.
-    waiting: BTreeMap<(usize, u64), (usize, oneshot::Sender<Room>)>,
-    /// The transfers that hold reservations, by the ID of their [`Hold`].
-    holders: BTreeMap<u64, Arc<Transfer>>,
+    waiting: BTreeMap<(usize, u64), (usize, oneshot::Sender<Reservation>)>,
+    /// The transfers that hold reservations, by the ID of their [`ReservationHold`].
+    holders: BTreeMap<u64, Arc<MeteredTransfer>>,
     /// The earliest time for the next check for slow holders.
     evict_at: Option<Instant>,
 }
@@ -142,7 +142,7 @@ impl Budget {
     }
 
     /// Reserves memory if it is available and no waiting request has priority.
-    pub fn try_take(&self, bytes: usize) -> Result<Taken, Busy> {
+    pub fn try_take(&self, bytes: usize) -> Result<Reserved, BudgetExhausted> {
         let Some((pool, bytes)) = self.charge(bytes) else {
             return Ok(None);
         };
@@ -154,17 +154,21 @@ impl Budget {
         }
         drop(ledger);
         pool.evict_slow();
-        Err(Busy)
+        Err(BudgetExhausted)
     }
 
     /// Reserves memory that is already in use, even beyond the budget. Other requests then wait longer.
-    pub fn overdraw(&self, bytes: usize) -> Taken {
+    pub fn overdraw(&self, bytes: usize) -> Reserved {
         let (pool, bytes) = self.charge(bytes)?;
         Some(Arc::new(pool.take(&mut pool.ledger(), bytes)))
     }
 
     /// Waits for a reservation until `deadline`, and for at most 30 s.
-    pub async fn take_by(&self, bytes: usize, deadline: Option<Instant>) -> Result<Taken, Busy> {
+    pub async fn take_by(
+        &self,
+        bytes: usize,
+        deadline: Option<Instant>,
+    ) -> Result<Reserved, BudgetExhausted> {
         let Some((pool, _)) = self.charge(bytes) else {
             return Ok(None);
         };
@@ -178,11 +182,11 @@ impl Budget {
             }
         }
         pool.metrics.refused.inc();
-        Err(Busy)
+        Err(BudgetExhausted)
     }
 
     /// Waits for a reservation without a timeout. For streams, whose next message cannot be refused.
-    pub async fn take(&self, bytes: usize) -> Taken {
+    pub async fn take(&self, bytes: usize) -> Reserved {
         let (pool, bytes) = self.charge(bytes)?;
         let (sender, mut granted) = oneshot::channel();
         let _queued = pool.enqueue(bytes, sender);
@@ -190,7 +194,7 @@ impl Budget {
         loop {
             tokio::select! {
                 biased;
-                room = &mut granted => return Some(Arc::new(room.expect("the queue keeps the sender"))),
+                reserved = &mut granted => return Some(Arc::new(reserved.expect("the queue keeps the sender"))),
                 () = sleep(EVICT_EVERY) => pool.evict_slow(),
             }
         }
@@ -206,14 +210,14 @@ impl Pool {
         if self.smallest_first { bytes } else { 0 }
     }
 
-    fn take(self: &Arc<Self>, ledger: &mut Ledger, bytes: usize) -> Room {
+    fn take(self: &Arc<Self>, ledger: &mut Ledger, bytes: usize) -> Reservation {
         ledger.used += bytes;
         self.metrics.bytes.add(gauged(bytes));
         let pool = self.clone();
-        Room { pool, bytes }
+        Reservation { pool, bytes }
     }
 
-    fn enqueue<'a>(self: &'a Arc<Self>, bytes: usize, sender: oneshot::Sender<Room>) -> Queued<'a> {
+    fn enqueue<'a>(self: &'a Arc<Self>, bytes: usize, sender: oneshot::Sender<Reservation>) -> Queued<'a> {
         let mut ledger = self.ledger();
         ledger.last += 1;
         let place = (self.rank(bytes), ledger.last);
@@ -235,8 +239,8 @@ impl Pool {
         }
         // If a request has stopped waiting, `send` drops its reservation, which locks the ledger.
         drop(ledger);
-        for (sender, room) in granted {
-            sender.send(room).ok();
+        for (sender, reserved) in granted {
+            sender.send(reserved).ok();
         }
     }
 
@@ -258,7 +262,7 @@ impl Pool {
     }
 }
 
-impl Drop for Room {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.pool.ledger().used -= self.bytes;
         self.pool.metrics.bytes.sub(gauged(self.bytes));
@@ -275,23 +279,23 @@ impl Drop for Queued<'_> {
     }
 }
 
-impl std::fmt::Debug for Room {
+impl std::fmt::Debug for Reservation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Room({})", self.bytes)
     }
 }
 
 /// Lets messages that carry a reservation derive `PartialEq`.
-impl PartialEq for Room {
+impl PartialEq for Reservation {
     fn eq(&self, other: &Self) -> bool {
         self.bytes == other.bytes
     }
 }
 
-impl Eq for Room {}
+impl Eq for Reservation {}
 
-impl From<Busy> for Refusal {
-    fn from(busy: Busy) -> Self {
+impl From<BudgetExhausted> for Refusal {
+    fn from(busy: BudgetExhausted) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())
     }
 }

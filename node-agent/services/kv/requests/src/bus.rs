@@ -14,31 +14,31 @@ use kv_store::{KvState, Value};
 use replication::{NodeId, Replica, Shutdown};
 use tokio::time::sleep;
 
-use crate::budget::{Budget, Busy};
+use crate::budget::{Budget, BudgetExhausted};
 use crate::consensus::leader::LeaderClient;
 use crate::deadline::{Deadline, now, reached};
 use crate::events::{EventStream, StreamEvent};
-use crate::peer::{Bus as BusRequest, Question, Reply};
+use crate::peer::{BusRequest, PeerRequest, PeerResponse};
 use crate::rows::timeout;
-pub use local::Message;
-use local::{LocalBus, Subscription, Wait};
+pub use local::BusMessage;
+use local::{LocalBus, PendingReply, Subscription};
 
 /// How long a stream may be idle before it sends a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Timeout for another member to confirm a delivery.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a delivery for another member waits for memory. It is well below [`PEER_TIMEOUT`].
-const ROOM_WAIT: Duration = Duration::from_millis(500);
+const MEMORY_WAIT: Duration = Duration::from_millis(500);
 /// Delay before a sender searches for subscribers again.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The result of delivering a message to one subscriber.
 enum Delivery {
-    Over,
+    Delivered,
     /// The subscriber's member did not respond, and may have delivered the message.
     InDoubt,
     /// The subscriber is gone or did not accept the message.
-    ToNobody,
+    Rejected,
 }
 
 /// Delivers messages to subscribers on all members.
@@ -64,9 +64,9 @@ impl Bus {
     /// Subscribes to an address. The subscriber receives the messages that are sent after this call.
     pub fn subscribe(&self, address: Arc<str>, until: Shutdown) -> EventStream {
         let subscription = self.local.subscribe(address);
-        let told = stream::unfold(Some((subscription, until)), |state| async move {
+        let next = stream::unfold(Some((subscription, until)), |state| async move {
             let (subscription, until) = state?;
-            let told = tokio::select! {
+            let next = tokio::select! {
                 message = subscription.messages.next() => match message {
                     Some(message) => StreamEvent::Message(message),
                     // The subscriber was disconnected: its queue was full, or it held memory that other requests
@@ -76,10 +76,10 @@ impl Bus {
                 () = sleep(HEARTBEAT) => StreamEvent::Beat,
                 () = until.requested() => return None,
             };
-            Some((told, Some::<(Subscription, Shutdown)>((subscription, until))))
+            Some((next, Some::<(Subscription, Shutdown)>((subscription, until))))
         });
         stream::once(async { StreamEvent::Subscribed })
-            .chain(told)
+            .chain(next)
             .boxed()
     }
 
@@ -89,7 +89,7 @@ impl Bus {
         address: Arc<str>,
         message: Value,
         deadline: Deadline,
-    ) -> Result<ApiResponse, Busy> {
+    ) -> Result<ApiResponse, BudgetExhausted> {
         let local = &self.local;
         let delivered_here = local.publish(
             &address,
@@ -99,11 +99,11 @@ impl Bus {
         );
         let peers = self.replica.peers();
         let answers = join_all(peers.iter().map(|peer| {
-            let question = BusRequest::Publish {
+            let request = BusRequest::Publish {
                 address: address.clone(),
                 message: message.clone(),
             };
-            self.ask_bus(peer.id, question)
+            self.request_peer(peer.id, request)
         }))
         .await;
         let unreached = peers.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
@@ -130,7 +130,7 @@ impl Bus {
             ));
         };
         tokio::select! {
-            () = self.hand_over(&address, &message, &wait) => {}
+            () = self.deliver(&address, &message, &wait) => {}
             () = reached(deadline.at) => return Ok(timeout()),
         }
         tokio::select! {
@@ -148,34 +148,37 @@ impl Bus {
     }
 
     /// Retries until a subscriber has received the message, or may have.
-    async fn hand_over(&self, address: &Arc<str>, message: &Value, wait: &Wait) {
+    async fn deliver(&self, address: &Arc<str>, message: &Value, wait: &PendingReply) {
         let own = self.replica.id();
         loop {
-            let places = self.places(address, own).await;
-            let total = places.len() as u64;
+            let subscribers = self.subscribers(address, own).await;
+            let total = subscribers.len() as u64;
             for _ in 0..total {
                 let turn = self.local.turn(address) % total;
-                let Some((member, place)) = usize::try_from(turn).ok().and_then(|turn| places.get(turn))
+                let Some((member, place)) = usize::try_from(turn).ok().and_then(|turn| subscribers.get(turn))
                 else {
                     break;
                 };
-                match self.hand_to(*member, *place, address, message, wait).await {
-                    Delivery::Over | Delivery::InDoubt => return,
-                    Delivery::ToNobody => {}
+                match self.deliver_to(*member, *place, address, message, wait).await {
+                    Delivery::Delivered | Delivery::InDoubt => return,
+                    Delivery::Rejected => {}
                 }
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(RETRY_AFTER).await;
         }
     }
 
     /// All subscribers of an address, each as its member's node ID and its index in that member's list.
-    async fn places(&self, address: &Arc<str>, own: NodeId) -> Vec<(NodeId, u64)> {
+    async fn subscribers(&self, address: &Arc<str>, own: NodeId) -> Vec<(NodeId, u64)> {
         let peers = self.replica.peers();
         let counts = join_all(peers.iter().map(|peer| async {
-            let question = BusRequest::Count {
+            let request = BusRequest::Count {
                 address: address.clone(),
             };
-            (peer.id, self.ask_bus(peer.id, question).await.unwrap_or_default())
+            (
+                peer.id,
+                self.request_peer(peer.id, request).await.unwrap_or_default(),
+            )
         }));
         let mut counts = counts.await;
         counts.push((own, self.local.count(address)));
@@ -186,15 +189,15 @@ impl Bus {
             .collect()
     }
 
-    async fn hand_to(
+    async fn deliver_to(
         &self,
         member: NodeId,
         place: u64,
         address: &Arc<str>,
         message: &Value,
-        wait: &Wait,
+        wait: &PendingReply,
     ) -> Delivery {
-        let question = BusRequest::Send {
+        let request = BusRequest::Send {
             address: address.clone(),
             place,
             message: message.clone(),
@@ -203,12 +206,12 @@ impl Bus {
             sender: wait.token.member,
         };
         let delivered = match member == self.replica.id() {
-            true => self.local.answer(question).await.ok(),
-            false => self.ask_bus(member, question).await,
+            true => self.local.answer(request).await.ok(),
+            false => self.request_peer(member, request).await,
         };
         match delivered {
-            Some(0) => Delivery::ToNobody,
-            Some(_) => Delivery::Over,
+            Some(0) => Delivery::Rejected,
+            Some(_) => Delivery::Delivered,
             None => Delivery::InDoubt,
         }
     }
@@ -218,12 +221,12 @@ impl Bus {
         let taken = if token.member == self.replica.id() {
             Some(u64::from(self.local.reply(token, reply)))
         } else {
-            let question = BusRequest::Reply {
+            let request = BusRequest::Reply {
                 number: token.number,
                 secret: token.secret,
                 reply,
             };
-            self.ask_bus(token.member, question).await
+            self.request_peer(token.member, request).await
         };
         match taken {
             Some(0) => Err(Refusal::new(
@@ -241,11 +244,11 @@ impl Bus {
         }
     }
 
-    async fn ask_bus(&self, peer: NodeId, question: BusRequest) -> Option<u64> {
-        let question = Question::Bus(question);
-        let asked = self.leader.ask_member(peer, &question);
+    async fn request_peer(&self, peer: NodeId, request: BusRequest) -> Option<u64> {
+        let request = PeerRequest::Bus(request);
+        let asked = self.leader.ask_member(peer, &request);
         match tokio::time::timeout(PEER_TIMEOUT, asked).await {
-            Ok(Some(Reply::Delivered(count))) => Some(count),
+            Ok(Some(PeerResponse::Delivered(count))) => Some(count),
             _ => None,
         }
     }
@@ -254,9 +257,9 @@ impl Bus {
 impl LocalBus {
     /// Serves another member's request. Returns the number of subscribers, or the number of recipients that accepted
     /// the message.
-    pub(crate) async fn answer(&self, question: BusRequest) -> Result<u64, Busy> {
-        let deadline = Some(now() + ROOM_WAIT);
-        Ok(match question {
+    pub(crate) async fn answer(&self, request: BusRequest) -> Result<u64, BudgetExhausted> {
+        let deadline = Some(now() + MEMORY_WAIT);
+        Ok(match request {
             BusRequest::Publish { address, message } => self.publish(
                 &address,
                 &self.message(&address, (message, None), deadline).await?,

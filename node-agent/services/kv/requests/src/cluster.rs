@@ -10,7 +10,7 @@ use replication::{Peer, Replica};
 use tokio::time::timeout;
 
 use crate::access::Authenticator;
-use crate::peer::{self, Question, Reply};
+use crate::peer::{self, PeerRequest, PeerResponse};
 pub use peer_server::PeerServer;
 
 /// How long a member may take to report its client endpoint.
@@ -75,12 +75,12 @@ impl Cluster {
             return Some(self.own_endpoint());
         }
         let response = async {
-            let request = peer::encode(&Question::About);
+            let request = peer::encode(&PeerRequest::About);
             let mut parts = self.replica.ask(member.id, request).await.ok()?;
             peer::decode(&parts.next().await?.ok()?).ok()
         };
         match timeout(ENDPOINT_TIMEOUT, response).await {
-            Ok(Some(Reply::About { port, tls })) => Some(ClientEndpoint { port, tls }),
+            Ok(Some(PeerResponse::About { port, tls })) => Some(ClientEndpoint { port, tls }),
             _ => None,
         }
     }

@@ -2,6 +2,6 @@
 
 pub(crate) mod batcher;
 pub(crate) mod leader;
-pub(crate) mod numbers;
 pub(crate) mod outcomes;
+pub(crate) mod sequence;
 pub(crate) mod session;

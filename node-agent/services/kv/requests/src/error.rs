@@ -3,7 +3,7 @@
 use kv_api::{Refusal, Ticket};
 use kv_store::etcd::Declined;
 
-use crate::budget::Busy;
+use crate::budget::BudgetExhausted;
 use crate::peer::NotOrdered;
 
 /// Why a request failed. Unless a variant says otherwise, nothing was changed.
@@ -28,7 +28,7 @@ pub enum RequestError {
     ReadsTooMuch,
     /// No memory for the response became available in time.
     #[error(transparent)]
-    Busy(#[from] Busy),
+    Busy(#[from] BudgetExhausted),
     /// The deadline passed without a quorum. A write was not applied and never will be.
     #[error("no quorum responded before the deadline")]
     Timeout,

@@ -4,9 +4,9 @@ use futures::stream::BoxStream;
 use kv_store::Event;
 use serde::{Deserialize, Serialize};
 
-use crate::budget::Taken;
-use crate::bus::Message;
-use crate::watches::{Batch, Changes};
+use crate::budget::Reserved;
+use crate::bus::BusMessage;
+use crate::watches::{Changes, EventBatch};
 
 /// The events for one client. The stream continues until the client or the service ends it.
 pub type EventStream = BoxStream<'static, StreamEvent>;
@@ -29,7 +29,7 @@ pub enum StreamEvent {
     /// The subscription is active. Sent first.
     Subscribed,
     /// A message to the address that the client subscribed to.
-    Message(Message),
+    Message(BusMessage),
     /// The client was too slow, and its queue overflowed. Ends the stream.
     Overrun,
     /// A heartbeat on an idle subscription.
@@ -54,22 +54,22 @@ impl StreamEvent {
     }
 
     /// The event's reservation in the response budget.
-    pub fn room(&self) -> Taken {
+    pub fn reserved(&self) -> Reserved {
         match self {
-            Self::Changes(changes) => changes.room(),
-            Self::Message(message) => message.room.clone(),
+            Self::Changes(changes) => changes.reserved(),
+            Self::Message(message) => message.reserved.clone(),
             _ => None,
         }
     }
 
     /// Attaches a reservation to the event.
-    pub fn with_room(self, room: Taken) -> Self {
+    pub fn with_reservation(self, reserved: Reserved) -> Self {
         match self {
-            Self::Changes(changes) if room.is_some() => Self::Changes(Changes::new(
-                Batch::new(changes.into_events().collect(), room),
+            Self::Changes(changes) if reserved.is_some() => Self::Changes(Changes::new(
+                EventBatch::new(changes.into_events().collect(), reserved),
                 None,
             )),
-            Self::Message(message) => Self::Message(Message { room, ..message }),
+            Self::Message(message) => Self::Message(BusMessage { reserved, ..message }),
             other => other,
         }
     }

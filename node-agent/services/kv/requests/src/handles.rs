@@ -15,9 +15,9 @@ use crate::bus::Bus;
 use crate::cluster::{Cluster, PeerServer};
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::LeaderClient;
-use crate::consensus::numbers::Numbers;
+use crate::consensus::sequence::SequenceTracker;
 use crate::consensus::session::MemberSession;
-use crate::history::{History, Retention};
+use crate::history::{MvccHistory, Retention};
 use crate::leases::Leases;
 use crate::leases::expiry::Expiry;
 use crate::locks::Locks;
@@ -33,12 +33,12 @@ use crate::writes::proposer::Proposer;
 
 /// Configuration of the request layer.
 #[derive(Debug)]
-pub struct Settings {
+pub struct RequestSettings {
     /// Maximum size of a value, in bytes.
     pub value_bytes_max: usize,
     /// Storage quota, in bytes.
     pub quota_bytes: u64,
-    /// See [`Limits::doubt`].
+    /// See [`RequestLimits::doubt`].
     pub doubt: Duration,
     /// How much MVCC history the group keeps if no client compacts it.
     pub retention: Retention,
@@ -58,7 +58,7 @@ pub struct Settings {
 
 /// Limits that front ends need while they read requests and write responses.
 #[derive(Clone)]
-pub struct Limits {
+pub struct RequestLimits {
     /// Maximum size of a value, in bytes.
     pub value_bytes_max: usize,
     /// Storage quota, in bytes.
@@ -80,24 +80,24 @@ pub struct Handles {
     pub leases: Leases,
     pub locks: Arc<Locks>,
     pub sessions: Sessions,
-    pub history: Arc<History>,
+    pub history: Arc<MvccHistory>,
     pub bus: Bus,
     pub cluster: Cluster,
     pub authenticator: Authenticator,
-    pub limits: Limits,
+    pub limits: RequestLimits,
     pub metrics: Metrics,
 }
 
 /// What a member does besides serving clients.
-pub struct Background {
+pub struct MemberTasks {
     /// Serves the requests of other members.
     pub peers: PeerServer,
     session: Arc<MemberSession>,
     expiry: Expiry,
-    history: Arc<History>,
+    history: Arc<MvccHistory>,
 }
 
-impl Background {
+impl MemberTasks {
     /// Keeps the member's session open and, on the leader, expires leases and compacts the history. Never returns. An
     /// edge cache does not run it.
     pub async fn run(&self) {
@@ -114,19 +114,19 @@ impl Background {
 /// # Errors
 /// When the access files or the outbox cannot be read.
 pub fn start(
-    settings: Settings,
+    settings: RequestSettings,
     replica: &Replica<KvState>,
     upstream: Option<Arc<dyn Upstream>>,
     tasks: &TaskTracker,
-) -> Result<(Handles, Background), ServeError> {
+) -> Result<(Handles, MemberTasks), ServeError> {
     let is_edge_cache = upstream.is_some();
     let limits = limits(&settings, is_edge_cache);
     let responses = &limits.responses;
     let authenticator = Authenticator::open(&settings.access, upstream.clone(), tasks)?;
 
-    let plumbing = Plumbing::start(&settings, replica, upstream.clone(), responses, tasks)?;
-    let (barrier, proposer, outbox) = (plumbing.barrier, plumbing.proposer, plumbing.outbox);
-    let (leader, batcher) = (plumbing.leader, plumbing.batcher);
+    let parts = SharedParts::start(&settings, replica, upstream.clone(), responses, tasks)?;
+    let (barrier, proposer, outbox) = (parts.barrier, parts.proposer, parts.outbox);
+    let (leader, batcher) = (parts.leader, parts.batcher);
     settings.status.set(outbox.clone(), authenticator.clone());
     let offline = OfflineWrites::new(
         replica.clone(),
@@ -137,7 +137,11 @@ pub fn start(
     );
     let writes = Writes::new(barrier.clone(), proposer.clone(), offline, limits.clone());
     let writes = Arc::new(writes);
-    let history = Arc::new(History::new(barrier.clone(), batcher.clone(), settings.retention));
+    let history = Arc::new(MvccHistory::new(
+        barrier.clone(),
+        batcher.clone(),
+        settings.retention,
+    ));
     let bus = Bus::new(leader.clone(), responses.clone());
 
     let locks = Locks::new(
@@ -147,9 +151,9 @@ pub fn start(
         limits.clone(),
         tasks.clone(),
     );
-    let background = Background {
+    let background = MemberTasks {
         peers: PeerServer::new(leader.clone(), bus.local(), authenticator.clone()),
-        session: plumbing.session,
+        session: parts.session,
         expiry: Expiry::new(leader, batcher),
         history: history.clone(),
     };
@@ -158,7 +162,7 @@ pub fn start(
         watches: Watches::new(barrier.clone(), responses.clone(), tasks.clone()),
         leases: Leases::new(barrier.clone()),
         locks: Arc::new(locks),
-        sessions: Sessions::new(barrier, proposer, plumbing.numbers),
+        sessions: Sessions::new(barrier, proposer, parts.numbers),
         cluster: Cluster::new(
             replica.clone(),
             authenticator.clone(),
@@ -176,9 +180,9 @@ pub fn start(
 }
 
 /// The internal parts that several components share. Exists only during [`start`].
-struct Plumbing {
+struct SharedParts {
     leader: Arc<LeaderClient>,
-    numbers: Arc<Numbers>,
+    numbers: Arc<SequenceTracker>,
     batcher: Batcher,
     session: Arc<MemberSession>,
     outbox: Outbox,
@@ -186,16 +190,16 @@ struct Plumbing {
     proposer: Arc<Proposer>,
 }
 
-impl Plumbing {
+impl SharedParts {
     fn start(
-        settings: &Settings,
+        settings: &RequestSettings,
         replica: &Replica<KvState>,
         upstream: Option<Arc<dyn Upstream>>,
         responses: &Budget,
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
         let leader = Arc::new(LeaderClient::new(replica.clone()));
-        let numbers = Arc::new(Numbers::default());
+        let numbers = Arc::new(SequenceTracker::default());
         let batcher = Batcher::start(leader.clone(), numbers.clone(), tasks);
         let session = Arc::new(MemberSession::new(
             replica.clone(),
@@ -230,10 +234,10 @@ impl Plumbing {
     }
 }
 
-fn limits(settings: &Settings, is_edge_cache: bool) -> Limits {
+fn limits(settings: &RequestSettings, is_edge_cache: bool) -> RequestLimits {
     // An edge cache has no quota and runs on a small machine, so it gets the smallest budgets.
     let sized_for = if is_edge_cache { 0 } else { settings.quota_bytes };
-    Limits {
+    RequestLimits {
         value_bytes_max: settings.value_bytes_max,
         quota_bytes: settings.quota_bytes,
         doubt: settings.doubt,

@@ -16,7 +16,7 @@ use crate::RequestError;
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::wait_before_retry;
 use crate::deadline::{Deadline, now, reached};
-use crate::peer::{self, Question};
+use crate::peer::{self, PeerRequest};
 use crate::reads::ReadBarrier;
 
 /// The history may use the quota divided by this, in addition to the quota.
@@ -26,9 +26,9 @@ const BYTES_MIN: u64 = 1 << 20;
 /// How long a revision stays readable if no client compacts it.
 const KEPT_FOR: Duration = Duration::from_secs(3600);
 /// How many times per retention period a member samples its revision, to estimate the age of revisions.
-const NOTES: u32 = 60;
+const SAMPLES: u32 = 60;
 /// Timeout for a member to report that it supports the history.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const SUPPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the first serializable read waits for the history to be enabled: longer than an fsync on a slow disk.
 const ENABLE_WAIT: Duration = Duration::from_millis(500);
@@ -67,14 +67,14 @@ fn is_kept(state: &KvState) -> bool {
 }
 
 /// Enables and trims the MVCC history.
-pub struct History {
+pub struct MvccHistory {
     replica: Replica<KvState>,
     barrier: Arc<ReadBarrier>,
     batcher: Batcher,
     retention: Retention,
 }
 
-impl History {
+impl MvccHistory {
     pub(crate) fn new(barrier: Arc<ReadBarrier>, batcher: Batcher, retention: Retention) -> Self {
         Self {
             replica: barrier.replica.clone(),
@@ -139,16 +139,9 @@ impl History {
     /// is not: it is expected to return with the version that the others run.
     async fn quorum_supports_it(&self) -> Result<bool, HistoryError> {
         let asked = self.replica.peers().into_iter().map(|peer| async move {
-            let question = peer::encode(&Question::About);
-            let answer = async {
-                self.replica
-                    .ask(peer.id, question)
-                    .await?
-                    .next()
-                    .await
-                    .transpose()
-            };
-            match timeout(ANSWER_WITHIN, answer).await {
+            let request = peer::encode(&PeerRequest::About);
+            let answer = async { self.replica.ask(peer.id, request).await?.next().await.transpose() };
+            match timeout(SUPPORT_TIMEOUT, answer).await {
                 Ok(Ok(Some(_))) => Ok(Some(peer.id)),
                 // Older members respond with this text to a request that they cannot decode.
                 Ok(Err(error)) if error.0.contains("no question: ") => Err(HistoryError::Outdated(peer.name)),
@@ -169,16 +162,16 @@ impl History {
     pub(crate) async fn compact_periodically(&self) {
         let Retention { bytes_max, kept_for } = self.retention;
         let mut leadership = self.replica.leadership();
-        let mut noted: VecDeque<(Instant, u64)> = VecDeque::new();
-        let (mut old, mut note_at) = (0, now());
+        let mut samples: VecDeque<(Instant, u64)> = VecDeque::new();
+        let (mut old, mut sample_at) = (0, now());
         loop {
             let read = |state: &KvState| (state.past_bytes_max(), state.readable_from(), state.revision());
             let (kept, readable_from, revision) = self.replica.local(read);
-            if now() >= note_at {
-                noted.push_back((now(), revision));
-                note_at = now() + kept_for / NOTES;
+            if now() >= sample_at {
+                samples.push_back((now(), revision));
+                sample_at = now() + kept_for / SAMPLES;
             }
-            while let Some((_, revision)) = noted.pop_front_if(|(at, _)| at.elapsed() > kept_for) {
+            while let Some((_, revision)) = samples.pop_front_if(|(at, _)| at.elapsed() > kept_for) {
                 old = revision;
             }
             let leads = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
@@ -197,7 +190,7 @@ impl History {
             }
             tokio::select! {
                 Ok(()) = leadership.changed() => {}
-                () = sleep_until(note_at) => {}
+                () = sleep_until(sample_at) => {}
             }
         }
     }

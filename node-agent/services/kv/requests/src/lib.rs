@@ -42,6 +42,6 @@ pub mod watches;
 pub mod writes;
 
 pub use error::RequestError;
-pub use handles::{Background, Handles, Limits, Settings, start};
+pub use handles::{Handles, MemberTasks, RequestLimits, RequestSettings, start};
 pub use requester::Requester;
 pub use upstream::Upstream;

@@ -20,7 +20,7 @@ use crate::access::{Authenticator, Grant, Level, ended_by};
 use crate::deadline::Deadline;
 use crate::reads::{Fetched, ReadBarrier};
 use crate::writes::Writes;
-use crate::{Limits, RequestError, Requester};
+use crate::{RequestError, RequestLimits, Requester};
 
 /// TTL of the lease that is granted to a contender without one, as in etcd.
 const DEFAULT_LEASE_MS: u64 = 60_000;
@@ -35,7 +35,7 @@ pub struct Locks {
     barrier: Arc<ReadBarrier>,
     writes: Arc<Writes>,
     authenticator: Authenticator,
-    limits: Limits,
+    limits: RequestLimits,
     tasks: TaskTracker,
     /// The service's runtime, for cleanups that start in a destructor.
     runtime: Handle,
@@ -104,7 +104,7 @@ impl Locks {
         barrier: Arc<ReadBarrier>,
         writes: Arc<Writes>,
         authenticator: Authenticator,
-        limits: Limits,
+        limits: RequestLimits,
         tasks: TaskTracker,
     ) -> Self {
         Self {
@@ -145,7 +145,7 @@ impl Locks {
             contender: Some(&contender),
         };
         let earlier = last_before(&prefix, contender.created);
-        let mut revoked = pin!(self.authenticator.withdrawn(requester.grant, may_write));
+        let mut revoked = pin!(self.authenticator.revoked(requester.grant, may_write));
         let mut applied = self.replica.applied();
         applied.mark_changed();
         // Every waiter wakes on every change of the store, so it searches the queue only when its predecessor is gone.
@@ -269,7 +269,7 @@ impl Locks {
         let (authenticator, grant) = (self.authenticator.clone(), requester.grant.clone());
         Ok(ended_by(holders.boxed(), async move {
             Err(RequestError::Denied(
-                authenticator.withdrawn(&grant, may_read).await,
+                authenticator.revoked(&grant, may_read).await,
             ))
         }))
     }
@@ -351,11 +351,11 @@ impl Observer {
             let (holder, revision) = self.locks.replica.local(read);
             if let Some(holder) = holder.filter(|holder| holder.record.modified != self.last_modified) {
                 self.last_modified = holder.record.modified;
-                let room = self.locks.limits.responses.take(holder.memory()).await;
+                let reserved = self.locks.limits.responses.take(holder.memory()).await;
                 return Some(Fetched {
                     value: holder,
                     revision,
-                    room,
+                    reserved,
                 });
             }
         }

@@ -21,10 +21,10 @@ use tracing::{error, info, warn};
 
 use crate::Upstream;
 use crate::consensus::batcher::Batcher;
-use crate::consensus::numbers::Number;
-use file::{Broken, Disk};
-use log::Stored;
-use queue::{Draft, Own, Shown, Writes};
+use crate::consensus::sequence::SequenceNumber;
+use file::{OutboxFile, OutboxFileError};
+use log::OutboxRecord;
+use queue::{NewOfflineWrite, OutboxQueue, PendingItem, QueuedWrite};
 
 /// Maximum number of queued jobs for the file. Jobs that queue up together share one fsync.
 const QUEUE_MAX: usize = 4096;
@@ -32,7 +32,7 @@ const QUEUE_MAX: usize = 4096;
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long to wait for a committed merge to be applied here before sending it again. The retry is a no-op, unless an
 /// edge cache's group was restored from an older backup.
-const SHOWN_WITHIN: Duration = Duration::from_secs(60);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where queued writes are sent to be merged.
 pub(crate) enum Merger {
@@ -55,51 +55,51 @@ impl Merger {
 /// This member's outbox. Clones share it.
 #[derive(Clone)]
 pub struct Outbox {
-    shared: Arc<Shared>,
+    shared: Arc<OutboxShared>,
     replica: Replica<KvState>,
-    writer: mpsc::Sender<Job>,
+    writer: mpsc::Sender<FileJob>,
 }
 
-struct Shared {
-    held: Mutex<Held>,
+struct OutboxShared {
+    locked: Mutex<OutboxState>,
     /// Notified when a write is queued or merged.
     changed: watch::Sender<()>,
     is_damaged: bool,
 }
 
 #[derive(Default)]
-struct Held {
-    writes: Writes,
+struct OutboxState {
+    writes: OutboxQueue,
     /// All writes up to this sequence number are on disk.
     synced: u64,
     /// The IDs of original requests that the leader may have logged, by the write's sequence number. They stay pending
     /// until the write is merged, so that the group can deduplicate them.
-    numbers: Vec<(u64, Number)>,
+    numbers: Vec<(u64, SequenceNumber)>,
     /// The permanent failure, if any, that makes the outbox refuse all writes.
     failed: Option<String>,
 }
 
-enum Job {
-    Append(Own, oneshot::Sender<Result<(), String>>),
+enum FileJob {
+    Append(QueuedWrite, oneshot::Sender<Result<(), String>>),
     /// All writes are merged, so the file can be truncated.
     Clear,
 }
 
 /// Space reserved for one write in the outbox. Dropping this releases it.
 pub(crate) struct OutboxSlot {
-    shared: Arc<Shared>,
+    shared: Arc<OutboxShared>,
     bytes: usize,
 }
 
 impl Drop for OutboxSlot {
     fn drop(&mut self) {
-        self.shared.held().writes.release(self.bytes);
+        self.shared.locked().writes.release(self.bytes);
     }
 }
 
-impl Shared {
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+impl OutboxShared {
+    fn locked(&self) -> MutexGuard<'_, OutboxState> {
+        self.locked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -111,21 +111,21 @@ impl Outbox {
         merger: Merger,
         tasks: &TaskTracker,
     ) -> io::Result<Self> {
-        let (disk, recovered) = Disk::open(path)?;
-        let writes = Writes::of(&recovered);
+        let (disk, recovered) = OutboxFile::open(path)?;
+        let writes = OutboxQueue::of(&recovered);
         if !writes.is_empty() {
             info!(
                 writes = writes.len(),
                 "the outbox has queued offline writes that are not committed yet"
             );
         }
-        let held = Held {
+        let locked = OutboxState {
             synced: writes.last(),
             writes,
-            ..Held::default()
+            ..OutboxState::default()
         };
-        let shared = Arc::new(Shared {
-            held: Mutex::new(held),
+        let shared = Arc::new(OutboxShared {
+            locked: Mutex::new(locked),
             changed: watch::channel(()).0,
             is_damaged: recovered.is_damaged,
         });
@@ -144,20 +144,20 @@ impl Outbox {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.shared.held().writes.is_empty()
+        self.shared.locked().writes.is_empty()
     }
 
     /// Reserves space for a write. The error says why there is none.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<OutboxSlot, String> {
-        let mut held = self.shared.held();
-        if let Some(failed) = &held.failed {
+        let mut locked = self.shared.locked();
+        if let Some(failed) = &locked.failed {
             return Err(failed.clone());
         }
-        if !held.writes.promise(bytes) {
+        if !locked.writes.promise(bytes) {
             return Err(format!(
                 "the outbox of this member is full: {} offline writes of {} bytes in total are waiting for a quorum",
-                held.writes.len(),
-                held.writes.bytes()
+                locked.writes.len(),
+                locked.writes.bytes()
             ));
         }
         Ok(OutboxSlot {
@@ -170,26 +170,27 @@ impl Outbox {
     /// request, if the leader may have logged it already.
     pub(crate) async fn append(
         &self,
-        draft: Draft,
-        number: Option<Number>,
-        room: OutboxSlot,
+        draft: NewOfflineWrite,
+        number: Option<SequenceNumber>,
+        slot: OutboxSlot,
     ) -> Result<u64, String> {
         let (done, stored) = oneshot::channel();
-        let own = self.replica.local(|state| {
-            let mut held = self.shared.held();
+        let entry = self.replica.local(|state| {
+            let mut locked = self.shared.locked();
             let merged = state.merged(draft.member);
             let present = state.get(&*draft.key);
-            let own = held.writes.draw_up(draft, present, merged);
-            held.writes.keep(own.clone());
-            held.numbers
-                .extend(number.map(|number| (own.write.number, number)));
-            own
+            let entry = locked.writes.draw_up(draft, present, merged);
+            locked.writes.keep(entry.clone());
+            locked
+                .numbers
+                .extend(number.map(|number| (entry.write.number, number)));
+            entry
         });
-        drop(room);
-        let at = own.write.number;
+        drop(slot);
+        let at = entry.write.number;
         // Writes must reach the file in sequence order, because that is the order of the merge. The runtime has one
         // thread, and nothing is awaited between numbering and queueing unless the queue is full.
-        let queued = self.writer.send(Job::Append(own, done)).await;
+        let queued = self.writer.send(FileJob::Append(entry, done)).await;
         let stored = match queued {
             Ok(()) => stored
                 .await
@@ -202,27 +203,27 @@ impl Outbox {
                 Ok(at)
             }
             Err(reason) => {
-                let mut held = self.shared.held();
-                held.writes.forget(at);
-                held.numbers.retain(|(number, _)| *number != at);
+                let mut locked = self.shared.locked();
+                locked.writes.forget(at);
+                locked.numbers.retain(|(number, _)| *number != at);
                 Err(reason)
             }
         }
     }
 
     /// A key's item with the queued writes applied, if there are any, and its item in the replicated state.
-    pub(crate) fn shows(&self, key: &str) -> (Option<Shown>, Option<Item>) {
+    pub(crate) fn shows(&self, key: &str) -> (Option<PendingItem>, Option<Item>) {
         self.replica.local(|state| {
             let present = state.get(key);
-            let held = self.shared.held();
-            (held.writes.shows(key, present, held.synced), present.cloned())
+            let locked = self.shared.locked();
+            (locked.writes.shows(key, present, locked.synced), present.cloned())
         })
     }
 
     /// The keys of the queued writes that match `is_wanted`.
     pub(crate) fn keys(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<Arc<str>> {
-        let held = self.shared.held();
-        let keys = held.writes.iter().map(|own| &own.write.key);
+        let locked = self.shared.locked();
+        let keys = locked.writes.iter().map(|entry| &entry.write.key);
         keys.filter(|key| is_wanted(key)).cloned().collect()
     }
 
@@ -230,11 +231,11 @@ impl Outbox {
     pub async fn merged(&self) {
         let last = self
             .shared
-            .held()
+            .locked()
             .writes
             .iter()
             .last()
-            .map(|own| own.write.number);
+            .map(|entry| entry.write.number);
         if let Some(last) = last {
             self.merged_to(last).await;
         }
@@ -246,11 +247,11 @@ impl Outbox {
         loop {
             let first = self
                 .shared
-                .held()
+                .locked()
                 .writes
                 .iter()
                 .next()
-                .map(|own| own.write.number);
+                .map(|entry| entry.write.number);
             if first.is_none_or(|first| first > number) {
                 return;
             }
@@ -266,22 +267,22 @@ impl Outbox {
         let mut applied = self.replica.applied();
         loop {
             let is_empty_now = self.replica.local(|state| {
-                let mut held = self.shared.held();
-                let done = held.writes.merged(|member| state.merged(member));
+                let mut locked = self.shared.locked();
+                let done = locked.writes.merged(|member| state.merged(member));
                 for number in &done {
-                    held.writes.forget(*number);
+                    locked.writes.forget(*number);
                 }
                 if done.is_empty() {
                     return None;
                 }
-                held.numbers.retain(|(number, _)| !done.contains(number));
-                Some(held.writes.is_empty())
+                locked.numbers.retain(|(number, _)| !done.contains(number));
+                Some(locked.writes.is_empty())
             });
             if let Some(is_empty) = is_empty_now {
                 self.shared.changed.send_replace(());
                 if is_empty {
                     // If the queue is full, the file is truncated next time.
-                    self.writer.try_send(Job::Clear).ok();
+                    self.writer.try_send(FileJob::Clear).ok();
                 }
             }
             if applied.changed().await.is_err() {
@@ -297,8 +298,8 @@ impl Outbox {
         loop {
             changed.mark_unchanged();
             let batch = {
-                let held = self.shared.held();
-                held.writes.first_batch(held.synced)
+                let locked = self.shared.locked();
+                locked.writes.first_batch(locked.synced)
             };
             let Some((member, remembered)) = batch else {
                 if changed.changed().await.is_err() {
@@ -315,7 +316,7 @@ impl Outbox {
                             "dropped a queued offline write: it lost a conflict, or its token may no longer write the key");
                     }
                     info!(stored, dropped = dropped.len(), "committed queued offline writes");
-                    tokio::time::timeout(SHOWN_WITHIN, self.merged_to(last))
+                    tokio::time::timeout(APPLY_TIMEOUT, self.merged_to(last))
                         .await
                         .ok();
                 }
@@ -332,39 +333,44 @@ impl Outbox {
 
     /// Describes the outbox, listing at most `rows_max` writes.
     pub fn describe(&self, rows_max: usize) -> kv_api::Outbox {
-        let held = self.shared.held();
-        let row = |own: &Own| OutboxWrite {
-            bytes: own.write.value.as_ref().map_or(0, Value::len),
-            deletes: own.write.value.is_none(),
-            key: own.write.key.clone(),
-            number: own.write.number,
-            policy: own.write.policy.name(),
-            unix_ms: own.write.unix_ms,
+        let locked = self.shared.locked();
+        let row = |entry: &QueuedWrite| OutboxWrite {
+            bytes: entry.write.value.as_ref().map_or(0, Value::len),
+            deletes: entry.write.value.is_none(),
+            key: entry.write.key.clone(),
+            number: entry.write.number,
+            policy: entry.write.policy.name(),
+            unix_ms: entry.write.unix_ms,
         };
         kv_api::Outbox {
-            bytes: held.writes.bytes(),
+            bytes: locked.writes.bytes(),
             damaged: self.shared.is_damaged,
-            failed: held.failed.clone(),
-            last: held.writes.last(),
-            pending: held.writes.len(),
-            writes: held.writes.iter().take(rows_max).map(row).collect(),
+            failed: locked.failed.clone(),
+            last: locked.writes.last(),
+            pending: locked.writes.len(),
+            writes: locked.writes.iter().take(rows_max).map(row).collect(),
         }
     }
 
     /// The number and total size of the queued writes, and an alarm if the outbox has failed or was damaged.
     pub fn summary(&self) -> (usize, usize, Option<String>) {
-        let held = self.shared.held();
-        let alarm = held.failed.clone().or_else(|| {
+        let locked = self.shared.locked();
+        let alarm = locked.failed.clone().or_else(|| {
             self.shared
                 .is_damaged
                 .then(|| "the outbox was damaged on the disk: acknowledged writes may be missing".to_owned())
         });
-        (held.writes.len(), held.writes.bytes(), alarm)
+        (locked.writes.len(), locked.writes.bytes(), alarm)
     }
 }
 
 /// The task that writes the outbox file. Jobs that queue up together share one fsync.
-async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut jobs: mpsc::Receiver<Job>) {
+async fn write(
+    disk: OutboxFile,
+    shared: Arc<OutboxShared>,
+    replica: Replica<KvState>,
+    mut jobs: mpsc::Receiver<FileJob>,
+) {
     let mut disk = Some(disk);
     while let Some(first) = jobs.recv().await {
         let mut batch = vec![first];
@@ -376,32 +382,32 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
         let (mut records, mut waiting, mut last, mut clears) = (Vec::new(), Vec::new(), 0, false);
         for job in batch {
             match job {
-                Job::Append(own, done) => {
-                    last = last.max(own.write.number);
-                    records.push(Stored::from(own));
+                FileJob::Append(entry, done) => {
+                    last = last.max(entry.write.number);
+                    records.push(OutboxRecord::from(entry));
                     waiting.push(done);
                 }
-                Job::Clear => clears = true,
+                FileJob::Clear => clears = true,
             }
         }
         let outcome = match disk.take() {
-            None => Err(shared.held().failed.clone().unwrap_or_default()),
+            None => Err(shared.locked().failed.clone().unwrap_or_default()),
             Some(mut taken) => {
-                let anew = match shared.anew(clears, taken.wants_rewrite()) {
+                let rewrite_records = match shared.rewrite_records(clears, taken.wants_rewrite()) {
                     // The new file omits the merged writes. After a restart without a quorum, this member shows them
                     // only if its log records them as committed, so the log is synced first.
                     Some(all) if replica.keep_applied().await.is_ok() => Some(all),
                     _ => None,
                 };
                 let store = move || {
-                    let outcome = match anew {
-                        Some(all) => taken.begin(&all),
+                    let outcome = match rewrite_records {
+                        Some(all) => taken.rewrite(&all),
                         None => taken.append(&records),
                     };
                     (taken, outcome)
                 };
                 match blocking(store).await {
-                    Ok((taken, outcome)) if !matches!(outcome, Err(Broken::ForGood(_))) => {
+                    Ok((taken, outcome)) if !matches!(outcome, Err(OutboxFileError::Fatal(_))) => {
                         disk = Some(taken);
                         outcome
                             .map_err(|broken| format!("cannot queue offline writes at the moment: {broken}"))
@@ -413,8 +419,8 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
             }
         };
         if outcome.is_ok() {
-            let mut held = shared.held();
-            held.synced = held.synced.max(last);
+            let mut locked = shared.locked();
+            locked.synced = locked.synced.max(last);
         }
         for done in waiting {
             // Fails if the client has disconnected.
@@ -423,14 +429,14 @@ async fn write(disk: Disk, shared: Arc<Shared>, replica: Replica<KvState>, mut j
     }
 }
 
-impl Shared {
+impl OutboxShared {
     /// If the file is due for a rewrite, the records of the new file: all queued writes.
-    fn anew(&self, clears: bool, wants_rewrite: bool) -> Option<Vec<Stored>> {
-        let held = self.held();
-        let is_due = wants_rewrite || (clears && held.writes.is_empty());
+    fn rewrite_records(&self, clears: bool, wants_rewrite: bool) -> Option<Vec<OutboxRecord>> {
+        let locked = self.locked();
+        let is_due = wants_rewrite || (clears && locked.writes.is_empty());
         is_due.then(|| {
-            let writes = held.writes.iter().cloned().map(Stored::from);
-            std::iter::once(Stored::Last(held.writes.last()))
+            let writes = locked.writes.iter().cloned().map(OutboxRecord::from);
+            std::iter::once(OutboxRecord::Last(locked.writes.last()))
                 .chain(writes)
                 .collect()
         })
@@ -440,7 +446,7 @@ impl Shared {
     fn fail(&self, reason: &str) -> String {
         let failed = format!("cannot queue offline writes until this member is restarted: {reason}");
         error!(failed, "the outbox failed");
-        self.held().failed = Some(failed.clone());
+        self.locked().failed = Some(failed.clone());
         failed
     }
 }

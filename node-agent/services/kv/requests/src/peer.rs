@@ -1,9 +1,9 @@
 //! Messages between members: a follower forwards proposals and read-index requests to the leader. Edge caches send
-//! requests too, for a feed of the keys (`follow.rs`) and to forward their clients' requests.
+//! requests too, for a feed of the keys (`feed.rs`) and to forward their clients' requests.
 //!
 //! Members of different versions use this wire format during a rolling upgrade, so only append variants and fields.
 
-mod follow;
+mod feed;
 mod tokens;
 
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Authorization;
-pub use follow::{Follow, Next, Told, Wanted};
+pub use feed::{FeedPart, FeedRequest, FeedScope, FeedStep};
 pub use tokens::{GroupTokens, TokensCopy};
 
 /// A request to a member. The first three variants are for the leader; any member serves the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
+pub enum PeerRequest {
     /// Requests the log index that must be applied to see every write acknowledged so far.
     ReadIndex,
     /// Checks that a quorum currently acknowledges the recipient as leader.
@@ -32,7 +32,7 @@ pub enum Question {
         command: Command,
     },
     /// A request of the event bus.
-    Bus(Bus),
+    Bus(BusRequest),
     /// Merges an edge cache's offline writes. A follower forwards them to the leader.
     Merge {
         /// The ID under which the edge cache numbers its offline writes.
@@ -40,10 +40,10 @@ pub enum Question {
         /// The writes with the owners of their requests, merged in this order.
         remembered: Vec<(Owner, OfflineWrite)>,
     },
-    /// Requests a feed of the group's keys. The response is a stream of [`Told`].
-    Follow(Follow),
+    /// Requests a feed of the group's keys. The response is a stream of [`FeedPart`].
+    Follow(FeedRequest),
     /// Executes a request that a client sent to an edge cache. The response is streamed.
-    Perform(Handed),
+    Perform(ForwardedRequest),
     /// Requests the member's client endpoint. Members without support for the MVCC history cannot decode this request.
     About,
     /// Requests the group's tokens, without their secrets. The response is one `Option<TokensCopy>`, which is `None` if
@@ -58,14 +58,14 @@ pub enum Question {
     },
 }
 
-/// Index of the first variant of [`Question`] with a streamed response.
+/// Index of the first variant of [`PeerRequest`] with a streamed response.
 const IN_PARTS: u8 = 5;
-/// Appended to a [`Question::Order`] whose sender collects large outcomes itself. Older leaders ignore trailing bytes.
+/// Appended to a [`PeerRequest::Order`] whose sender collects large outcomes itself. Older leaders ignore trailing bytes.
 const GATHERS_READS: u8 = 1;
 
 /// A client's request that an edge cache forwards to a member, in its HTTP form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Handed {
+pub struct ForwardedRequest {
     /// The client's credential.
     pub authorization: Option<Authorization>,
     /// The HTTP method.
@@ -78,7 +78,7 @@ pub struct Handed {
 
 /// A request of the event bus to another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Bus {
+pub enum BusRequest {
     /// Delivers a message to all of the recipient's subscribers of an address.
     Publish {
         /// The bus address.
@@ -117,10 +117,10 @@ pub enum Bus {
     },
 }
 
-/// The response to a [`Question`].
+/// The response to a [`PeerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
-    /// For [`Question::ReadIndex`] and [`Question::Confirm`]: the log index that must be applied to see every write
+pub enum PeerResponse {
+    /// For [`PeerRequest::ReadIndex`] and [`PeerRequest::Confirm`]: the log index that must be applied to see every write
     /// acknowledged so far.
     Index(u64),
     /// The command was committed. These are the outcomes of its requests, in order.
@@ -129,9 +129,9 @@ pub enum Reply {
     NotOrdered(NotOrdered),
     /// The command may or may not be committed.
     InDoubt,
-    /// For [`Question::Bus`]: the number of subscribers, or of recipients that accepted the message.
+    /// For [`PeerRequest::Bus`]: the number of subscribers, or of recipients that accepted the message.
     Delivered(u64),
-    /// For [`Question::About`]: the member's client endpoint.
+    /// For [`PeerRequest::About`]: the member's client endpoint.
     About {
         /// The member's own client port.
         port: u16,
@@ -164,9 +164,9 @@ pub fn encode<T: Serialize>(message: &T) -> Bytes {
         .into()
 }
 
-/// Encodes a [`Question::Order`] from a member that understands [`Outcome::Withheld`].
+/// Encodes a [`PeerRequest::Order`] from a member that understands [`Outcome::Withheld`].
 #[must_use]
-pub fn encode_order(order: &Question) -> Bytes {
+pub fn encode_order(order: &PeerRequest) -> Bytes {
     encode(&(order, GATHERS_READS))
 }
 
@@ -174,15 +174,15 @@ pub fn encode_order(order: &Question) -> Bytes {
 ///
 /// # Errors
 /// Those of [`decode`].
-pub fn decode_question(bytes: &[u8]) -> Result<(Question, bool), postcard::Error> {
-    let (question, rest) = postcard::take_from_bytes(bytes)?;
-    Ok((question, rest.first() == Some(&GATHERS_READS)))
+pub fn decode_question(bytes: &[u8]) -> Result<(PeerRequest, bool), postcard::Error> {
+    let (request, rest) = postcard::take_from_bytes(bytes)?;
+    Ok((request, rest.first() == Some(&GATHERS_READS)))
 }
 
 /// Whether an encoded request has a streamed response.
 #[must_use]
-pub fn is_answered_in_parts(question: &[u8]) -> bool {
-    question.first().is_some_and(|variant| *variant >= IN_PARTS)
+pub fn is_answered_in_parts(request: &[u8]) -> bool {
+    request.first().is_some_and(|variant| *variant >= IN_PARTS)
 }
 
 /// The inverse of [`encode`].
@@ -206,29 +206,29 @@ mod tests {
             floor: 1,
             change: Change::Cancel,
         };
-        let order = Question::Order {
+        let order = PeerRequest::Order {
             confirmed: true,
             command: Command::Batch(vec![request]),
         };
         assert_eq!(&encode(&order)[..], b"\x02\x01\x00\x01\x01\x02\x01\x04");
-        assert_eq!(decode::<Question>(&encode(&order)).unwrap(), order);
+        assert_eq!(decode::<PeerRequest>(&encode(&order)).unwrap(), order);
         let marked = encode_order(&order);
         assert_eq!(marked, [&encode(&order)[..], b"\x01"].concat());
-        assert_eq!(decode::<Question>(&marked).unwrap(), order);
+        assert_eq!(decode::<PeerRequest>(&marked).unwrap(), order);
         assert_eq!(decode_question(&marked).unwrap(), (order.clone(), true));
         assert_eq!(decode_question(&encode(&order)).unwrap(), (order, false));
-        assert_eq!(&encode(&Question::ReadIndex)[..], b"\x00");
-        assert_eq!(&encode(&Question::Confirm)[..], b"\x01");
-        assert_eq!(&encode(&Reply::Index(300))[..], b"\x00\xac\x02");
+        assert_eq!(&encode(&PeerRequest::ReadIndex)[..], b"\x00");
+        assert_eq!(&encode(&PeerRequest::Confirm)[..], b"\x01");
+        assert_eq!(&encode(&PeerResponse::Index(300))[..], b"\x00\xac\x02");
         assert_eq!(
-            &encode(&Reply::Ordered(vec![Outcome::Done { revision: 3 }]))[..],
+            &encode(&PeerResponse::Ordered(vec![Outcome::Done { revision: 3 }]))[..],
             b"\x01\x01\x00\x03"
         );
-        let refused = Reply::NotOrdered(NotOrdered::NoLeader { leader: Some(4) });
+        let refused = PeerResponse::NotOrdered(NotOrdered::NoLeader { leader: Some(4) });
         assert_eq!(&encode(&refused)[..], b"\x02\x00\x01\x04");
-        assert_eq!(&encode(&Reply::InDoubt)[..], b"\x03");
-        assert_eq!(&encode(&Reply::Delivered(3))[..], b"\x04\x03");
-        let send = Question::Bus(Bus::Send {
+        assert_eq!(&encode(&PeerResponse::InDoubt)[..], b"\x03");
+        assert_eq!(&encode(&PeerResponse::Delivered(3))[..], b"\x04\x03");
+        let send = PeerRequest::Bus(BusRequest::Send {
             address: "a".into(),
             place: 1,
             message: "m".into(),
@@ -237,20 +237,20 @@ mod tests {
             secret: 4,
         });
         assert_eq!(&encode(&send)[..], b"\x03\x02\x01a\x01\x01m\x02\x03\x04");
-        let publish = Question::Bus(Bus::Publish {
+        let publish = PeerRequest::Bus(BusRequest::Publish {
             address: "a".into(),
             message: "m".into(),
         });
         assert_eq!(&encode(&publish)[..], b"\x03\x00\x01a\x01m");
-        let count = Question::Bus(Bus::Count { address: "a".into() });
+        let count = PeerRequest::Bus(BusRequest::Count { address: "a".into() });
         assert_eq!(&encode(&count)[..], b"\x03\x01\x01a");
-        let reply = Question::Bus(Bus::Reply {
+        let reply = PeerRequest::Bus(BusRequest::Reply {
             number: 3,
             secret: 4,
             reply: "r".into(),
         });
         assert_eq!(&encode(&reply)[..], b"\x03\x03\x03\x04\x01r");
-        assert!(decode::<Reply>(b"\x09").is_err());
+        assert!(decode::<PeerResponse>(b"\x09").is_err());
     }
 
     #[test]
@@ -266,13 +266,13 @@ mod tests {
             unix_ms: 3,
             policy: Policy::Arrival,
         };
-        let merge = Question::Merge {
+        let merge = PeerRequest::Merge {
             member: 5,
             remembered: vec![(Owner::NOBODY, remembered)],
         };
         assert_eq!(&encode(&merge)[..], b"\x04\x05\x01\0\x01\0\0\x01k\0\x02\0\x03\0");
         let follow = |wanted| {
-            Question::Follow(Follow {
+            PeerRequest::Follow(FeedRequest {
                 group: 300,
                 prefixes: vec!["a".into()],
                 held_to: Some("b".into()),
@@ -282,12 +282,12 @@ mod tests {
                 wanted,
             })
         };
-        let changes = encode(&follow(Wanted::Changes));
+        let changes = encode(&follow(FeedScope::Changes));
         assert_eq!(&changes[..], b"\x05\xac\x02\x01\x01a\x01\x01b\x04\x05\x06\0");
         let (from, known) = ("c".into(), 7);
-        let keys = encode(&follow(Wanted::Keys { from, known }));
+        let keys = encode(&follow(FeedScope::Keys { from, known }));
         assert!(keys.ends_with(b"\x05\x06\x01\x01c\x07"));
-        let perform = Question::Perform(Handed {
+        let perform = PeerRequest::Perform(ForwardedRequest {
             authorization: None,
             method: "GET".to_owned(),
             path: "/".to_owned(),
@@ -295,21 +295,21 @@ mod tests {
         });
         assert_eq!(&encode(&perform)[..], b"\x06\0\x03GET\x01/\x01b");
         assert_eq!(
-            [&merge, &follow(Wanted::Changes), &perform]
-                .map(|question| is_answered_in_parts(&encode(question))),
+            [&merge, &follow(FeedScope::Changes), &perform]
+                .map(|request| is_answered_in_parts(&encode(request))),
             [false, true, true]
         );
     }
 
     #[test]
-    fn golden_bytes_of_what_caches_are_told() {
+    fn golden_bytes_of_feed_parts() {
         let keys = vec![("k".into(), Copied::Removed(2)), ("l".into(), Copied::Known(3))];
         let merged = Some(Merged {
             member: 5,
             number: 6,
             dropped: vec![4],
         });
-        let changes = Told::Changes {
+        let changes = FeedPart::Changes {
             revision: 9,
             keys: keys.clone(),
             merged,
@@ -319,7 +319,7 @@ mod tests {
             b"\x02\x09\x02\x01k\x01\x02\x01l\x02\x03\x01\x05\x06\x01\x04"
         );
         let next = Some("m".into());
-        let told = Told::Keys {
+        let told = FeedPart::Keys {
             revision: 9,
             next,
             keys,
@@ -328,7 +328,7 @@ mod tests {
             &encode(&told)[..],
             b"\x03\x09\x01\x01m\x02\x01k\x01\x02\x01l\x02\x03"
         );
-        assert_eq!(&encode(&Told::Group(300))[..], b"\0\xac\x02");
-        assert_eq!(&encode(&Told::Forgotten)[..], b"\x01");
+        assert_eq!(&encode(&FeedPart::Group(300))[..], b"\0\xac\x02");
+        assert_eq!(&encode(&FeedPart::Forgotten)[..], b"\x01");
     }
 }

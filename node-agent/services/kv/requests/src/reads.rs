@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use crate::access::Level;
 use crate::deadline::Deadline;
 use crate::outbox::Outbox;
-use crate::outbox::queue::Shown;
+use crate::outbox::queue::PendingItem;
 use crate::rows::{self, found, timeout};
 use crate::{RequestError, Requester};
 pub use barrier::{Fetched, ReadBarrier};
@@ -79,7 +79,7 @@ impl Reads {
             return timeout();
         }
         match self.outbox.shows(key) {
-            (Some(Shown(item)), _) => ApiResponse {
+            (Some(PendingItem(item)), _) => ApiResponse {
                 revision: None,
                 remembered: true,
                 ..found(item.as_ref())

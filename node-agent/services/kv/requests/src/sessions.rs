@@ -5,8 +5,8 @@ use std::sync::Arc;
 use kv_api::Ticket;
 use kv_store::{Change, KvState, Outcome};
 
-use crate::consensus::numbers::Numbers;
-use crate::consensus::session::Identity;
+use crate::consensus::sequence::SequenceTracker;
+use crate::consensus::session::WriteIdentity;
 use crate::reads::ReadBarrier;
 use crate::writes::proposer::Proposer;
 use crate::{RequestError, Requester};
@@ -15,14 +15,14 @@ use crate::{RequestError, Requester};
 pub struct Sessions {
     barrier: Arc<ReadBarrier>,
     proposer: Arc<Proposer>,
-    numbers: Arc<Numbers>,
+    numbers: Arc<SequenceTracker>,
 }
 
 impl Sessions {
     pub(crate) const fn new(
         barrier: Arc<ReadBarrier>,
         proposer: Arc<Proposer>,
-        numbers: Arc<Numbers>,
+        numbers: Arc<SequenceTracker>,
     ) -> Self {
         Self {
             barrier,
@@ -36,7 +36,7 @@ impl Sessions {
     /// # Errors
     /// When no quorum commits it in time, or the leader's disk is full.
     pub async fn open(&self, requester: Requester<'_>) -> Result<u64, RequestError> {
-        let identity = Identity::Client {
+        let identity = WriteIdentity::Client {
             session: 0,
             seq: 0,
             floor: 0,
@@ -82,7 +82,7 @@ impl Sessions {
     pub async fn cancel(&self, ticket: Ticket, requester: Requester<'_>) -> Result<Outcome, RequestError> {
         let (Ticket { session, seq }, owner) = (ticket, requester.owner());
         // A cancellation is idempotent, so it needs no request ID of its own.
-        let identity = Identity::Client {
+        let identity = WriteIdentity::Client {
             session,
             seq,
             floor: 0,

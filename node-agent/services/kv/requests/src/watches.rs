@@ -24,9 +24,9 @@ use crate::deadline::{Deadline, now};
 use crate::events::{EventStream, StreamEvent};
 use crate::reads::ReadBarrier;
 use batch::EventSource;
-pub use batch::{Batch, Changes};
+pub use batch::{Changes, EventBatch};
 use set::ScanPolicy;
-pub use set::{Cursor, Scan, WatchSet};
+pub use set::{WatchCursor, WatchScan, WatchSet};
 
 /// How long a stream may be idle before it reports its position. The heartbeat lets both ends detect a dead peer, and
 /// keeps a client whose keys never change from resuming at a compacted revision.
@@ -97,7 +97,7 @@ impl Watches {
             true => Span::one(prefix.into()),
             false => Span::of_prefix(prefix.as_bytes()),
         };
-        let cursor = Cursor {
+        let cursor = WatchCursor {
             span: span.clone(),
             next,
             skips_puts: false,

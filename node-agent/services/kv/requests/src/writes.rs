@@ -14,12 +14,12 @@ use kv_store::{Change, KvState, Outcome, Span, Step, Transaction};
 use replication::Replica;
 
 use crate::access::Grant;
-use crate::budget::Claim;
-use crate::consensus::session::Identity;
+use crate::budget::ResponseClaim;
+use crate::consensus::session::WriteIdentity;
 use crate::deadline::{Deadline, now, reached};
 use crate::outbox::Outbox;
 use crate::reads::ReadBarrier;
-use crate::{Limits, RequestError, Requester};
+use crate::{RequestError, RequestLimits, Requester};
 pub use offline::OfflineOutcome;
 use offline::OfflineWrites;
 use proposer::{Proposer, accepted};
@@ -33,7 +33,7 @@ pub struct Writes {
     barrier: Arc<ReadBarrier>,
     proposer: Arc<Proposer>,
     offline: OfflineWrites,
-    limits: Limits,
+    limits: RequestLimits,
 }
 
 impl Writes {
@@ -41,7 +41,7 @@ impl Writes {
         barrier: Arc<ReadBarrier>,
         proposer: Arc<Proposer>,
         offline: OfflineWrites,
-        limits: Limits,
+        limits: RequestLimits,
     ) -> Self {
         Self {
             replica: barrier.replica.clone(),
@@ -166,7 +166,7 @@ impl Writes {
         &self,
         change: &Change,
         requester: Requester<'_>,
-    ) -> Result<Option<Claim<'_>>, RequestError> {
+    ) -> Result<Option<ResponseClaim<'_>>, RequestError> {
         let (Change::Txn(txn), true) = (change, change.reads()) else {
             return Ok(None);
         };
@@ -231,7 +231,7 @@ impl Writes {
         change: &Change,
         requester: Requester<'_>,
     ) -> Result<Outcome, RequestError> {
-        let Some(identity) = Identity::of_client(requester).filter(|_| requester.may_be_retry()) else {
+        let Some(identity) = WriteIdentity::of_client(requester).filter(|_| requester.may_be_retry()) else {
             return Err(RequestError::QuotaExceeded(reason));
         };
         match self.proposer.cancel(&identity, requester.deadline).await {

@@ -41,7 +41,7 @@ const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Peeks whether the client starts with the HTTP/2 preface. Consumes no bytes.
-pub(super) async fn is_spoken(stream: &TcpStream) -> io::Result<bool> {
+pub(super) async fn has_preface(stream: &TcpStream) -> io::Result<bool> {
     let mut begin = [0; PREFACE.len()];
     loop {
         let length = stream.peek(&mut begin).await?;

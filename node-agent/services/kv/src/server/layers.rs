@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use kv_cache::{Cache, EdgeCache, Origin};
+use kv_cache::{CacheOrigin, EdgeCache, KvCacheLink};
 use kv_native::NativeApi;
 use kv_requests::cluster::PeerServer;
-use kv_requests::{Background, Handles, Settings, Upstream};
+use kv_requests::{Handles, MemberTasks, RequestSettings, Upstream};
 use kv_store::KvState;
 use replication::{Replica, ServeError, Shutdown};
 use tokio_util::task::TaskTracker;
@@ -14,17 +14,17 @@ use tokio_util::task::TaskTracker;
 pub(super) struct Layers {
     pub(super) handles: Arc<Handles>,
     pub(super) native: Arc<NativeApi>,
-    background: Background,
+    background: MemberTasks,
     edge: Option<Arc<EdgeCache>>,
     /// The replica holds only a weak reference, so dropping this stops serving peers.
-    _peer_handlers: Arc<(Arc<Origin>, PeerServer)>,
+    _peer_handlers: Arc<(Arc<CacheOrigin>, PeerServer)>,
 }
 
 impl Layers {
     /// Starts the layers, and registers the handlers for peer requests.
     pub(super) fn start(
-        settings: Settings,
-        cache: Option<Cache>,
+        settings: RequestSettings,
+        cache: Option<KvCacheLink>,
         replica: &Replica<KvState>,
         until: Shutdown,
         tasks: &TaskTracker,
@@ -40,7 +40,12 @@ impl Layers {
             .map(|edge| edge.router(handles.clone(), tasks.clone()));
         let native = Arc::new(NativeApi::new(handles.clone(), router));
 
-        let origin = Arc::new(Origin::new(handles.clone(), native.clone(), until, tasks.clone()));
+        let origin = Arc::new(CacheOrigin::new(
+            handles.clone(),
+            native.clone(),
+            until,
+            tasks.clone(),
+        ));
         let peer_handlers = Arc::new((origin, background.peers.clone()));
         background.peers.connections().answer_in_parts_for(
             &peer_handlers,

@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use kv_api::Refusal;
 use kv_native::NativeApi;
 use kv_requests::Handles;
-use kv_requests::budget::Cutoff;
+use kv_requests::budget::EvictionSignal;
 use kv_transport::http::{ConnectionSignals, HttpResponse, without_body};
 use replication::Shutdown;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -61,7 +61,7 @@ impl ClientConnection {
             native: layers.native.clone(),
             signals: ConnectionSignals {
                 until,
-                cutoff: Cutoff::default(),
+                eviction: EvictionSignal::default(),
             },
             is_full: false,
             name: None,
@@ -94,12 +94,12 @@ impl ClientConnection {
 
 impl Serve for ClientConnection {
     async fn serve(mut self, stream: TcpStream, is_full: bool) {
-        let cutoff = Cutoff::default();
-        (self.is_full, self.signals.cutoff) = (is_full, cutoff.clone());
+        let eviction = EvictionSignal::default();
+        (self.is_full, self.signals.eviction) = (is_full, eviction.clone());
         tokio::select! {
             biased;
             () = negotiate(stream, self) => {}
-            () = cutoff.evicted() => debug!("a slow client was disconnected: other requests waited for its memory"),
+            () = eviction.evicted() => debug!("a slow client was disconnected: other requests waited for its memory"),
         }
     }
 }
@@ -112,7 +112,7 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
         .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
         .ok();
     let Some(tls) = client.handles.authenticator.tls() else {
-        return match tokio::time::timeout(HEADER_TIMEOUT, http2::is_spoken(&stream)).await {
+        return match tokio::time::timeout(HEADER_TIMEOUT, http2::has_preface(&stream)).await {
             Ok(Ok(true)) => http2::serve(stream, client).await,
             Ok(Ok(false)) => serve_http1(stream, client).await,
             // The client is gone, or was silent for too long.
@@ -161,13 +161,13 @@ async fn serve_http1(stream: impl AsyncRead + AsyncWrite + Send + Unpin, client:
         .max_buf_size(BUFFER_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
-    let silent = async {
+    let lingered = async {
         until.requested().await;
         tokio::time::sleep(IDLE_LINGER).await;
     };
     let outcome = tokio::select! {
         outcome = &mut connection => outcome,
-        () = silent => {
+        () = lingered => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -15,7 +15,7 @@ use kv_api::{
     ApiResponse, Lifetime, Operation, Refusal, RequestOptions, RetrySafety, Step, Transaction, Value,
 };
 use kv_native::{DEFAULT_TIMEOUT, NativeResponse};
-use kv_requests::Settings;
+use kv_requests::RequestSettings;
 use kv_requests::access::{AccessFiles, Grant};
 use kv_requests::deadline::Deadline;
 use kv_requests::events::StreamEvent;
@@ -104,7 +104,7 @@ impl Front {
         tasks: &TaskTracker,
     ) -> Result<Self, ServeError> {
         let quota_bytes = u64::MAX;
-        let settings = Settings {
+        let settings = RequestSettings {
             value_bytes_max: 1 << 20,
             quota_bytes,
             doubt: DOUBT,

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use kv::server::Shown;
+use kv::server::StatusHandle;
 use kv::state::{KvState, Policy};
-use kv::{AccessFiles, Cache, CacheTerms, Kv, Metrics, Options};
+use kv::{AccessFiles, Kv, KvCacheLink, KvCacheOptions, Metrics, Options};
 use prometheus::{Registry, TextEncoder};
 use replication::{
     Durability, Leadership, MembershipError, Node, NodeOptions, Replica, Seeds, ServeError, Service as _,
@@ -36,12 +36,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Member {
     registry: Registry,
-    shown: Shown,
+    shown: StatusHandle,
     node: Node,
     replica: Replica<KvState>,
     until: Shutdown,
     service: JoinHandle<Result<(), ServeError>>,
-    cache: Option<Cache>,
+    cache: Option<KvCacheLink>,
 }
 
 /// A group of three in one directory.
@@ -51,7 +51,7 @@ pub(crate) struct Group {
     addresses: Vec<(SocketAddr, SocketAddr)>,
     members: BTreeMap<usize, Member>,
     /// What each cache follows.
-    caches: BTreeMap<usize, (Seeds, CacheTerms)>,
+    caches: BTreeMap<usize, (Seeds, KvCacheOptions)>,
     access: AccessFiles,
     /// That of members which start from now on.
     pub(crate) quota_bytes: u64,
@@ -175,7 +175,7 @@ impl Group {
         }
         let number = self.addresses.len();
         self.addresses.push((free_port(), free_port()));
-        let terms = CacheTerms {
+        let terms = KvCacheOptions {
             prefixes: vec![prefix.to_owned()],
             bytes_max: u64::MAX,
             rate_max: None,
@@ -205,7 +205,7 @@ impl Group {
         }
     }
 
-    async fn start_as(&mut self, number: usize, followed: Option<(Seeds, CacheTerms)>) {
+    async fn start_as(&mut self, number: usize, followed: Option<(Seeds, KvCacheOptions)>) {
         let (peer, own) = self.addresses[number];
         let data_dir = self.data_dir(number);
         let node_options = NodeOptions {
@@ -235,11 +235,11 @@ impl Group {
         let cache = match followed {
             Some((seeds, terms)) => {
                 let line = node.follow(&seeds, own.to_string(), 1 << 16).await.unwrap();
-                Some(Cache::new(line, terms))
+                Some(KvCacheLink::new(line, terms))
             }
             None => None,
         };
-        let (registry, shown) = (Registry::new(), Shown::default());
+        let (registry, shown) = (Registry::new(), StatusHandle::default());
         let options = Options {
             listen: self.leaders.local_addr().unwrap(),
             // A cache leads a group of its own.
@@ -292,7 +292,7 @@ impl Group {
         from: usize,
         to: usize,
         question: bytes::Bytes,
-    ) -> kv::peer::Reply {
+    ) -> kv::peer::PeerResponse {
         let asked = self.members[&from]
             .replica
             .ask(self.members[&to].replica.id(), question);

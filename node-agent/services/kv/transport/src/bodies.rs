@@ -9,7 +9,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING};
 use hyper::{Method, Request, StatusCode};
 use kv_api::Refusal;
-use kv_requests::budget::{Budget, Cutoff, FREE_BODY_BYTES, Hold, Taken};
+use kv_requests::budget::{Budget, EvictionSignal, FREE_BODY_BYTES, ReservationHold, Reserved};
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::{HEAD_BYTES, is_grpc};
@@ -20,7 +20,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const SURPLUS_BYTES_MAX: usize = 4 << 20;
 
 /// Removes the byte-order mark that Windows editors put before JSON (see [`strip_bom`]).
-pub fn without_mark(json: Bytes) -> Bytes {
+pub fn without_bom(json: Bytes) -> Bytes {
     match json[..] {
         // Valid JSON never starts with one of these bytes.
         [0xEF | 0xFE | 0xFF, ..] => strip_bom(json.to_vec()).into(),
@@ -30,22 +30,22 @@ pub fn without_mark(json: Bytes) -> Bytes {
 
 /// A request whose body may not have arrived yet. It holds a large body's reservation, so keep it until the response is
 /// ready.
-pub struct Arriving<'a> {
-    /// The request, whose body is read through [`Arriving::body`].
+pub struct IncomingRequest<'a> {
+    /// The request, whose body is read through [`IncomingRequest::body`].
     pub request: Request<Incoming>,
     budget: &'a Budget,
-    room: Taken,
+    reserved: Reserved,
     /// While a large body arrives: the hold that tracks its throughput, and the signal that evicts it.
-    paced: Option<(Hold, Cutoff)>,
+    paced: Option<(ReservationHold, EvictionSignal)>,
 }
 
-impl<'a> Arriving<'a> {
+impl<'a> IncomingRequest<'a> {
     /// Wraps a request. A large body reserves memory in `budget`.
     pub const fn new(request: Request<Incoming>, budget: &'a Budget) -> Self {
         Self {
             request,
             budget,
-            room: None,
+            reserved: None,
             paced: None,
         }
     }
@@ -77,7 +77,7 @@ impl<'a> Arriving<'a> {
             }
             if bytes.min(bytes_max) > FREE_BODY_BYTES {
                 admit(headers)?;
-                self.take_room(bytes.min(bytes_max), &mut whole).await?;
+                self.reserve(bytes.min(bytes_max), &mut whole).await?;
             }
         }
         let read = self.read(whole, bytes_max, admit).await;
@@ -87,8 +87,11 @@ impl<'a> Arriving<'a> {
 
     /// Makes the body's reservation evictable, for a request that may wait indefinitely for other clients. Its
     /// connection is closed if other requests need the memory.
-    pub fn yield_room(&mut self, cutoff: &Cutoff) {
-        self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff.clone()));
+    pub fn make_evictable(&mut self, eviction: &EvictionSignal) {
+        self.paced = self
+            .reserved
+            .clone()
+            .map(|reserved| (eviction.hold(reserved), eviction.clone()));
     }
 
     async fn read(
@@ -107,7 +110,7 @@ impl<'a> Arriving<'a> {
                 continue;
             }
             whole.extend_from_slice(&data);
-            if bytes > FREE_BODY_BYTES && self.room.is_none() {
+            if bytes > FREE_BODY_BYTES && self.reserved.is_none() {
                 // Without a `Content-Length`, reserve the maximum size at once. If bodies reserved memory
                 // incrementally, they could deadlock, each waiting for what the others hold.
                 admit(self.request.headers())?;
@@ -116,7 +119,7 @@ impl<'a> Arriving<'a> {
                     bytes_max = length.saturating_add(HEAD_BYTES).clamp(bytes, bytes_max);
                 }
                 let began = Instant::now();
-                self.take_room(bytes_max, &mut whole).await?;
+                self.reserve(bytes_max, &mut whole).await?;
                 end += began.elapsed();
             }
         }
@@ -131,7 +134,7 @@ impl<'a> Arriving<'a> {
         let late = |sentence: String| Refusal::new(StatusCode::REQUEST_TIMEOUT, sentence);
         let evicted = async {
             match &self.paced {
-                Some((_, cutoff)) => cutoff.evicted().await,
+                Some((_, eviction)) => eviction.evicted().await,
                 None => std::future::pending().await,
             }
         };
@@ -158,10 +161,13 @@ impl<'a> Arriving<'a> {
     }
 
     /// Waits for a reservation of `bytes`, and grows the buffer to that size.
-    async fn take_room(&mut self, bytes: usize, whole: &mut BytesMut) -> Result<(), Refusal> {
-        self.room = self.budget.take_by(bytes, None).await?;
-        let cutoff = Cutoff::default();
-        self.paced = self.room.clone().map(|room| (cutoff.hold(room), cutoff));
+    async fn reserve(&mut self, bytes: usize, whole: &mut BytesMut) -> Result<(), Refusal> {
+        self.reserved = self.budget.take_by(bytes, None).await?;
+        let eviction = EvictionSignal::default();
+        self.paced = self
+            .reserved
+            .clone()
+            .map(|reserved| (eviction.hold(reserved), eviction));
         whole.reserve(bytes.saturating_sub(whole.len()));
         Ok(())
     }
@@ -189,8 +195,8 @@ mod tests {
         let service = service_fn(move |request| {
             let (rooms, told) = (all.clone(), told.clone());
             async move {
-                let mut arriving = Arriving::new(request, &rooms);
-                let body = arriving.body(bytes_max, |_| Ok(())).await;
+                let mut incoming = IncomingRequest::new(request, &rooms);
+                let body = incoming.body(bytes_max, |_| Ok(())).await;
                 assert_eq!(body.map(|body| body.len()), Ok(bytes));
                 told.send(rooms.used()).ok();
                 Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
@@ -227,7 +233,7 @@ mod tests {
     #[test]
     fn marks_before_json_are_skipped() {
         let json = r#"{"oldValue":"a","newValue":"b"}"#;
-        assert_eq!(without_mark(json.into()), json);
-        assert_eq!(without_mark(format!("\u{feff}{json}").into()), json);
+        assert_eq!(without_bom(json.into()), json);
+        assert_eq!(without_bom(format!("\u{feff}{json}").into()), json);
     }
 }

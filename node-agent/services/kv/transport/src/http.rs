@@ -8,7 +8,7 @@ use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Response, StatusCode};
-use kv_requests::budget::Cutoff;
+use kv_requests::budget::EvictionSignal;
 use replication::Shutdown;
 
 /// Size of the prefix of a gRPC message: the compression flag and the length.
@@ -27,7 +27,7 @@ pub struct ConnectionSignals {
     /// Requested when the service stops.
     pub until: Shutdown,
     /// Closes the connection if its client is slow and holds memory that other requests wait for.
-    pub cutoff: Cutoff,
+    pub eviction: EvictionSignal,
 }
 
 /// Whether a request is a gRPC call.

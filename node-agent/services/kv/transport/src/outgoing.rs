@@ -16,7 +16,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt as _};
-use kv_requests::budget::Hold;
+use kv_requests::budget::ReservationHold;
 
 /// Size of the chunks that are passed to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -28,23 +28,23 @@ const DEFERRED_BYTES_MIN: usize = 128;
 /// A message that is encoded lazily, chunk by chunk.
 #[derive(Default)]
 pub struct Outgoing {
-    parts: VecDeque<Part>,
+    parts: VecDeque<OutgoingPart>,
     /// Encoded size of `parts`.
     parts_bytes: usize,
     /// Encoded bytes that follow `parts`.
     tail: Vec<u8>,
-    hold: Option<Arc<Hold>>,
+    hold: Option<Arc<ReservationHold>>,
 }
 
-enum Part {
-    Value(Bytes, Form),
+enum OutgoingPart {
+    Value(Bytes, ValueEncoding),
     /// Appends the next item of a list; returns `false` at the end.
     Items(Box<dyn FnMut(&mut Outgoing) -> bool + Send>),
 }
 
 /// How a value is encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum ValueEncoding {
     Raw,
     /// UTF-8 as the content of a JSON string.
     Escaped,
@@ -54,7 +54,7 @@ enum Form {
 /// A chunk that holds its response's reservation until the connection has sent it.
 struct Chunk {
     bytes: Bytes,
-    hold: Arc<Hold>,
+    hold: Arc<ReservationHold>,
 }
 
 impl Outgoing {
@@ -69,7 +69,7 @@ impl Outgoing {
     }
 
     /// Makes the message hold a reservation until it is sent.
-    pub fn holding(mut self, hold: Option<Hold>) -> Self {
+    pub fn holding(mut self, hold: Option<ReservationHold>) -> Self {
         self.hold = hold.map(Arc::new);
         self
     }
@@ -81,18 +81,18 @@ impl Outgoing {
 
     /// Appends a value without copying it.
     pub fn share(&mut self, value: impl AsRef<[u8]> + Into<Bytes>) {
-        self.share_as(value, Form::Raw);
+        self.share_as(value, ValueEncoding::Raw);
     }
 
-    fn share_as(&mut self, value: impl AsRef<[u8]> + Into<Bytes>, form: Form) {
+    fn share_as(&mut self, value: impl AsRef<[u8]> + Into<Bytes>, form: ValueEncoding) {
         let deferred_min = match form {
-            Form::Raw => SHARED_BYTES_MIN,
-            Form::Escaped | Form::Base64 => DEFERRED_BYTES_MIN,
+            ValueEncoding::Raw => SHARED_BYTES_MIN,
+            ValueEncoding::Escaped | ValueEncoding::Base64 => DEFERRED_BYTES_MIN,
         };
         if value.as_ref().len() < deferred_min {
             form.write(value.as_ref(), &mut self.tail);
         } else {
-            self.push(form.len(value.as_ref()), Part::Value(value.into(), form));
+            self.push(form.len(value.as_ref()), OutgoingPart::Value(value.into(), form));
         }
     }
 
@@ -105,7 +105,7 @@ impl Outgoing {
         write: impl Fn(T, &mut Self) + Send + 'static,
     ) {
         let next = move |out: &mut Self| items.next().map(|item| write(item, out)).is_some();
-        self.push(bytes, Part::Items(Box::new(next)));
+        self.push(bytes, OutgoingPart::Items(Box::new(next)));
     }
 
     /// Appends another message.
@@ -118,7 +118,7 @@ impl Outgoing {
         self.put(&other.tail);
     }
 
-    fn push(&mut self, bytes: usize, part: Part) {
+    fn push(&mut self, bytes: usize, part: OutgoingPart) {
         self.end_tail();
         self.parts_bytes += bytes;
         self.parts.push_back(part);
@@ -128,7 +128,8 @@ impl Outgoing {
         if !self.tail.is_empty() {
             self.parts_bytes += self.tail.len();
             let tail = mem::take(&mut self.tail);
-            self.parts.push_back(Part::Value(tail.into(), Form::Raw));
+            self.parts
+                .push_back(OutgoingPart::Value(tail.into(), ValueEncoding::Raw));
         }
     }
 
@@ -139,25 +140,25 @@ impl Outgoing {
             match self.parts.pop_front() {
                 None if self.tail.is_empty() => return None,
                 None => self.end_tail(),
-                Some(Part::Value(mut value, form)) => {
-                    let is_shared = form == Form::Raw && value.len() >= SHARED_BYTES_MIN;
+                Some(OutgoingPart::Value(mut value, form)) => {
+                    let is_shared = form == ValueEncoding::Raw && value.len() >= SHARED_BYTES_MIN;
                     if is_shared && !buffer.is_empty() {
-                        self.parts.push_front(Part::Value(value, form));
+                        self.parts.push_front(OutgoingPart::Value(value, form));
                         break;
                     }
                     let slice = value.split_to(form.cut(&value));
                     if !value.is_empty() {
-                        self.parts.push_front(Part::Value(value, form));
+                        self.parts.push_front(OutgoingPart::Value(value, form));
                     }
                     if is_shared {
                         return Some(slice);
                     }
                     form.write(&slice, buffer);
                 }
-                Some(Part::Items(mut next)) => {
+                Some(OutgoingPart::Items(mut next)) => {
                     let mut item = Self::from(mem::take(buffer));
                     if next(&mut item) {
-                        self.parts.push_front(Part::Items(next));
+                        self.parts.push_front(OutgoingPart::Items(next));
                     }
                     if item.parts.is_empty() {
                         *buffer = item.tail;
@@ -236,7 +237,7 @@ impl From<Vec<u8>> for Outgoing {
     }
 }
 
-impl Form {
+impl ValueEncoding {
     fn len(self, value: &[u8]) -> usize {
         match self {
             Self::Raw => value.len(),
@@ -281,13 +282,13 @@ impl Drop for Chunk {
 mod tests {
     use super::*;
     use crate::test_budget as budget;
-    use kv_requests::budget::Cutoff;
+    use kv_requests::budget::EvictionSignal;
 
     #[tokio::test]
     async fn room_is_held_until_the_last_chunk_is_dropped_and_values_are_not_copied() {
         let (budget, value) = (budget(), Bytes::from(vec![7; 3 * CHUNK_BYTES]));
-        let room = budget.try_take(value.len()).unwrap().unwrap();
-        let mut message = Outgoing::default().holding(Some(Cutoff::default().hold(room)));
+        let reserved = budget.try_take(value.len()).unwrap().unwrap();
+        let mut message = Outgoing::default().holding(Some(EvictionSignal::default().hold(reserved)));
         message.share(value.clone());
         let sent = chunks(stream::iter([Ok::<_, ()>(message)]));
         let mut sent: Vec<Bytes> = sent.map(Result::unwrap).collect().await;

@@ -168,9 +168,9 @@ pub(super) fn watched(event: StreamEvent) -> Result<Outgoing, Status> {
             "the watch fell behind, and its next revision has been compacted: read the keys again",
             oldest,
         )),
-        StreamEvent::Refused { status, sentence } => Err(withdrawn(status, sentence)),
+        StreamEvent::Refused { status, sentence } => Err(revoked(status, sentence)),
         StreamEvent::Subscribed | StreamEvent::Message(_) | StreamEvent::Overrun | StreamEvent::Beat => {
-            Err(another_shape())
+            Err(unexpected_response())
         }
     }
 }
@@ -185,11 +185,11 @@ pub(super) fn received(event: StreamEvent) -> Option<Result<Outgoing, Status>> {
         StreamEvent::Overrun => Some(Err(Status::resource_exhausted(
             "the subscriber was too slow and its queue overflowed: later messages are lost; subscribe again",
         ))),
-        StreamEvent::Refused { status, sentence } => Some(Err(withdrawn(status, sentence))),
+        StreamEvent::Refused { status, sentence } => Some(Err(revoked(status, sentence))),
         // HTTP/2 has its own keepalive, and the response headers already confirm the subscription.
         StreamEvent::Subscribed | StreamEvent::Beat => None,
         StreamEvent::Watching { .. } | StreamEvent::Changes(_) | StreamEvent::Compacted { .. } => {
-            Some(Err(another_shape()))
+            Some(Err(unexpected_response()))
         }
     }
 }
@@ -211,7 +211,7 @@ pub(super) fn refused_message(refusal: Refusal) -> Status {
     refused(refusal)
 }
 
-fn withdrawn(status: u16, sentence: String) -> Status {
+fn revoked(status: u16, sentence: String) -> Status {
     Status::new(StatusCode::from_u16(status).map_or(Code::Unknown, code), sentence)
 }
 
@@ -222,7 +222,7 @@ fn forgotten(sentence: &str, oldest: u64) -> Status {
 }
 
 /// The status for a response of the wrong kind. This is a bug.
-pub(super) fn another_shape() -> Status {
+pub(super) fn unexpected_response() -> Status {
     Status::internal("internal error: the operation returned an unexpected kind of response")
 }
 

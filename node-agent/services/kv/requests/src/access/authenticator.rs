@@ -162,7 +162,7 @@ impl Authenticator {
     }
 
     /// Turns an edge cache's offline writes into no-ops if their owners may no longer write those keys.
-    pub(crate) fn void_forbidden(&self, cache: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
+    pub(crate) fn drop_forbidden(&self, cache: NodeId, writes: &mut [(Owner, OfflineWrite)]) {
         let (mut writable, mut forbidden, mut unchecked) = (BTreeMap::new(), 0, 0);
         for (owner, write) in writes {
             let of_owner = || self.tokens(|tokens| tokens.table().writable_by(*owner));
@@ -204,7 +204,7 @@ impl Authenticator {
     }
 
     /// Waits until the client's token is removed or `check` refuses its current rights, and returns the refusal.
-    pub async fn withdrawn(&self, grant: &Grant, check: impl Fn(&Grant) -> Result<(), Refusal>) -> Refusal {
+    pub async fn revoked(&self, grant: &Grant, check: impl Fn(&Grant) -> Result<(), Refusal>) -> Refusal {
         if self.tokens.is_some() || self.upstream.is_some() {
             let mut changes = self.changes();
             while changes.changed().await.is_ok() {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::{Grant, Granted, Level, SCHEME};
+use super::{Grant, Level, SCHEME, TokenRights};
 
 /// The SHA-256 digest of a token. It identifies the token, but client ports do not accept it as a credential.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ impl Credential {
 
 /// One entry of the tokens file. Edge caches receive and store this format, so it must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Rule {
+pub(super) struct TokenRule {
     pub(super) name: String,
     pub(super) digest: TokenDigest,
     pub(super) access: Level,
@@ -73,7 +73,7 @@ pub(super) struct Rule {
 
 /// The entries of a tokens file in their order, with digests in place of the tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenTable(pub(super) Vec<Rule>);
+pub struct TokenTable(pub(super) Vec<TokenRule>);
 
 impl TokenTable {
     /// The number of entries.
@@ -116,11 +116,11 @@ impl TokenTable {
         prefixes.into_iter().collect()
     }
 
-    fn granted(&self, digest: &TokenDigest) -> Option<Granted> {
+    fn granted(&self, digest: &TokenDigest) -> Option<TokenRights> {
         // All entries are compared, so that the timing reveals nothing about them.
         let granting: Vec<_> = self.0.iter().filter(|rule| rule.digest.is(digest)).collect();
         let first = granting.first()?;
-        Some(Granted {
+        Some(TokenRights {
             name: first.name.clone(),
             owner: first.owner,
             rules: granting

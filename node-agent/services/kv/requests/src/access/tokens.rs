@@ -8,20 +8,20 @@ use kv_api::Refusal;
 use kv_store::Owner;
 use serde::Deserialize;
 
-use super::table::{Credential, Rule, TokenDigest, TokenTable};
+use super::table::{Credential, TokenDigest, TokenRule, TokenTable};
 use super::{Grant, Level, SCHEME};
 
 /// The JSON structure of the tokens file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct File {
-    tokens: Vec<Entry>,
+struct TokensFile {
+    tokens: Vec<TokenEntry>,
 }
 
 /// One rule. A token with several rules appears in several entries.
 #[derive(Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Entry {
+struct TokenEntry {
     /// The token's name, for error messages and logs.
     name: String,
     token: String,
@@ -31,7 +31,7 @@ struct Entry {
     prefix: Arc<str>,
 }
 
-impl std::fmt::Debug for Entry {
+impl std::fmt::Debug for TokenEntry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // The token is a secret and is never shown.
         write!(f, "{} {:?} {:?}", self.name, self.access, self.prefix)
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Entry {
 /// A parsed tokens file.
 #[derive(Debug, Clone)]
 pub struct Tokens {
-    entries: Vec<Entry>,
+    entries: Vec<TokenEntry>,
     table: TokenTable,
 }
 
@@ -52,7 +52,7 @@ impl Tokens {
     /// When the file is malformed, or a token in it is too short, too long, or cannot be sent in a header.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         // serde_json's own message would quote a value of the wrong type, and that may be a secret.
-        let file: File = serde_json::from_slice(bytes).map_err(|error| {
+        let file: TokensFile = serde_json::from_slice(bytes).map_err(|error| {
             format!(
                 "line {}, column {}: expected {{\"tokens\":[{{\"name\":…,\"token\":…,\"access\":\"read|write|admin\",\
                  \"prefix\":…}}]}} and nothing else",
@@ -79,7 +79,7 @@ impl Tokens {
                 ));
             }
         }
-        let rule = |entry: &Entry| Rule {
+        let rule = |entry: &TokenEntry| TokenRule {
             name: entry.name.clone(),
             digest: TokenDigest::of(entry.token.as_bytes()),
             access: entry.access,

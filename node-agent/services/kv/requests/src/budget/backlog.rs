@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::mpsc;
 
-use super::{Hold, Taken, Transfer};
+use super::{MeteredTransfer, ReservationHold, Reserved};
 
-type Entries<T> = Mutex<mpsc::Receiver<(T, Option<Hold>)>>;
+type Entries<T> = Mutex<mpsc::Receiver<(T, Option<ReservationHold>)>>;
 
 /// The receiving end of the queue.
 pub struct Backlog<T>(Arc<Entries<T>>);
 
 /// The sending end of the queue. Dropping it ends the stream after the queued entries.
 pub struct BacklogSender<T> {
-    entries: mpsc::Sender<(T, Option<Hold>)>,
-    transfer: Arc<Transfer>,
+    entries: mpsc::Sender<(T, Option<ReservationHold>)>,
+    transfer: Arc<MeteredTransfer>,
 }
 
 impl<T: Send + 'static> Backlog<T> {
@@ -25,7 +25,7 @@ impl<T: Send + 'static> Backlog<T> {
         let (entries, receiver) = mpsc::channel(entries_max);
         let receiver = Arc::new(Mutex::new(receiver));
         let queue = Arc::downgrade(&receiver);
-        let transfer = Transfer::new(move || {
+        let transfer = MeteredTransfer::new(move || {
             if let Some(queue) = queue.upgrade() {
                 let mut queue = locked(&queue);
                 queue.close();
@@ -47,8 +47,8 @@ impl<T: Send + 'static> Backlog<T> {
 
 impl<T> BacklogSender<T> {
     /// Appends an entry with its reservation. Returns `false` if the queue is full or closed.
-    pub fn push(&self, entry: T, room: Taken) -> bool {
-        let hold = room.map(|room| self.transfer.hold(room));
+    pub fn push(&self, entry: T, reserved: Reserved) -> bool {
+        let hold = reserved.map(|reserved| self.transfer.hold(reserved));
         self.entries.try_send((entry, hold)).is_ok()
     }
 

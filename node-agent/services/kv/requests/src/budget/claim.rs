@@ -7,76 +7,76 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-use super::{Budget, Busy, Taken};
+use super::{Budget, BudgetExhausted, Reserved};
 
 /// The reservation for one response, while that response is being prepared.
-pub struct Claim<'a> {
+pub struct ResponseClaim<'a> {
     budget: &'a Budget,
-    held: Mutex<Held>,
+    state: Mutex<ClaimState>,
 }
 
 #[derive(Default)]
-struct Held {
-    room: Taken,
+struct ClaimState {
+    reserved: Reserved,
     /// The size that was last requested, whether or not it was granted.
     bytes: usize,
 }
 
 impl Budget {
     /// Creates a claim that has reserved nothing yet.
-    pub fn claim(&self) -> Claim<'_> {
-        Claim {
+    pub fn claim(&self) -> ResponseClaim<'_> {
+        ResponseClaim {
             budget: self,
-            held: Mutex::default(),
+            state: Mutex::default(),
         }
     }
 }
 
-impl Claim<'_> {
+impl ResponseClaim<'_> {
     /// Whether the claim covers a response of this size, reserving more if that needs no wait. If not, drop the
-    /// response and call [`Claim::wait`].
+    /// response and call [`ResponseClaim::wait`].
     pub fn covers(&self, bytes: usize) -> bool {
-        let mut held = self.held();
+        let mut state = self.state();
         if bytes <= self.budget.free_bytes {
-            held.room = None;
+            state.reserved = None;
             return true;
         }
-        if held.room.is_some() && bytes <= held.bytes {
+        if state.reserved.is_some() && bytes <= state.bytes {
             return true;
         }
-        let had_waited = held.room.take().is_some();
-        held.bytes = bytes;
-        held.room = match had_waited {
+        let had_waited = state.reserved.take().is_some();
+        state.bytes = bytes;
+        state.reserved = match had_waited {
             // The result grew during the wait. Under steady writes, a request that queued again would starve.
             true => self.budget.overdraw(bytes),
             false => self.budget.try_take(bytes).unwrap_or_default(),
         };
-        held.room.is_some()
+        state.reserved.is_some()
     }
 
-    /// Waits for the memory that [`Claim::covers`] did not get. The next call of `covers` then succeeds.
-    pub async fn wait(&self, deadline: Option<Instant>) -> Result<(), Busy> {
-        let bytes = self.held().bytes;
-        let room = self.budget.take_by(bytes, deadline).await?;
-        self.held().room = room;
+    /// Waits for the memory that [`ResponseClaim::covers`] did not get. The next call of `covers` then succeeds.
+    pub async fn wait(&self, deadline: Option<Instant>) -> Result<(), BudgetExhausted> {
+        let bytes = self.state().bytes;
+        let reserved = self.budget.take_by(bytes, deadline).await?;
+        self.state().reserved = reserved;
         Ok(())
     }
 
     /// Takes the reservation out of the claim.
-    pub fn room(&self) -> Taken {
-        self.held().room.take()
+    pub fn reserved(&self) -> Reserved {
+        self.state().reserved.take()
     }
 
     /// Reserves memory for the response to a committed write. That response cannot be refused, so this may exceed the
     /// budget.
-    pub fn settle(&self, bytes: usize) -> Taken {
+    pub fn settle(&self, bytes: usize) -> Reserved {
         match self.covers(bytes) {
-            true => self.room(),
+            true => self.reserved(),
             false => self.budget.overdraw(bytes),
         }
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, ClaimState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -13,7 +13,7 @@ pub(crate) fn budget() -> Budget {
     Budget::of_responses(0, metrics.responses)
 }
 
-fn taken(budget: &Budget, bytes: usize) -> Arc<Room> {
+fn taken(budget: &Budget, bytes: usize) -> Arc<Reservation> {
     budget.try_take(bytes).unwrap().unwrap()
 }
 
@@ -24,7 +24,7 @@ async fn large_responses_wait_in_turn_and_small_ones_pass_them() {
     let mut second = Box::pin(budget.take(30 * MIB));
     assert!((&mut second).now_or_never().is_none());
     // This request would fit, but the second one has waited longer.
-    assert_eq!(budget.try_take(3 * MIB), Err(Busy));
+    assert_eq!(budget.try_take(3 * MIB), Err(BudgetExhausted));
     drop(taken(&budget, MIB));
     drop(whole_store);
     assert_eq!(budget.used(), 30 * MIB);
@@ -40,12 +40,12 @@ async fn the_smallest_waiting_response_is_served_first() {
     assert!((&mut early).now_or_never().is_none() && (&mut late).now_or_never().is_none());
     full.pop();
     assert!(late.now_or_never().is_some());
-    assert_eq!(budget.take_by(2 * MIB, Some(now())).await, Err(Busy));
+    assert_eq!(budget.take_by(2 * MIB, Some(now())).await, Err(BudgetExhausted));
     assert_eq!(budget.small.metrics.refused.get(), 1);
 }
 
 #[tokio::test]
-async fn a_stalled_client_loses_its_room_to_a_waiting_request() {
+async fn a_stalled_client_is_evicted_for_a_waiting_request() {
     let budget = budget();
     let (sender, stalled) = Backlog::new(4);
     assert!(sender.push("event", Some(taken(&budget, 30 * MIB))));
@@ -56,8 +56,8 @@ async fn a_stalled_client_loses_its_room_to_a_waiting_request() {
 }
 
 #[tokio::test]
-async fn a_fast_beginning_earns_no_long_stall() {
-    let (budget, transfer) = (budget(), Cutoff::default().transfer());
+async fn a_fast_start_earns_no_long_stall() {
+    let (budget, transfer) = (budget(), EvictionSignal::default().transfer());
     let began = now();
     let hold = transfer.hold(taken(&budget, 30 * MIB));
     hold.moved(20 * MIB);

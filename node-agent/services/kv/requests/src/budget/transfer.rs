@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Room;
+use super::Reservation;
 use crate::deadline::now;
 
 /// How long a transfer may stall while other requests wait for memory. This is longer than a few TCP retransmissions,
@@ -19,10 +19,10 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// The signal to evict a slow client. For a response, that closes the connection: hyper does not poll a body that the
 /// client does not read, so nothing else would free it.
 #[derive(Clone, Default)]
-pub struct Cutoff(Arc<CancellationToken>);
+pub struct EvictionSignal(Arc<CancellationToken>);
 
 /// One request body, response or stream in transit.
-pub struct Transfer {
+pub struct MeteredTransfer {
     pace: Mutex<Pace>,
     end: Box<dyn Fn() + Send + Sync>,
 }
@@ -35,22 +35,22 @@ struct Pace {
 }
 
 /// Ties a reservation to a transfer, which can then be evicted to free it.
-pub struct Hold {
-    room: Arc<Room>,
-    transfer: Arc<Transfer>,
+pub struct ReservationHold {
+    reserved: Arc<Reservation>,
+    transfer: Arc<MeteredTransfer>,
     number: u64,
 }
 
-impl Cutoff {
+impl EvictionSignal {
     /// Creates a transfer whose eviction triggers this signal.
-    pub fn transfer(&self) -> Arc<Transfer> {
+    pub fn transfer(&self) -> Arc<MeteredTransfer> {
         let signal = self.0.clone();
-        Transfer::new(move || signal.cancel())
+        MeteredTransfer::new(move || signal.cancel())
     }
 
     /// Holds the reservation of a single response.
-    pub fn hold(&self, room: Arc<Room>) -> Hold {
-        self.transfer().hold(room)
+    pub fn hold(&self, reserved: Arc<Reservation>) -> ReservationHold {
+        self.transfer().hold(reserved)
     }
 
     /// Waits until one of this signal's transfers is evicted.
@@ -59,7 +59,7 @@ impl Cutoff {
     }
 }
 
-impl Transfer {
+impl MeteredTransfer {
     /// `end` is called at most once, on eviction. It must cause all holds of the transfer to be dropped.
     pub(super) fn new(end: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         let pace = Pace {
@@ -74,21 +74,21 @@ impl Transfer {
     }
 
     /// Keeps the reservation until the returned hold is dropped.
-    pub fn hold(self: &Arc<Self>, room: Arc<Room>) -> Hold {
+    pub fn hold(self: &Arc<Self>, reserved: Arc<Reservation>) -> ReservationHold {
         let mut pace = self.pace();
         if pace.holds == 0 {
             pace.due = now() + STALL_MAX;
         }
         pace.holds += 1;
         drop(pace);
-        let mut ledger = room.pool.ledger();
+        let mut ledger = reserved.pool.ledger();
         ledger.last += 1;
         let number = ledger.last;
         ledger.holders.insert(number, self.clone());
         drop(ledger);
         let transfer = self.clone();
-        Hold {
-            room,
+        ReservationHold {
+            reserved,
             transfer,
             number,
         }
@@ -120,9 +120,9 @@ impl Transfer {
     }
 }
 
-impl Hold {
+impl ReservationHold {
     pub(super) fn bytes(&self) -> usize {
-        self.room.bytes
+        self.reserved.bytes
     }
 
     /// Records that the client has sent or received `bytes` more bytes.
@@ -131,9 +131,9 @@ impl Hold {
     }
 }
 
-impl Drop for Hold {
+impl Drop for ReservationHold {
     fn drop(&mut self) {
-        self.room.pool.ledger().holders.remove(&self.number);
+        self.reserved.pool.ledger().holders.remove(&self.number);
         self.transfer.pace().holds -= 1;
     }
 }

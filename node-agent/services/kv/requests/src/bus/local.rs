@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::budget::{Backlog, BacklogSender, Budget, Busy, Taken};
+use crate::budget::{Backlog, BacklogSender, Budget, BudgetExhausted, Reserved};
 
 /// Maximum number of messages queued for one subscriber. A subscriber that exceeds it is disconnected.
 const QUEUE_MAX: usize = 256;
@@ -22,22 +22,22 @@ const TURNS_MAX: usize = 4096;
 
 /// A message for one subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Message {
+pub struct BusMessage {
     /// The message's payload.
     pub value: Value,
     /// The token with which to reply; `None` for a published message.
     pub token: Option<Token>,
     /// The payload's reservation in the response budget, shared by all subscribers.
     #[serde(skip)]
-    pub room: Taken,
+    pub reserved: Reserved,
 }
 
 struct Subscriber {
     id: u64,
-    queue: BacklogSender<Message>,
+    queue: BacklogSender<BusMessage>,
 }
 
-struct Waiting {
+struct ReplySlot {
     secret: u64,
     reply: oneshot::Sender<Value>,
 }
@@ -45,7 +45,7 @@ struct Waiting {
 pub(crate) struct LocalBus {
     responses: Budget,
     subscribers: Mutex<BTreeMap<Arc<str>, Vec<Subscriber>>>,
-    waiting: Mutex<BTreeMap<u64, Waiting>>,
+    waiting: Mutex<BTreeMap<u64, ReplySlot>>,
     turns: Mutex<BTreeMap<Arc<str>, u64>>,
     last: AtomicU64,
 }
@@ -55,11 +55,11 @@ pub(super) struct Subscription {
     local: Arc<LocalBus>,
     address: Arc<str>,
     id: u64,
-    pub(super) messages: Backlog<Message>,
+    pub(super) messages: Backlog<BusMessage>,
 }
 
 /// A sender's pending reply. Dropping it stops the wait.
-pub(super) struct Wait {
+pub(super) struct PendingReply {
     local: Arc<LocalBus>,
     number: u64,
     pub token: Token,
@@ -87,10 +87,14 @@ impl LocalBus {
         address: &str,
         (value, token): (Value, Option<Token>),
         deadline: Option<Instant>,
-    ) -> Result<Message, Busy> {
+    ) -> Result<BusMessage, BudgetExhausted> {
         let bytes = if self.count(address) == 0 { 0 } else { value.len() };
-        let room = self.responses.take_by(bytes, deadline).await?;
-        Ok(Message { value, token, room })
+        let reserved = self.responses.take_by(bytes, deadline).await?;
+        Ok(BusMessage {
+            value,
+            token,
+            reserved,
+        })
     }
 
     fn next(&self) -> u64 {
@@ -120,19 +124,19 @@ impl LocalBus {
     }
 
     /// Delivers a message to all local subscribers of an address. Returns how many accepted it.
-    pub(super) fn publish(&self, address: &str, message: &Message) -> u64 {
+    pub(super) fn publish(&self, address: &str, message: &BusMessage) -> u64 {
         let mut subscribers = locked(&self.subscribers);
         let Some(all) = subscribers.get_mut(address) else {
             return 0;
         };
         // A subscriber with a full queue is disconnected, so that it never misses messages silently.
-        all.retain(|one| one.queue.push(message.clone(), message.room.clone()));
+        all.retain(|one| one.queue.push(message.clone(), message.reserved.clone()));
         all.len() as u64
     }
 
     /// Delivers a message to the subscriber at this index in the address's list. Returns whether it exists and accepted
     /// the message.
-    pub(super) fn send(&self, address: &str, place: u64, message: Message) -> bool {
+    pub(super) fn send(&self, address: &str, place: u64, message: BusMessage) -> bool {
         let mut subscribers = locked(&self.subscribers);
         let Some(all) = subscribers.get_mut(address) else {
             return false;
@@ -141,8 +145,8 @@ impl LocalBus {
         let Some(one) = all.get(place) else {
             return false;
         };
-        let room = message.room.clone();
-        let is_taken = one.queue.push(message, room);
+        let reserved = message.reserved.clone();
+        let is_taken = one.queue.push(message, reserved);
         if !is_taken {
             all.remove(place);
         }
@@ -161,7 +165,7 @@ impl LocalBus {
     }
 
     /// Registers a sender that awaits a reply, under an unguessable token; `None` if too many senders are waiting.
-    pub(super) fn wait(self: &Arc<Self>, member: u64) -> Option<Wait> {
+    pub(super) fn wait(self: &Arc<Self>, member: u64) -> Option<PendingReply> {
         let mut waiting = locked(&self.waiting);
         if waiting.len() >= WAITING_MAX {
             return None;
@@ -173,12 +177,12 @@ impl LocalBus {
         let (sender, reply) = oneshot::channel();
         waiting.insert(
             number,
-            Waiting {
+            ReplySlot {
                 secret,
                 reply: sender,
             },
         );
-        Some(Wait {
+        Some(PendingReply {
             local: self.clone(),
             number,
             token: Token {
@@ -217,7 +221,7 @@ impl Drop for Subscription {
     }
 }
 
-impl Drop for Wait {
+impl Drop for PendingReply {
     fn drop(&mut self) {
         locked(&self.local.waiting).remove(&self.number);
     }
@@ -231,15 +235,15 @@ mod tests {
     use crate::budget::tests::budget;
 
     /// The next message; `None` if the subscriber would have to wait.
-    fn next(subscription: &Subscription) -> Option<Option<Message>> {
+    fn next(subscription: &Subscription) -> Option<Option<BusMessage>> {
         subscription.messages.next().now_or_never()
     }
 
-    fn message(text: &str) -> Message {
-        Message {
+    fn message(text: &str) -> BusMessage {
+        BusMessage {
             value: text.into(),
             token: None,
-            room: None,
+            reserved: None,
         }
     }
 
@@ -308,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_go_round() {
+    fn round_robin_cursor_cycles() {
         let local = LocalBus::new(budget());
         let address: Arc<str> = "a".into();
         assert_eq!([(); 3].map(|()| local.turn(&address) % 2), [0, 1, 0]);

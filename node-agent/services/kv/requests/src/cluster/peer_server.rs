@@ -10,7 +10,7 @@ use replication::AskError;
 use crate::access::Authenticator;
 use crate::bus::local::LocalBus;
 use crate::consensus::leader::{CONFIRMED_AGE_MAX, LeaderClient, NoOutcome};
-use crate::peer::{self, NotOrdered, Question, Reply};
+use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
 
 /// Serves read-index requests, forwarded proposals, bus messages and the merges of edge caches.
 #[derive(Clone)]
@@ -43,17 +43,17 @@ impl PeerServer {
     ///
     /// # Errors
     /// When the request cannot be decoded, has a streamed response, or finds no memory.
-    pub async fn serve(&self, question: &[u8]) -> Result<Bytes, AskError> {
-        let (question, gathers_reads) =
-            peer::decode_question(question).map_err(|error| AskError(format!("no question: {error}")))?;
-        let reply = match question {
-            Question::ReadIndex => index_reply(self.leader.index_here(Duration::ZERO).await),
-            Question::Confirm => index_reply(self.leader.index_here(CONFIRMED_AGE_MAX).await),
-            Question::Bus(question) => {
-                let delivered = self.bus.answer(question).await;
-                Reply::Delivered(delivered.map_err(|busy| AskError(busy.to_string()))?)
+    pub async fn serve(&self, request: &[u8]) -> Result<Bytes, AskError> {
+        let (request, gathers_reads) =
+            peer::decode_question(request).map_err(|error| AskError(format!("no question: {error}")))?;
+        let reply = match request {
+            PeerRequest::ReadIndex => index_reply(self.leader.index_here(Duration::ZERO).await),
+            PeerRequest::Confirm => index_reply(self.leader.index_here(CONFIRMED_AGE_MAX).await),
+            PeerRequest::Bus(request) => {
+                let delivered = self.bus.answer(request).await;
+                PeerResponse::Delivered(delivered.map_err(|busy| AskError(busy.to_string()))?)
             }
-            Question::Order { confirmed, command } => {
+            PeerRequest::Order { confirmed, command } => {
                 let is_led = match confirmed {
                     true => self.leader.confirm_here().await.map_err(NoOutcome::NotOrdered),
                     false => Ok(()),
@@ -64,11 +64,11 @@ impl PeerServer {
                     Err(reason) => Err(reason),
                 })
             }
-            Question::Merge {
+            PeerRequest::Merge {
                 member,
                 mut remembered,
             } => {
-                self.authenticator.void_forbidden(member, &mut remembered);
+                self.authenticator.drop_forbidden(member, &mut remembered);
                 let merge = Request {
                     session: 0,
                     seq: 0,
@@ -77,7 +77,10 @@ impl PeerServer {
                 };
                 order_reply(self.leader.order(Command::Batch(vec![merge]), false).await)
             }
-            Question::Follow(_) | Question::Perform(_) | Question::About | Question::Tokens { .. } => {
+            PeerRequest::Follow(_)
+            | PeerRequest::Perform(_)
+            | PeerRequest::About
+            | PeerRequest::Tokens { .. } => {
                 return Err(AskError("no question: it is answered in parts".to_owned()));
             }
         };
@@ -85,17 +88,17 @@ impl PeerServer {
     }
 }
 
-fn order_reply(ordered: Result<Vec<Outcome>, NoOutcome>) -> Reply {
+fn order_reply(ordered: Result<Vec<Outcome>, NoOutcome>) -> PeerResponse {
     match ordered {
-        Ok(outcomes) => Reply::Ordered(outcomes),
-        Err(NoOutcome::NotOrdered(why)) => Reply::NotOrdered(why),
-        Err(_) => Reply::InDoubt,
+        Ok(outcomes) => PeerResponse::Ordered(outcomes),
+        Err(NoOutcome::NotOrdered(why)) => PeerResponse::NotOrdered(why),
+        Err(_) => PeerResponse::InDoubt,
     }
 }
 
-fn index_reply(index: Result<u64, NotOrdered>) -> Reply {
+fn index_reply(index: Result<u64, NotOrdered>) -> PeerResponse {
     match index {
-        Ok(index) => Reply::Index(index),
-        Err(why) => Reply::NotOrdered(why),
+        Ok(index) => PeerResponse::Index(index),
+        Err(why) => PeerResponse::NotOrdered(why),
     }
 }

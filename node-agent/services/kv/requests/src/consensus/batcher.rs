@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use super::leader::{LeaderClient, NoOutcome};
-use super::numbers::Numbers;
+use super::sequence::SequenceTracker;
 use crate::deadline::{Deadline, reached};
 
 /// Maximum number of queued proposals. Further callers wait.
@@ -22,7 +22,7 @@ const BATCH_REQUESTS_MAX: usize = 1024;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of log entries in flight. With more, each entry would hold fewer requests, and every entry has a
 /// fixed cost.
-const UNDER_WAY_MAX: usize = 3;
+const IN_FLIGHT_MAX: usize = 3;
 
 /// A request for the leader, with the channel for its outcome.
 pub(crate) struct Proposal {
@@ -87,7 +87,7 @@ impl PendingRequest {
                 () = reached(deadline.at) => {}
             }
             if !self.is_taken.swap(true, Ordering::AcqRel) {
-                return Err(NoOutcome::TakenBack);
+                return Err(NoOutcome::Withdrawn);
             }
         }
         tokio::select! {
@@ -103,9 +103,13 @@ impl PendingRequest {
 pub(crate) struct Batcher(mpsc::Sender<Proposal>);
 
 impl Batcher {
-    pub(crate) fn start(leader: Arc<LeaderClient>, numbers: Arc<Numbers>, tasks: &TaskTracker) -> Self {
+    pub(crate) fn start(
+        leader: Arc<LeaderClient>,
+        numbers: Arc<SequenceTracker>,
+        tasks: &TaskTracker,
+    ) -> Self {
         let (sender, proposals) = mpsc::channel(QUEUE_MAX);
-        let queue = Queue {
+        let queue = ProposalQueue {
             proposals,
             next: None,
         };
@@ -135,42 +139,42 @@ impl Batcher {
     }
 }
 
-async fn run(mut queue: Queue, leader: Arc<LeaderClient>, numbers: Arc<Numbers>) {
-    let mut under_way = FuturesUnordered::new();
+async fn run(mut queue: ProposalQueue, leader: Arc<LeaderClient>, numbers: Arc<SequenceTracker>) {
+    let mut in_flight = FuturesUnordered::new();
     loop {
         tokio::select! {
             // Poll the batches in flight first, so that a new one is sent before the next is collected.
             biased;
-            Some(_) = under_way.next() => {}
-            batch = queue.next_batch(), if under_way.len() < UNDER_WAY_MAX => match batch {
+            Some(_) = in_flight.next() => {}
+            batch = queue.next_batch(), if in_flight.len() < IN_FLIGHT_MAX => match batch {
                 Some(batch) if batch.requests.is_empty() => {}
                 // A panic fails only this batch, not the batcher. Its callers see an unknown outcome.
                 Some(batch) => {
-                    under_way.push(AssertUnwindSafe(batch.send(&leader, numbers.floor())).catch_unwind());
+                    in_flight.push(AssertUnwindSafe(batch.send(&leader, numbers.floor())).catch_unwind());
                 }
                 None => break,
             },
         }
     }
-    while under_way.next().await.is_some() {}
+    while in_flight.next().await.is_some() {}
 }
 
 /// The queued proposals.
-struct Queue {
+struct ProposalQueue {
     proposals: mpsc::Receiver<Proposal>,
     /// A proposal that did not fit into the previous batch.
     next: Option<Proposal>,
 }
 
-impl Queue {
+impl ProposalQueue {
     /// Waits for a proposal, and batches it with those queued behind it; `None` once all senders are dropped.
     /// Cancel-safe.
-    async fn next_batch(&mut self) -> Option<Batch> {
+    async fn next_batch(&mut self) -> Option<ProposalBatch> {
         let first = match self.next.take() {
             Some(proposal) => proposal,
             None => self.proposals.recv().await?,
         };
-        let mut batch = Batch::default();
+        let mut batch = ProposalBatch::default();
         batch.add(first);
         while batch.has_room() {
             match self.proposals.try_recv() {
@@ -190,7 +194,7 @@ impl Queue {
 
 /// The requests of one log entry.
 #[derive(Default)]
-struct Batch {
+struct ProposalBatch {
     requests: Vec<Request>,
     /// For each request, whether it is in this member's own session. `send` sets the floor of those.
     own: Vec<bool>,
@@ -199,7 +203,7 @@ struct Batch {
     confirmed: bool,
 }
 
-impl Batch {
+impl ProposalBatch {
     fn has_room(&self) -> bool {
         self.requests.len() < BATCH_REQUESTS_MAX && self.bytes < BATCH_BYTES_MAX
     }
@@ -228,7 +232,7 @@ impl Batch {
     }
 
     /// Drops the requests whose clients have disconnected, so that they are not applied.
-    fn leave_out_the_abandoned(&mut self) {
+    fn drop_abandoned(&mut self) {
         let is_awaited: Vec<bool> = self.outcomes.iter().map(|outcome| !outcome.is_closed()).collect();
         let mut awaited = is_awaited.iter();
         self.requests.retain(|_| awaited.next() == Some(&true));
@@ -248,7 +252,7 @@ impl Batch {
             false => Ok(()),
         };
         // Clients may have timed out during the confirmation.
-        self.leave_out_the_abandoned();
+        self.drop_abandoned();
         let ordered = match is_led {
             Ok(()) if self.requests.is_empty() => return,
             Ok(()) => leader.order(Command::Batch(self.requests), self.confirmed).await,

@@ -11,9 +11,9 @@ use replication::{NodeId, ProposeError, ReadError, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::outcomes::Outcomes;
+use super::outcomes::OutcomeCollector;
 use crate::deadline::{now, reached};
-use crate::peer::{self, NotOrdered, Question, Reply};
+use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
 
 /// Maximum age of a quorum's confirmation of the leader when a `confirmed` request is sent. If the quorum is lost
 /// within this window, the request's outcome is still unknown.
@@ -40,7 +40,7 @@ pub(crate) enum NoOutcome {
     /// The request may have been appended to the log.
     InDoubt,
     /// The request was withdrawn before it was sent to the leader.
-    TakenBack,
+    Withdrawn,
     /// The request is still in flight, but its caller has stopped waiting.
     Late,
 }
@@ -54,7 +54,7 @@ pub(crate) struct LeaderClient {
     /// epoch.
     latest_ms: watch::Sender<u64>,
 
-    pub(crate) outcomes: Arc<Outcomes>,
+    pub(crate) outcomes: Arc<OutcomeCollector>,
 }
 
 impl LeaderClient {
@@ -74,9 +74,9 @@ impl LeaderClient {
     pub(crate) async fn read_index(&self) -> Result<u64, NotOrdered> {
         match self.peers.leader() {
             Leader::Here => self.index_here(Duration::ZERO).await,
-            Leader::There(peer) => match self.ask(peer, peer::encode(&Question::ReadIndex)).await {
-                Some(Reply::Index(index)) => Ok(index),
-                Some(Reply::NotOrdered(why)) => Err(why),
+            Leader::There(peer) => match self.ask(peer, peer::encode(&PeerRequest::ReadIndex)).await {
+                Some(PeerResponse::Index(index)) => Ok(index),
+                Some(PeerResponse::NotOrdered(why)) => Err(why),
                 _ => Err(NotOrdered::NoLeader { leader: None }),
             },
             Leader::Unknown => Err(NotOrdered::NoLeader { leader: None }),
@@ -90,13 +90,13 @@ impl LeaderClient {
             Leader::Here => self.order_here(command).await,
             Leader::There(peer) => {
                 let asked = now();
-                let order = peer::encode_order(&Question::Order { confirmed, command });
+                let order = peer::encode_order(&PeerRequest::Order { confirmed, command });
                 match self.ask(peer, order).await {
-                    Some(Reply::Ordered(outcomes)) => {
+                    Some(PeerResponse::Ordered(outcomes)) => {
                         self.confirmed.send_replace(Some((peer, asked)));
                         Ok(outcomes)
                     }
-                    Some(Reply::NotOrdered(why)) => Err(NoOutcome::NotOrdered(why)),
+                    Some(PeerResponse::NotOrdered(why)) => Err(NoOutcome::NotOrdered(why)),
                     _ => Err(NoOutcome::InDoubt),
                 }
             }
@@ -126,13 +126,16 @@ impl LeaderClient {
         if known.is_some_and(|(id, at)| id == peer && asked - at < CONFIRMED_AGE_MAX) {
             return Ok(());
         }
-        let answer = tokio::time::timeout(2 * CONFIRM_WAIT, self.ask(peer, peer::encode(&Question::Confirm)));
+        let answer = tokio::time::timeout(
+            2 * CONFIRM_WAIT,
+            self.ask(peer, peer::encode(&PeerRequest::Confirm)),
+        );
         match answer.await {
-            Ok(Some(Reply::Index(_))) => {
+            Ok(Some(PeerResponse::Index(_))) => {
                 self.confirmed.send_replace(Some((peer, asked)));
                 Ok(())
             }
-            Ok(Some(Reply::NotOrdered(why))) => Err(why),
+            Ok(Some(PeerResponse::NotOrdered(why))) => Err(why),
             _ => Err(NotOrdered::NoLeader { leader: None }),
         }
     }
@@ -166,17 +169,17 @@ impl LeaderClient {
 
     /// Waits up to [`CATCH_UP_WAIT`] for the log's time to catch up with the clock. Until then, items that expired
     /// during an outage still exist.
-    async fn time_goes_on(&self) {
+    async fn wait_for_log_time(&self) {
         let mut latest = self.latest_ms.subscribe();
-        let goes_on = latest.wait_for(|latest| self.with_leases_until(*latest) > self.replica.unix_ms());
-        tokio::time::timeout(CATCH_UP_WAIT, goes_on).await.ok();
+        let caught_up = latest.wait_for(|latest| self.with_leases_until(*latest) > self.replica.unix_ms());
+        tokio::time::timeout(CATCH_UP_WAIT, caught_up).await.ok();
     }
 
     /// Commits a command on the leader itself.
     pub(crate) async fn order_here(&self, command: Command) -> Result<Vec<Outcome>, NoOutcome> {
         let Command::Batch(requests) = &command;
         if requests.iter().any(|request| request.change == Change::Expire) {
-            self.time_goes_on().await;
+            self.wait_for_log_time().await;
         }
         let latest_ms = self.time_may_pass_until();
         let outcomes = self.replica.propose_until(latest_ms, command).await;
@@ -211,14 +214,14 @@ impl LeaderClient {
     }
 
     /// Sends a request to the leader; `None` if no response arrives, or the leader changes meanwhile.
-    async fn ask(&self, peer: NodeId, question: Bytes) -> Option<Reply> {
-        let reply = self.peers.ask_leader(peer, question).await?;
+    async fn ask(&self, peer: NodeId, request: Bytes) -> Option<PeerResponse> {
+        let reply = self.peers.ask_leader(peer, request).await?;
         peer::decode(&reply).ok()
     }
 
     /// Sends a request to another member; `None` if no response arrives.
-    pub(crate) async fn ask_member(&self, peer: NodeId, question: &Question) -> Option<Reply> {
-        let reply = self.peers.ask(peer, peer::encode(question)).await?;
+    pub(crate) async fn ask_member(&self, peer: NodeId, request: &PeerRequest) -> Option<PeerResponse> {
+        let reply = self.peers.ask(peer, peer::encode(request)).await?;
         peer::decode(&reply).ok()
     }
 }

@@ -16,14 +16,14 @@ const APPLY_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// The requests whose outcomes this member waits for.
 #[derive(Debug, Default)]
-pub(crate) struct Outcomes {
+pub(crate) struct OutcomeCollector {
     /// The counter in the key distinguishes concurrent attempts of the same request.
-    slots: Mutex<BTreeMap<(RequestId, u64), Slot>>,
+    slots: Mutex<BTreeMap<(RequestId, u64), OutcomeSlot>>,
     next: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct OutcomeSlot {
     /// The bytes that all slots sharing this counter may still take; `None` for no limit.
     bytes_left: Option<Arc<AtomicUsize>>,
     /// The latest outcome, with the index of its log entry.
@@ -31,39 +31,39 @@ struct Slot {
 }
 
 /// A registration for the outcome of one request. Dropping it unregisters the request.
-pub(crate) struct Expected<'a> {
-    outcomes: &'a Outcomes,
+pub(crate) struct ExpectedOutcome<'a> {
+    outcomes: &'a OutcomeCollector,
     key: (RequestId, u64),
 }
 
-impl Outcomes {
+impl OutcomeCollector {
     /// Makes the state machine collect what a request reads. Call it before proposing the request.
     pub(crate) fn expect<'a>(
         self: &'a Arc<Self>,
         replica: &Replica<KvState>,
         request: RequestId,
         bytes_left: Option<Arc<AtomicUsize>>,
-    ) -> Expected<'a> {
+    ) -> ExpectedOutcome<'a> {
         replica.local(|state| state.attach(self));
         let key = (request, self.next.fetch_add(1, Ordering::Relaxed));
         let outcome = None;
-        self.slots().insert(key, Slot { bytes_left, outcome });
-        Expected { outcomes: self, key }
+        self.slots().insert(key, OutcomeSlot { bytes_left, outcome });
+        ExpectedOutcome { outcomes: self, key }
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<(RequestId, u64), Slot>> {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<(RequestId, u64), OutcomeSlot>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Slot {
+impl OutcomeSlot {
     fn bytes_wanted(&self) -> usize {
         let left = self.bytes_left.as_ref();
         left.map_or(usize::MAX, |left| left.load(Ordering::Relaxed))
     }
 }
 
-impl OutcomeSink for Outcomes {
+impl OutcomeSink for OutcomeCollector {
     fn bytes_wanted(&self, request: RequestId) -> usize {
         let slots = self.slots();
         let waiting = slots.range((request, 0)..=(request, u64::MAX));
@@ -84,7 +84,7 @@ impl OutcomeSink for Outcomes {
     }
 }
 
-impl Expected<'_> {
+impl ExpectedOutcome<'_> {
     /// The outcome of the log entry at `index`, if this member has applied the entry and collected its outcome.
     pub(crate) fn take(&self, index: u64) -> Option<Outcome> {
         let mut slots = self.outcomes.slots();
@@ -95,7 +95,7 @@ impl Expected<'_> {
         Some(outcome)
     }
 
-    /// Like [`Expected::take`], after waiting for this member to apply the entry. Returns `None` if the deadline passes
+    /// Like [`ExpectedOutcome::take`], after waiting for this member to apply the entry. Returns `None` if the deadline passes
     /// first, a snapshot replaced the entry, or the request read more than a transaction may.
     pub(crate) async fn applied(
         &self,
@@ -115,7 +115,7 @@ impl Expected<'_> {
     }
 }
 
-impl Drop for Expected<'_> {
+impl Drop for ExpectedOutcome<'_> {
     fn drop(&mut self) {
         self.outcomes.slots().remove(&self.key);
     }

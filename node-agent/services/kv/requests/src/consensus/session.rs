@@ -10,15 +10,15 @@ use tokio::sync::{Notify, watch};
 
 use super::batcher::{Batcher, PendingRequest, Proposal};
 use super::leader::wait_before_retry;
-use super::numbers::{Number, Numbers};
+use super::sequence::{SequenceNumber, SequenceTracker};
 use crate::Requester;
 use crate::deadline::{Deadline, reached};
 
 /// The session and sequence number that identify a write.
 #[derive(Debug)]
-pub(crate) enum Identity {
+pub(crate) enum WriteIdentity {
     /// This member assigned the ID, in its own session.
-    Own(Number),
+    Own(SequenceNumber),
     /// The client assigned the ID.
     Client {
         session: u64,
@@ -31,7 +31,7 @@ pub(crate) enum Identity {
     },
 }
 
-impl Identity {
+impl WriteIdentity {
     /// The ID that the client gave its request; `None` if it gave none.
     pub(crate) fn of_client(requester: Requester<'_>) -> Option<Self> {
         requester.terms.request.map(|ticket| Self::Client {
@@ -81,7 +81,7 @@ impl Identity {
 pub(crate) struct MemberSession {
     replica: Replica<KvState>,
     batcher: Batcher,
-    numbers: Arc<Numbers>,
+    numbers: Arc<SequenceTracker>,
     /// Publishes the session's ID each time one is opened.
     opened: watch::Sender<u64>,
     /// Notified when the group has expired the session.
@@ -89,7 +89,7 @@ pub(crate) struct MemberSession {
 }
 
 impl MemberSession {
-    pub(crate) fn new(replica: Replica<KvState>, batcher: Batcher, numbers: Arc<Numbers>) -> Self {
+    pub(crate) fn new(replica: Replica<KvState>, batcher: Batcher, numbers: Arc<SequenceTracker>) -> Self {
         Self {
             replica,
             batcher,
@@ -101,14 +101,21 @@ impl MemberSession {
 
     /// The client's request ID, or else a new one in this member's session. Returns `None` if no session is open by the
     /// deadline.
-    pub(crate) async fn identity(&self, requester: Requester<'_>, deadline: Deadline) -> Option<Identity> {
-        match Identity::of_client(requester) {
+    pub(crate) async fn identity(
+        &self,
+        requester: Requester<'_>,
+        deadline: Deadline,
+    ) -> Option<WriteIdentity> {
+        match WriteIdentity::of_client(requester) {
             Some(identity) => Some(identity),
-            None => self.number(requester.owner(), deadline).await.map(Identity::Own),
+            None => self
+                .number(requester.owner(), deadline)
+                .await
+                .map(WriteIdentity::Own),
         }
     }
 
-    async fn number(&self, owner: Owner, deadline: Deadline) -> Option<Number> {
+    async fn number(&self, owner: Owner, deadline: Deadline) -> Option<SequenceNumber> {
         loop {
             if let Some(number) = self.numbers.next(owner) {
                 return Some(number);

@@ -8,14 +8,14 @@ use base::atomic::{self, FileMode, Fsync, StagedFile};
 use base::is_disk_full;
 use tracing::error;
 
-use super::log::{self, Recovered, Stored};
+use super::log::{self, OutboxRecord, RecoveredOutbox};
 use super::queue;
 
 /// A larger file is rewritten with only the writes that are still queued.
 const FILE_BYTES_MAX: u64 = 3 * queue::BYTES_MAX as u64;
 
 /// The outbox file, open for appending.
-pub(super) struct Disk {
+pub(super) struct OutboxFile {
     path: PathBuf,
     file: File,
     length: u64,
@@ -26,18 +26,18 @@ pub(super) struct Disk {
 
 /// A failed write to the outbox file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum OutboxFileError {
     /// The file is unchanged, so the write can be retried.
     #[error("{0}")]
-    Once(io::Error),
+    Transient(io::Error),
     /// The file's contents on disk are unknown.
     #[error("{0}")]
-    ForGood(io::Error),
+    Fatal(io::Error),
 }
 
-impl Disk {
+impl OutboxFile {
     /// Opens the file and recovers its records. A copy of a damaged file is kept with the extension `damaged`.
-    pub(super) fn open(path: &Path) -> io::Result<(Self, Recovered)> {
+    pub(super) fn open(path: &Path) -> io::Result<(Self, RecoveredOutbox)> {
         let mut options = OpenOptions::new();
         let mut file = options
             .read(true)
@@ -68,14 +68,14 @@ impl Disk {
             }
         }
         if disk.needs_rewrite {
-            let writes = recovered.writes.iter().cloned().map(Stored::from);
-            let all: Vec<_> = std::iter::once(Stored::Last(recovered.last))
+            let writes = recovered.writes.iter().cloned().map(OutboxRecord::from);
+            let all: Vec<_> = std::iter::once(OutboxRecord::Last(recovered.last))
                 .chain(writes)
                 .collect();
-            match disk.begin(&all) {
+            match disk.rewrite(&all) {
                 Ok(()) => {}
-                Err(Broken::Once(error)) if is_disk_full(&error) => {}
-                Err(Broken::Once(error) | Broken::ForGood(error)) => return Err(error),
+                Err(OutboxFileError::Transient(error)) if is_disk_full(&error) => {}
+                Err(OutboxFileError::Transient(error) | OutboxFileError::Fatal(error)) => return Err(error),
             }
         }
         Ok((disk, recovered))
@@ -87,7 +87,7 @@ impl Disk {
     }
 
     /// Atomically replaces the file with one that holds these records, and syncs the file and its directory.
-    pub(super) fn begin(&mut self, records: &[Stored]) -> Result<(), Broken> {
+    pub(super) fn rewrite(&mut self, records: &[OutboxRecord]) -> Result<(), OutboxFileError> {
         let bytes = log::encode(records, true);
         let replace = || {
             let (staged, mut file) = StagedFile::create(self.path.with_extension("new"), FileMode::Default)?;
@@ -96,8 +96,8 @@ impl Disk {
             staged.commit(&self.path, Fsync::No)?;
             Ok(file)
         };
-        let file = replace().map_err(Broken::Once)?;
-        atomic::sync_parent(&self.path, Fsync::Yes).map_err(Broken::ForGood)?;
+        let file = replace().map_err(OutboxFileError::Transient)?;
+        atomic::sync_parent(&self.path, Fsync::Yes).map_err(OutboxFileError::Fatal)?;
         self.file = file;
         self.needs_rewrite = false;
         self.length = bytes.len() as u64;
@@ -105,21 +105,21 @@ impl Disk {
     }
 
     /// Appends records and syncs them to disk.
-    pub(super) fn append(&mut self, records: &[Stored]) -> Result<(), Broken> {
+    pub(super) fn append(&mut self, records: &[OutboxRecord]) -> Result<(), OutboxFileError> {
         if records.is_empty() {
             return Ok(());
         }
         if self.needs_rewrite {
-            return Err(Broken::Once(io::ErrorKind::StorageFull.into()));
+            return Err(OutboxFileError::Transient(io::ErrorKind::StorageFull.into()));
         }
         let bytes = log::encode(records, false);
         let at_end = self.file.seek(SeekFrom::Start(self.length));
         if let Err(error) = at_end.and_then(|_| self.file.write_all(&bytes)) {
-            self.file.set_len(self.length).map_err(Broken::ForGood)?;
-            return Err(Broken::Once(error));
+            self.file.set_len(self.length).map_err(OutboxFileError::Fatal)?;
+            return Err(OutboxFileError::Transient(error));
         }
         // A failed fsync cannot be retried: the kernel reports a writeback error only once.
-        self.file.sync_data().map_err(Broken::ForGood)?;
+        self.file.sync_data().map_err(OutboxFileError::Fatal)?;
         self.length += bytes.len() as u64;
         Ok(())
     }
@@ -134,32 +134,32 @@ mod tests {
     fn torn_file_opens_on_a_full_disk_and_is_rewritten_later() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("outbox");
-        let torn = [log::encode(&[Stored::Last(7)], true), vec![9, 0, 0]].concat();
+        let torn = [log::encode(&[OutboxRecord::Last(7)], true), vec![9, 0, 0]].concat();
         fs::write(&path, torn).unwrap();
         std::os::unix::fs::symlink("/dev/full", path.with_extension("new")).unwrap();
-        let (mut disk, recovered) = Disk::open(&path).unwrap();
+        let (mut disk, recovered) = OutboxFile::open(&path).unwrap();
         assert_eq!(recovered.last, 7);
-        assert!(disk.wants_rewrite() && disk.append(&[Stored::Last(8)]).is_err());
+        assert!(disk.wants_rewrite() && disk.append(&[OutboxRecord::Last(8)]).is_err());
         assert!(!path.with_extension("new").exists());
-        disk.begin(&[Stored::Last(8)]).unwrap();
-        disk.append(&[Stored::Last(9)]).unwrap();
-        assert_eq!(Disk::open(&path).unwrap().1.last, 9);
+        disk.rewrite(&[OutboxRecord::Last(8)]).unwrap();
+        disk.append(&[OutboxRecord::Last(9)]).unwrap();
+        assert_eq!(OutboxFile::open(&path).unwrap().1.last, 9);
     }
 
     #[test]
     fn records_are_found_again_and_a_torn_tail_is_cut() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("outbox");
-        let (mut disk, recovered) = Disk::open(&path).unwrap();
-        assert_eq!(recovered, Recovered::default());
-        disk.append(&[Stored::Last(7)]).unwrap();
+        let (mut disk, recovered) = OutboxFile::open(&path).unwrap();
+        assert_eq!(recovered, RecoveredOutbox::default());
+        disk.append(&[OutboxRecord::Last(7)]).unwrap();
         let whole = fs::read(&path).unwrap();
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         file.write_all(&[9, 0, 0, 0, 1, 2]).unwrap();
-        let (mut disk, recovered) = Disk::open(&path).unwrap();
+        let (mut disk, recovered) = OutboxFile::open(&path).unwrap();
         assert_eq!((recovered.last, recovered.is_damaged), (7, false));
-        disk.append(&[Stored::Last(8)]).unwrap();
-        let (_, recovered) = Disk::open(&path).unwrap();
+        disk.append(&[OutboxRecord::Last(8)]).unwrap();
+        let (_, recovered) = OutboxFile::open(&path).unwrap();
         assert_eq!((recovered.last, recovered.is_damaged), (8, false));
         assert!(fs::read(&path).unwrap().len() < 2 * whole.len());
     }
@@ -179,27 +179,27 @@ mod tests {
             unix_ms: 4,
             policy: Policy::Arrival,
         };
-        let stored = [Stored::WriteFor(5, write, Owner::of("app"))];
-        Disk::open(&path).unwrap().0.append(&stored).unwrap();
+        let stored = [OutboxRecord::WriteFor(5, write, Owner::of("app"))];
+        OutboxFile::open(&path).unwrap().0.append(&stored).unwrap();
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         file.write_all(&[9, 0, 0, 0, 1, 2]).unwrap();
-        let (_, torn) = Disk::open(&path).unwrap();
-        let (_, begun_anew) = Disk::open(&path).unwrap();
+        let (_, torn) = OutboxFile::open(&path).unwrap();
+        let (_, rewritten) = OutboxFile::open(&path).unwrap();
         assert_eq!(torn.writes[0].owner, Owner::of("app"));
-        assert_eq!(begun_anew.writes, torn.writes);
+        assert_eq!(rewritten.writes, torn.writes);
     }
 
     #[test]
-    fn damage_is_told_and_the_file_kept() {
+    fn damage_is_reported_and_the_file_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("outbox");
-        let (mut disk, _) = Disk::open(&path).unwrap();
-        disk.append(&[Stored::Last(7)]).unwrap();
-        disk.append(&[Stored::Last(8)]).unwrap();
+        let (mut disk, _) = OutboxFile::open(&path).unwrap();
+        disk.append(&[OutboxRecord::Last(7)]).unwrap();
+        disk.append(&[OutboxRecord::Last(8)]).unwrap();
         let mut bytes = fs::read(&path).unwrap();
         bytes[8 + 8 + 8] ^= 1;
         fs::write(&path, &bytes).unwrap();
-        let (_, recovered) = Disk::open(&path).unwrap();
+        let (_, recovered) = OutboxFile::open(&path).unwrap();
         assert!(recovered.is_damaged);
         assert_eq!(recovered.last, 8);
         assert_eq!(fs::read(path.with_extension("damaged")).unwrap(), bytes);

@@ -13,7 +13,7 @@ use kv_store::{OfflineWrite, Owner};
 use replication::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::queue::Own;
+use super::queue::QueuedWrite;
 
 const MAGIC: &[u8; 8] = b"QROUTB01";
 const HEAD_BYTES: usize = 8;
@@ -22,31 +22,31 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 
 /// One record of the outbox file. A stored format: only append variants and fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stored {
+pub enum OutboxRecord {
     /// The last sequence number that was used before this file was created.
     Last(u64),
     /// A write, with the node ID that the member had when it accepted the write.
     Write(NodeId, OfflineWrite),
-    /// As [`Stored::Write`], with the owner of the original request.
+    /// As [`OutboxRecord::Write`], with the owner of the original request.
     WriteFor(NodeId, OfflineWrite, Owner),
 }
 
-impl From<Own> for Stored {
-    fn from(own: Own) -> Self {
-        match own.owner {
-            Owner::NOBODY => Self::Write(own.member, own.write),
-            owner => Self::WriteFor(own.member, own.write, owner),
+impl From<QueuedWrite> for OutboxRecord {
+    fn from(entry: QueuedWrite) -> Self {
+        match entry.owner {
+            Owner::NOBODY => Self::Write(entry.member, entry.write),
+            owner => Self::WriteFor(entry.member, entry.write, owner),
         }
     }
 }
 
 /// The records that were recovered from an outbox file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredOutbox {
     /// The last sequence number that was used.
     pub last: u64,
     /// The writes, in order.
-    pub writes: Vec<Own>,
+    pub writes: Vec<QueuedWrite>,
     /// Length of the file's intact prefix, in bytes.
     pub good_bytes: usize,
     /// Whether acknowledged records may be missing.
@@ -55,7 +55,7 @@ pub struct Recovered {
 
 /// Encodes records. A new file needs `with_magic`.
 #[must_use]
-pub fn encode<'a>(records: impl IntoIterator<Item = &'a Stored>, with_magic: bool) -> Vec<u8> {
+pub fn encode<'a>(records: impl IntoIterator<Item = &'a OutboxRecord>, with_magic: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     if with_magic {
         bytes.extend_from_slice(MAGIC);
@@ -72,8 +72,8 @@ pub fn encode<'a>(records: impl IntoIterator<Item = &'a Stored>, with_magic: boo
 
 /// Decodes a file. Never fails: unreadable records are skipped, and the result reports the damage.
 #[must_use]
-pub fn recover(bytes: &[u8]) -> Recovered {
-    let mut recovered = Recovered::default();
+pub fn recover(bytes: &[u8]) -> RecoveredOutbox {
+    let mut recovered = RecoveredOutbox::default();
     if bytes.is_empty() {
         return recovered;
     }
@@ -103,22 +103,22 @@ pub fn recover(bytes: &[u8]) -> Recovered {
     recovered
 }
 
-impl Recovered {
-    fn take(&mut self, record: Stored) {
+impl RecoveredOutbox {
+    fn take(&mut self, record: OutboxRecord) {
         match record {
-            Stored::Last(last) => self.last = self.last.max(last),
-            Stored::Write(member, write) => self.take_write(member, write, Owner::NOBODY),
-            Stored::WriteFor(member, write, owner) => self.take_write(member, write, owner),
+            OutboxRecord::Last(last) => self.last = self.last.max(last),
+            OutboxRecord::Write(member, write) => self.take_write(member, write, Owner::NOBODY),
+            OutboxRecord::WriteFor(member, write, owner) => self.take_write(member, write, owner),
         }
     }
 
     fn take_write(&mut self, member: NodeId, write: OfflineWrite, owner: Owner) {
         self.last = self.last.max(write.number);
-        self.writes.push(Own { member, write, owner });
+        self.writes.push(QueuedWrite { member, write, owner });
     }
 }
 
-fn record_at(bytes: &[u8], at: usize) -> Option<(Stored, usize)> {
+fn record_at(bytes: &[u8], at: usize) -> Option<(OutboxRecord, usize)> {
     let number = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let length = usize::try_from(number(at)?).ok()?;
     if length == 0 || length > RECORD_BYTES_MAX {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kv_store::{Item, Lineage, OfflineWrite, Owner, Policy, Value};
 use replication::NodeId;
 
-use super::log::Recovered;
+use super::log::RecoveredOutbox;
 
 /// Maximum number of queued writes.
 pub const WRITES_MAX: usize = 65_536;
@@ -21,7 +21,7 @@ const MERGE_BYTES_MAX: usize = 1 << 20;
 
 /// A queued offline write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Own {
+pub struct QueuedWrite {
     /// The node ID that the member had when it accepted the write.
     pub member: NodeId,
     /// The write, as it will be merged.
@@ -33,8 +33,8 @@ pub struct Own {
 
 /// The queued writes, and the space reserved for further ones.
 #[derive(Debug, Default)]
-pub struct Writes {
-    writes: BTreeMap<u64, Own>,
+pub struct OutboxQueue {
+    writes: BTreeMap<u64, QueuedWrite>,
     /// For each key, the sequence numbers of its writes, in order.
     chains: BTreeMap<Arc<str>, Vec<u64>>,
     bytes: usize,
@@ -46,7 +46,7 @@ pub struct Writes {
 
 /// An offline write that has no sequence number yet.
 #[derive(Debug, Clone)]
-pub struct Draft {
+pub struct NewOfflineWrite {
     /// Node id of the member that accepts the write.
     pub member: NodeId,
     /// The key to write.
@@ -69,16 +69,16 @@ pub fn size(key: &str, value: Option<&Value>) -> usize {
     WRITE_BYTES + key.len() + value.map_or(0, |value| value.as_ref().len())
 }
 
-impl Writes {
+impl OutboxQueue {
     /// Builds the queue from a recovered file.
     #[must_use]
-    pub fn of(recovered: &Recovered) -> Self {
+    pub fn of(recovered: &RecoveredOutbox) -> Self {
         let mut outbox = Self {
             last: recovered.last,
             ..Self::default()
         };
-        for own in &recovered.writes {
-            outbox.keep(own.clone());
+        for entry in &recovered.writes {
+            outbox.keep(entry.clone());
         }
         outbox
     }
@@ -108,7 +108,7 @@ impl Writes {
     }
 
     /// The queued writes, in order.
-    pub fn iter(&self) -> impl Iterator<Item = &Own> {
+    pub fn iter(&self) -> impl Iterator<Item = &QueuedWrite> {
         self.writes.values()
     }
 
@@ -123,7 +123,7 @@ impl Writes {
         fits
     }
 
-    /// Releases space that [`Writes::promise`] reserved.
+    /// Releases space that [`OutboxQueue::promise`] reserved.
     pub fn release(&mut self, bytes: usize) {
         self.promised -= 1;
         self.promised_bytes -= bytes;
@@ -131,7 +131,7 @@ impl Writes {
 
     /// Assigns a sequence number to a write. `present` is the key's item in this member's state, and `merged` is this
     /// member's last sequence number that the group has merged.
-    pub fn draw_up(&mut self, draft: Draft, present: Option<&Item>, merged: u64) -> Own {
+    pub fn draw_up(&mut self, draft: NewOfflineWrite, present: Option<&Item>, merged: u64) -> QueuedWrite {
         self.last = self.last.max(merged) + 1;
         // A later write gets a later time, even if the clock went back.
         self.last_ms = draft.unix_ms.max(self.last_ms + 1);
@@ -141,12 +141,12 @@ impl Writes {
             .and_then(|chain| chain.last())
             .map(|number| &self.writes[number]);
         let (base, after) = match before {
-            Some(own) if own.write.value.is_none() => (0, 0),
-            Some(own) => (own.write.base, own.write.number),
+            Some(entry) if entry.write.value.is_none() => (0, 0),
+            Some(entry) => (entry.write.base, entry.write.number),
             None => (present.map_or(0, |item| item.revision), 0),
         };
         let (session, seq) = draft.request;
-        Own {
+        QueuedWrite {
             member: draft.member,
             owner: draft.owner,
             write: OfflineWrite {
@@ -164,8 +164,8 @@ impl Writes {
     }
 
     /// Adds a write that is on disk or is being written.
-    pub fn keep(&mut self, own: Own) {
-        let write = &own.write;
+    pub fn keep(&mut self, entry: QueuedWrite) {
+        let write = &entry.write;
         self.last = self.last.max(write.number);
         self.last_ms = self.last_ms.max(write.unix_ms);
         self.bytes += size(&write.key, write.value.as_ref());
@@ -173,19 +173,19 @@ impl Writes {
             .entry(write.key.clone())
             .or_default()
             .push(write.number);
-        self.writes.insert(write.number, own);
+        self.writes.insert(write.number, entry);
     }
 
     /// Removes a write that was merged or could not be stored.
     pub fn forget(&mut self, number: u64) {
-        let Some(own) = self.writes.remove(&number) else {
+        let Some(entry) = self.writes.remove(&number) else {
             return;
         };
-        self.bytes -= size(&own.write.key, own.write.value.as_ref());
-        if let Some(chain) = self.chains.get_mut(&own.write.key) {
+        self.bytes -= size(&entry.write.key, entry.write.value.as_ref());
+        if let Some(chain) = self.chains.get_mut(&entry.write.key) {
             chain.retain(|other| *other != number);
             if chain.is_empty() {
-                self.chains.remove(&own.write.key);
+                self.chains.remove(&entry.write.key);
             }
         }
     }
@@ -196,8 +196,8 @@ impl Writes {
         let done = self
             .writes
             .values()
-            .filter(|own| own.write.number <= merged(own.member));
-        done.map(|own| own.write.number).collect()
+            .filter(|entry| entry.write.number <= merged(entry.member));
+        done.map(|entry| entry.write.number).collect()
     }
 
     /// The oldest writes up to sequence number `upto` that fit into one log entry, with their owners, and the node ID
@@ -209,14 +209,14 @@ impl Writes {
         let batch: Vec<_> = self
             .writes
             .values()
-            .take_while(|own| own.member == member && own.write.number <= upto)
+            .take_while(|entry| entry.member == member && entry.write.number <= upto)
             .take(MERGE_WRITES_MAX)
-            .take_while(|own| {
+            .take_while(|entry| {
                 let fits = bytes < MERGE_BYTES_MAX;
-                bytes += size(&own.write.key, own.write.value.as_ref());
+                bytes += size(&entry.write.key, entry.write.value.as_ref());
                 fits
             })
-            .map(|own| (own.owner, own.write.clone()))
+            .map(|entry| (entry.owner, entry.write.clone()))
             .collect();
         (!batch.is_empty()).then_some((member, batch))
     }
@@ -225,17 +225,17 @@ impl Writes {
     /// replicated state. Returns `None` if no write up to sequence number `upto` is queued for the key, or all of them
     /// would lose their conflict.
     #[must_use]
-    pub fn shows(&self, key: &str, present: Option<&Item>, upto: u64) -> Option<Shown> {
+    pub fn shows(&self, key: &str, present: Option<&Item>, upto: u64) -> Option<PendingItem> {
         let chain = self.chains.get(key)?;
-        let mut shown: Option<Shown> = None;
+        let mut shown: Option<PendingItem> = None;
         let chain = chain
             .iter()
             .filter(|number| **number <= upto)
             .map(|number| &self.writes[number]);
-        for Own { member, write, .. } in chain {
+        for QueuedWrite { member, write, .. } in chain {
             let present = match &shown {
                 None => present,
-                Some(Shown(item)) => item.as_ref(),
+                Some(PendingItem(item)) => item.as_ref(),
             };
             let wins = Item::yields_to(present, *member, write);
             if wins {
@@ -247,7 +247,7 @@ impl Writes {
                     number: write.number,
                     lineage: Lineage::default(),
                 });
-                shown = Some(Shown(item));
+                shown = Some(PendingItem(item));
             }
         }
         shown
@@ -256,7 +256,7 @@ impl Writes {
 
 /// A key's item with the queued writes applied; `None` if they delete it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown(pub Option<Item>);
+pub struct PendingItem(pub Option<Item>);
 
 #[cfg(test)]
 mod tests;

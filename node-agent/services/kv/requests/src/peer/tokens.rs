@@ -54,7 +54,7 @@ impl TokensCopy {
 mod tests {
     use super::*;
     use crate::access::Tokens;
-    use crate::peer::Question;
+    use crate::peer::PeerRequest;
 
     #[test]
     fn golden_bytes_have_no_token_and_any_damage_is_noticed() {
@@ -80,7 +80,7 @@ mod tests {
         }
         let (group, known, wait) = (7, None, true);
         assert_eq!(
-            &encode(&Question::Tokens { group, known, wait })[..],
+            &encode(&PeerRequest::Tokens { group, known, wait })[..],
             b"\x08\x07\0\x01"
         );
     }

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use crate::RequestError;
-use crate::budget::{Budget, Taken};
+use crate::budget::{Budget, Reserved};
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, wait_before_retry};
 use crate::deadline::{Deadline, reached};
@@ -33,7 +33,7 @@ pub struct Fetched<T> {
     /// The store's revision at the time of the read.
     pub revision: u64,
     /// The reservation in the response budget, to be held until the response is sent.
-    pub room: Taken,
+    pub reserved: Reserved,
 }
 
 impl<T, E> Fetched<Result<T, E>> {
@@ -42,12 +42,12 @@ impl<T, E> Fetched<Result<T, E>> {
         let Self {
             value,
             revision,
-            room,
+            reserved,
         } = self;
         value.map(|value| Fetched {
             value,
             revision,
-            room,
+            reserved,
         })
     }
 }
@@ -172,7 +172,7 @@ impl ReadBarrier {
                     return Ok(Fetched {
                         value,
                         revision,
-                        room: claim.room(),
+                        reserved: claim.reserved(),
                     });
                 }
                 None => claim.wait(deadline.at).await?,
@@ -195,7 +195,7 @@ impl ReadBarrier {
                 return Ok(Fetched {
                     value,
                     revision,
-                    room: claim.room(),
+                    reserved: claim.reserved(),
                 });
             }
             claim.wait(deadline.at).await?;

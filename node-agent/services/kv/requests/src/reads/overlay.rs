@@ -9,7 +9,7 @@ use kv_store::{Key, KvState};
 use replication::Replica;
 
 use crate::outbox::Outbox;
-use crate::outbox::queue::Shown;
+use crate::outbox::queue::PendingItem;
 use crate::rows;
 
 /// The keys with `prefix` that sort after `after`, and the store's revision. There are more than `limit` rows if more keys
@@ -33,7 +33,7 @@ pub(super) fn list(
     });
     for key in queued {
         let (item, is_queued) = match outbox.shows(&key) {
-            (Some(Shown(item)), _) => (item, true),
+            (Some(PendingItem(item)), _) => (item, true),
             (None, item) => (item, false),
         };
         let key = Key::from(key);
@@ -92,8 +92,8 @@ fn overlaid(
     });
     for key in queued {
         match outbox.shows(&key) {
-            (Some(Shown(Some(item))), _) => records.entry(key.into()).or_default().value = item.value,
-            (Some(Shown(None)), _) => drop(records.remove(key.as_bytes())),
+            (Some(PendingItem(Some(item))), _) => records.entry(key.into()).or_default().value = item.value,
+            (Some(PendingItem(None)), _) => drop(records.remove(key.as_bytes())),
             // The write was merged in the meantime.
             (None, _) => {}
         }

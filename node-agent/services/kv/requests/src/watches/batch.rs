@@ -10,27 +10,27 @@ use replication::Replica;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::sync::OnceCell;
 
-use crate::budget::{Budget, Taken};
+use crate::budget::{Budget, Reserved};
 
 /// Maximum memory of the events that a stream copies for itself.
 const OWN_BYTES_MAX: usize = 32 << 10;
 
 /// The events of one or more complete revisions, in order. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Batch(Arc<OnceCell<Gathered>>);
+pub struct EventBatch(Arc<OnceCell<LoadedEvents>>);
 
 #[derive(Debug)]
-struct Gathered {
+struct LoadedEvents {
     events: Vec<Event>,
-    room: Taken,
+    reserved: Reserved,
 }
 
 /// The large revisions that streams are currently loading or sending.
 #[derive(Default)]
-struct LargeRevisions(Mutex<BTreeMap<u64, Weak<OnceCell<Gathered>>>>);
+struct LargeRevisions(Mutex<BTreeMap<u64, Weak<OnceCell<LoadedEvents>>>>);
 
 /// The result of [`search`].
-pub(crate) enum Next {
+pub(crate) enum SearchResult {
     /// All wanted events before the revision `next`; possibly none.
     Small { events: Vec<Event>, next: u64 },
     /// The next wanted events are in this revision, which must be loaded with [`EventSource::large_revision`].
@@ -40,7 +40,7 @@ pub(crate) enum Next {
 /// The events of a batch that one watch of the native API wants. It is serialized for edge caches as a plain list.
 #[derive(Debug, Clone)]
 pub struct Changes {
-    batch: Batch,
+    batch: EventBatch,
     /// The watched keys; `None` for all keys.
     span: Option<Span>,
 }
@@ -52,12 +52,12 @@ pub(crate) fn search(
     from: u64,
     seen_max: usize,
     wants: impl Fn(&Event) -> bool,
-) -> Result<Next, Compacted> {
+) -> Result<SearchResult, Compacted> {
     let (mut events, mut bytes, mut revision) = (Vec::<Event>::new(), 0, 0);
     for (seen, event) in state.changes(from)?.enumerate() {
         if event.revision > revision && seen >= seen_max.max(1) {
             let next = event.revision;
-            return Ok(Next::Small { events, next });
+            return Ok(SearchResult::Small { events, next });
         }
         revision = event.revision;
         if !wants(event) {
@@ -68,8 +68,8 @@ pub(crate) fn search(
             // The events of one revision are never split.
             events.truncate(events.partition_point(|earlier| earlier.revision < revision));
             return Ok(match events.is_empty() {
-                true => Next::Large(revision),
-                false => Next::Small {
+                true => SearchResult::Large(revision),
+                false => SearchResult::Small {
                     events,
                     next: revision,
                 },
@@ -79,7 +79,7 @@ pub(crate) fn search(
     }
     // An edge cache's revision advances without events for the keys that it does not hold.
     let next = from.max(state.revision().max(revision) + 1);
-    Ok(Next::Small { events, next })
+    Ok(SearchResult::Small { events, next })
 }
 
 /// Where watches get their events: the store's history, and the large revisions that they share.
@@ -99,14 +99,14 @@ impl EventSource {
     }
 
     /// Loads all events of a revision once there is memory for them; `None` if the revision was compacted meanwhile.
-    pub(crate) async fn large_revision(&self, revision: u64) -> Option<Batch> {
+    pub(crate) async fn large_revision(&self, revision: u64) -> Option<EventBatch> {
         let batch = self.large_revisions.batch(revision);
-        let gather = async || -> Result<Gathered, Compacted> {
+        let gather = async || -> Result<LoadedEvents, Compacted> {
             let size = |state: &KvState| of_revision(state, revision).map(|all| all.map(Event::memory).sum());
-            let room = self.responses.take(self.replica.local(size)?).await;
+            let reserved = self.responses.take(self.replica.local(size)?).await;
             let copy = |state: &KvState| of_revision(state, revision).map(|all| all.cloned().collect());
             let events = self.replica.local(copy)?;
-            Ok(Gathered { events, room })
+            Ok(LoadedEvents { events, reserved })
         };
         batch.0.get_or_try_init(gather).await.ok()?;
         Some(batch)
@@ -119,21 +119,21 @@ fn of_revision(state: &KvState, revision: u64) -> Result<impl Iterator<Item = &E
 }
 
 impl LargeRevisions {
-    fn batch(&self, revision: u64) -> Batch {
+    fn batch(&self, revision: u64) -> EventBatch {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(shared) = all.get(&revision).and_then(Weak::upgrade) {
-            return Batch(shared);
+            return EventBatch(shared);
         }
         all.retain(|_, batch| batch.strong_count() > 0);
-        let batch = Batch::default();
+        let batch = EventBatch::default();
         all.insert(revision, Arc::downgrade(&batch.0));
         batch
     }
 }
 
-impl Batch {
-    pub(crate) fn new(events: Vec<Event>, room: Taken) -> Self {
-        Self(Arc::new(OnceCell::from(Gathered { events, room })))
+impl EventBatch {
+    pub(crate) fn new(events: Vec<Event>, reserved: Reserved) -> Self {
+        Self(Arc::new(OnceCell::from(LoadedEvents { events, reserved })))
     }
 
     /// All events of the batch.
@@ -142,22 +142,22 @@ impl Batch {
     }
 
     /// The batch's reservation. A message that refers to the events must hold it, so that a slow client can be evicted.
-    pub fn room(&self) -> Taken {
-        self.0.get().and_then(|gathered| gathered.room.clone())
+    pub fn reserved(&self) -> Reserved {
+        self.0.get().and_then(|gathered| gathered.reserved.clone())
     }
 
     /// The wanted events in an index range, as an iterator that owns the batch.
     pub fn select<F: Fn(&Event) -> bool>(
         self,
-        places: std::ops::Range<usize>,
+        indexes: std::ops::Range<usize>,
         wants: F,
     ) -> impl Iterator<Item = Event> + use<F> {
-        places.filter_map(move |place| self.events().get(place).filter(|event| wants(event)).cloned())
+        indexes.filter_map(move |index| self.events().get(index).filter(|event| wants(event)).cloned())
     }
 }
 
 impl Changes {
-    pub(crate) const fn new(batch: Batch, span: Option<Span>) -> Self {
+    pub(crate) const fn new(batch: EventBatch, span: Option<Span>) -> Self {
         Self { batch, span }
     }
 
@@ -175,9 +175,9 @@ impl Changes {
         })
     }
 
-    /// See [`Batch::room`].
-    pub fn room(&self) -> Taken {
-        self.batch.room()
+    /// See [`EventBatch::reserved`].
+    pub fn reserved(&self) -> Reserved {
+        self.batch.reserved()
     }
 }
 
@@ -197,7 +197,7 @@ impl Serialize for Changes {
 
 impl<'de> Deserialize<'de> for Changes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::deserialize(deserializer).map(|events| Self::new(Batch::new(events, None), None))
+        Vec::deserialize(deserializer).map(|events| Self::new(EventBatch::new(events, None), None))
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
             value: None,
             trace: None,
         };
-        let batch = Batch::new(vec![event("a"), event("b")], None);
+        let batch = EventBatch::new(vec![event("a"), event("b")], None);
         let changes = Changes::new(batch, Some(Span::of_prefix(b"b")));
         let bytes = postcard::to_allocvec(&changes).unwrap();
         assert_eq!(bytes, b"\x01\x03\x01b\0");

@@ -7,12 +7,12 @@ use kv_store::etcd::Span;
 use kv_store::{Event, KvState};
 use tokio::sync::watch;
 
-use super::batch::{self, Batch, EventSource, Next};
+use super::batch::{self, EventBatch, EventSource, SearchResult};
 use crate::access::{Grant, Level};
 
 /// The position and filter of one watch.
 #[derive(Debug, Clone)]
-pub struct Cursor {
+pub struct WatchCursor {
     /// The watched keys.
     pub span: Span,
     /// The first revision that has not been sent yet.
@@ -23,7 +23,7 @@ pub struct Cursor {
     pub skips_deletes: bool,
 }
 
-impl Cursor {
+impl WatchCursor {
     /// Whether the watch still has to send this event.
     #[must_use]
     pub fn wants(&self, event: &Event) -> bool {
@@ -55,16 +55,16 @@ pub(super) struct ScanPolicy {
 pub struct WatchSet<T> {
     source: Arc<EventSource>,
     policy: ScanPolicy,
-    watches: BTreeMap<i64, (Cursor, T)>,
+    watches: BTreeMap<i64, (WatchCursor, T)>,
     applied: watch::Receiver<u64>,
 }
 
 /// The result of [`WatchSet::scan`].
-pub struct Scan {
+pub struct WatchScan {
     /// The store's revision at the time of the scan.
     pub revision: u64,
-    /// The next events. Each cursor selects its own with [`Cursor::wants`].
-    pub batch: Option<Batch>,
+    /// The next events. Each cursor selects its own with [`WatchCursor::wants`].
+    pub batch: Option<EventBatch>,
     /// The watches that were removed from the set because their next revision is compacted.
     pub compacted: Vec<i64>,
     /// The oldest revision that can be watched.
@@ -101,7 +101,7 @@ impl<T> WatchSet<T> {
     }
 
     /// Adds a watch.
-    pub fn insert(&mut self, id: i64, cursor: Cursor, data: T) {
+    pub fn insert(&mut self, id: i64, cursor: WatchCursor, data: T) {
         self.watches.insert(id, (cursor, data));
     }
 
@@ -120,24 +120,24 @@ impl<T> WatchSet<T> {
 
     /// The watch with this ID.
     #[must_use]
-    pub fn get(&self, id: i64) -> Option<&(Cursor, T)> {
+    pub fn get(&self, id: i64) -> Option<&(WatchCursor, T)> {
         self.watches.get(&id)
     }
 
     /// The watch with this ID, for changing it.
-    pub fn get_mut(&mut self, id: i64) -> Option<&mut (Cursor, T)> {
+    pub fn get_mut(&mut self, id: i64) -> Option<&mut (WatchCursor, T)> {
         self.watches.get_mut(&id)
     }
 
     /// All watches, in the order of their IDs.
-    pub fn iter(&self) -> impl Iterator<Item = (i64, &Cursor, &T)> {
+    pub fn iter(&self) -> impl Iterator<Item = (i64, &WatchCursor, &T)> {
         self.watches
             .iter()
             .map(|(id, (cursor, data))| (*id, cursor, data))
     }
 
     /// Like [`WatchSet::iter`], for changing the front end's data.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &Cursor, &mut T)> {
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &WatchCursor, &mut T)> {
         self.watches
             .iter_mut()
             .map(|(id, (cursor, data))| (*id, &*cursor, data))
@@ -150,17 +150,17 @@ impl<T> WatchSet<T> {
 
     /// Finds the next events that any watch wants. For a large revision this waits for memory. Send the events, then call
     /// [`WatchSet::advance`].
-    pub async fn scan(&mut self) -> Scan {
+    pub async fn scan(&mut self) -> WatchScan {
         self.applied.mark_unchanged();
         let (mut scan, found) = self.search();
         match found {
-            Some(Next::Small { events, next }) => {
-                scan.batch = (!events.is_empty()).then(|| Batch::new(events, None));
+            Some(SearchResult::Small { events, next }) => {
+                scan.batch = (!events.is_empty()).then(|| EventBatch::new(events, None));
                 scan.next = next;
             }
             // Cancellations do not wait for memory: the next scan loads the revision.
-            Some(Next::Large(_)) if !scan.compacted.is_empty() => scan.next = 0,
-            Some(Next::Large(revision)) => {
+            Some(SearchResult::Large(_)) if !scan.compacted.is_empty() => scan.next = 0,
+            Some(SearchResult::Large(revision)) => {
                 scan.batch = Box::pin(self.source.large_revision(revision)).await;
                 scan.next = if scan.batch.is_some() { revision + 1 } else { 0 };
             }
@@ -170,7 +170,7 @@ impl<T> WatchSet<T> {
     }
 
     /// Moves all cursors past a scan. Returns whether they have caught up with the scan's revision.
-    pub fn advance(&mut self, scan: &Scan) -> bool {
+    pub fn advance(&mut self, scan: &WatchScan) -> bool {
         for (cursor, _) in self.watches.values_mut() {
             cursor.next = cursor.next.max(scan.next);
         }
@@ -180,23 +180,23 @@ impl<T> WatchSet<T> {
     /// For a cursor at the first readable revision, which a scan would treat as compacted: the events of that revision, and
     /// the store's revision. Patroni watches from the revision that it has just read.
     #[must_use]
-    pub fn initial_events(&self, cursor: &Cursor) -> Option<(Batch, u64)> {
+    pub fn initial_events(&self, cursor: &WatchCursor) -> Option<(EventBatch, u64)> {
         let read = |state: &KvState| Some((state.beginning(cursor.next, &cursor.span)?, state.revision()));
         let (events, revision) = self.source.replica.local(read)?;
-        let room = self
+        let reserved = self
             .source
             .responses
             .overdraw(events.iter().map(Event::memory).sum());
-        Some((Batch::new(events, room), revision))
+        Some((EventBatch::new(events, reserved), revision))
     }
 
     /// The part of a scan that holds the state's lock.
-    fn search(&mut self) -> (Scan, Option<Next>) {
+    fn search(&mut self) -> (WatchScan, Option<SearchResult>) {
         let (watches, policy) = (&mut self.watches, self.policy);
         self.source.replica.local(|state| {
             let oldest = (policy.oldest)(state);
             let compacted = watches.extract_if(.., |_, (cursor, _)| cursor.next < oldest);
-            let scan = Scan {
+            let scan = WatchScan {
                 compacted: compacted.map(|(id, _)| id).collect(),
                 revision: state.revision(),
                 batch: None,

@@ -7,9 +7,9 @@ use kv_store::{Change, Item, KvState, Lifetime, Outcome, Owner, Policy, Value};
 use replication::{NodeId, Replica};
 
 use super::proposer::{Proposer, accepted};
-use crate::consensus::session::Identity;
+use crate::consensus::session::WriteIdentity;
 use crate::deadline::{Deadline, reached};
-use crate::outbox::queue::{self, Draft};
+use crate::outbox::queue::{self, NewOfflineWrite};
 use crate::outbox::{Outbox, OutboxSlot};
 use crate::{RequestError, Requester, Upstream};
 
@@ -121,16 +121,16 @@ impl OfflineWrites {
                 Err(identity) => identity,
             }
         } else {
-            Identity::of_client(requester)
+            WriteIdentity::of_client(requester)
         };
-        let draft = Draft {
+        let draft = NewOfflineWrite {
             member,
             policy: self.policy_of(&write.key),
             key: write.key.clone(),
             value: write.value,
-            request: in_doubt.as_ref().map_or((0, 0), Identity::ids),
+            request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
             owner: match (self.is_edge_cache(), requester.owner()) {
-                (false, _) => in_doubt.as_ref().map_or(Owner::NOBODY, Identity::owner),
+                (false, _) => in_doubt.as_ref().map_or(Owner::NOBODY, WriteIdentity::owner),
                 // The member that merges the write checks its owner's rights again.
                 (true, Owner::NOBODY) => Owner::anonymous(),
                 (true, owner) => owner,
@@ -138,7 +138,7 @@ impl OfflineWrites {
             unix_ms: self.replica.unix_ms(),
         };
         let request = match in_doubt {
-            Some(Identity::Own(number)) => Some(number),
+            Some(WriteIdentity::Own(number)) => Some(number),
             _ => None,
         };
         let number = self

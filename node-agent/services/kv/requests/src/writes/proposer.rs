@@ -12,8 +12,8 @@ use replication::Replica;
 
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, NoOutcome, wait_before_retry};
-use crate::consensus::outcomes::Outcomes;
-use crate::consensus::session::{Identity, MemberSession};
+use crate::consensus::outcomes::OutcomeCollector;
+use crate::consensus::session::{MemberSession, WriteIdentity};
 use crate::deadline::{Deadline, is_past, reached};
 use crate::outbox::Outbox;
 use crate::peer::NotOrdered;
@@ -24,7 +24,7 @@ pub(crate) struct Proposer {
     replica: Replica<KvState>,
     batcher: Batcher,
     session: Arc<MemberSession>,
-    outcomes: Arc<Outcomes>,
+    outcomes: Arc<OutcomeCollector>,
     outbox: Outbox,
 }
 
@@ -65,7 +65,7 @@ impl Proposer {
             let identity = identity.ok_or(RequestError::Timeout)?;
             match (self.commit_as(&identity, change, deadline).await?, &identity) {
                 // The group has expired this member's session, so the write was not applied.
-                (Outcome::NoSession, Identity::Own(number)) => self.session.report_lost(number.session),
+                (Outcome::NoSession, WriteIdentity::Own(number)) => self.session.report_lost(number.session),
                 (outcome, _) => return Ok((outcome, identity.ticket())),
             }
         }
@@ -74,12 +74,12 @@ impl Proposer {
     /// Proposes a change under a given ID until it is committed, or until it is certain that it never will be.
     pub(crate) async fn commit_as(
         &self,
-        identity: &Identity,
+        identity: &WriteIdentity,
         change: &Change,
         deadline: Deadline,
     ) -> Result<Outcome, RequestError> {
         // The client may have sent an earlier attempt to another member, which forwarded it to the leader.
-        let mut in_doubt = matches!(identity, Identity::Client { first: false, .. });
+        let mut in_doubt = matches!(identity, WriteIdentity::Client { first: false, .. });
         let expect = || self.outcomes.expect(&self.replica, identity.request(), None);
         let expected = change.reads().then(expect);
         loop {
@@ -111,18 +111,18 @@ impl Proposer {
                 // The group no longer has a record of this member's request, so its outcome is unknown. If the client
                 // assigned the ID, the next arm reports what has expired.
                 Ok(Outcome::NoSession | Outcome::Forgotten)
-                    if in_doubt && matches!(identity, Identity::Own(_)) =>
+                    if in_doubt && matches!(identity, WriteIdentity::Own(_)) =>
                 {
                     return Err(unknown(identity));
                 }
                 Ok(outcome) => return Ok(outcome),
                 Err(NoOutcome::Late) => return Err(unknown(identity)),
                 Err(NoOutcome::InDoubt) => in_doubt = true,
-                Err(NoOutcome::TakenBack) if !in_doubt => return Err(RequestError::Timeout),
+                Err(NoOutcome::Withdrawn) if !in_doubt => return Err(RequestError::Timeout),
                 Err(NoOutcome::NotOrdered(why @ NotOrdered::StorageFull)) if !in_doubt => {
                     return Err(RequestError::NotOrdered(why));
                 }
-                Err(NoOutcome::TakenBack | NoOutcome::NotOrdered(_)) => {}
+                Err(NoOutcome::Withdrawn | NoOutcome::NotOrdered(_)) => {}
             }
             if in_doubt && is_past(deadline.unknown_at) {
                 return Err(unknown(identity));
@@ -135,7 +135,7 @@ impl Proposer {
     }
 
     /// Proposes a cancellation until a quorum reports the request's outcome; `None` if the deadline passes first.
-    pub(crate) async fn cancel(&self, identity: &Identity, deadline: Deadline) -> Option<Outcome> {
+    pub(crate) async fn cancel(&self, identity: &WriteIdentity, deadline: Deadline) -> Option<Outcome> {
         let settling = async {
             loop {
                 if let Ok(outcome) = self
@@ -161,14 +161,14 @@ impl Proposer {
         change: Change,
         requester: Requester<'_>,
         deadline: Deadline,
-    ) -> Result<(Outcome, Identity), Option<Identity>> {
+    ) -> Result<(Outcome, WriteIdentity), Option<WriteIdentity>> {
         let identity = self.session.identity(requester, deadline).await.ok_or(None)?;
         let outcome = tokio::select! {
             outcome = self.batcher.propose(identity.proposal(change, false)) => outcome,
             () = reached(deadline.at) => return Err(Some(identity)),
         };
         match (outcome, &identity) {
-            (Ok(Outcome::NoSession), Identity::Own(number)) => {
+            (Ok(Outcome::NoSession), WriteIdentity::Own(number)) => {
                 self.session.report_lost(number.session);
                 Err(None)
             }
@@ -192,8 +192,8 @@ pub(super) fn accepted(outcome: Outcome, change: &Change, ticket: Ticket) -> Res
 }
 
 /// Reports an unknown outcome, and makes the group keep its record of the request: the client may look it up later.
-fn unknown(identity: &Identity) -> RequestError {
-    if let Identity::Own(number) = identity {
+fn unknown(identity: &WriteIdentity) -> RequestError {
+    if let WriteIdentity::Own(number) = identity {
         number.leave_unknown();
     }
     RequestError::Unknown(identity.ticket())

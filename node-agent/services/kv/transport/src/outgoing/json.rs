@@ -4,7 +4,7 @@ use std::mem;
 
 use kv_api::{ApiResponse, Row, Value};
 
-use super::{Form, Outgoing};
+use super::{Outgoing, ValueEncoding};
 
 /// The placeholder for a value. These bytes occur nowhere else, because quotes within strings are escaped.
 const EMPTY: &str = r#""value":"""#;
@@ -37,8 +37,8 @@ fn fill(outline: &impl serde::Serialize, values: impl IntoIterator<Item = Value>
             return;
         };
         let (form, end) = match str::from_utf8(value.as_ref()) {
-            Ok(_) => (Form::Escaped, r#"""#),
-            Err(_) => (Form::Base64, r#"","encoding":"base64""#),
+            Ok(_) => (ValueEncoding::Escaped, r#"""#),
+            Err(_) => (ValueEncoding::Base64, r#"","encoding":"base64""#),
         };
         out.put(br#""value":""#);
         out.share_as(value, form);

@@ -1,8 +1,8 @@
 use super::*;
-use crate::outbox::log::{Stored, encode, recover};
+use crate::outbox::log::{OutboxRecord, encode, recover};
 
-fn draft(key: &str, value: Option<&str>, policy: Policy) -> Draft {
-    Draft {
+fn draft(key: &str, value: Option<&str>, policy: Policy) -> NewOfflineWrite {
+    NewOfflineWrite {
         member: 5,
         key: key.into(),
         value: value.map(Value::from),
@@ -14,15 +14,15 @@ fn draft(key: &str, value: Option<&str>, policy: Policy) -> Draft {
 }
 
 fn add(
-    outbox: &mut Writes,
+    outbox: &mut OutboxQueue,
     key: &str,
     value: Option<&str>,
     policy: Policy,
     present: Option<&Item>,
 ) -> OfflineWrite {
-    let own = outbox.draw_up(draft(key, value, policy), present, 0);
-    outbox.keep(own.clone());
-    own.write
+    let entry = outbox.draw_up(draft(key, value, policy), present, 0);
+    outbox.keep(entry.clone());
+    entry.write
 }
 
 fn item(value: &str, revision: u64) -> Item {
@@ -36,15 +36,15 @@ fn item(value: &str, revision: u64) -> Item {
     }
 }
 
-fn shown(outbox: &Writes, key: &str, present: Option<&Item>) -> Option<Option<Value>> {
+fn shown(outbox: &OutboxQueue, key: &str, present: Option<&Item>) -> Option<Option<Value>> {
     outbox
         .shows(key, present, u64::MAX)
-        .map(|Shown(item)| item.map(|item| item.value))
+        .map(|PendingItem(item)| item.map(|item| item.value))
 }
 
 #[test]
 fn last_write_shows_until_it_is_merged() {
-    let mut outbox = Writes::default();
+    let mut outbox = OutboxQueue::default();
     let present = item("there", 3);
     assert_eq!(shown(&outbox, "k", Some(&present)), None);
     add(&mut outbox, "k", Some("1"), Policy::Arrival, Some(&present));
@@ -66,7 +66,7 @@ fn last_write_shows_until_it_is_merged() {
 #[test]
 fn what_is_shown_is_what_the_merge_would_leave() {
     for policy in [Policy::Base, Policy::Latest] {
-        let mut outbox = Writes::default();
+        let mut outbox = OutboxQueue::default();
         let present = item("there", 3);
         add(&mut outbox, "k", Some("1"), policy, Some(&present));
         let second = add(&mut outbox, "k", Some("2"), policy, Some(&present));
@@ -80,7 +80,7 @@ fn what_is_shown_is_what_the_merge_would_leave() {
 
 #[test]
 fn write_after_an_own_removal_expects_no_value() {
-    let mut outbox = Writes::default();
+    let mut outbox = OutboxQueue::default();
     let present = item("there", 3);
     add(&mut outbox, "k", None, Policy::Base, Some(&present));
     let after = add(&mut outbox, "k", Some("2"), Policy::Base, Some(&present));
@@ -90,7 +90,7 @@ fn write_after_an_own_removal_expects_no_value() {
 
 #[test]
 fn room_is_bounded_and_comes_back() {
-    let mut outbox = Writes::default();
+    let mut outbox = OutboxQueue::default();
     assert!(outbox.promise(BYTES_MAX));
     assert!(!outbox.promise(1));
     outbox.release(BYTES_MAX);
@@ -101,21 +101,21 @@ fn room_is_bounded_and_comes_back() {
 }
 
 #[test]
-fn numbers_go_on_after_what_was_merged() {
-    let mut outbox = Writes::default();
-    let own = outbox.draw_up(draft("k", None, Policy::Arrival), None, 41);
-    assert_eq!(own.write.number, 42);
+fn sequence_numbers_continue_after_the_last_merged_one() {
+    let mut outbox = OutboxQueue::default();
+    let entry = outbox.draw_up(draft("k", None, Policy::Arrival), None, 41);
+    assert_eq!(entry.write.number, 42);
 }
 
 #[test]
 fn batches_are_of_one_member_and_of_what_is_on_the_disk() {
-    let mut outbox = Writes::default();
+    let mut outbox = OutboxQueue::default();
     add(&mut outbox, "a", Some("1"), Policy::Arrival, None);
     add(&mut outbox, "b", Some("1"), Policy::Arrival, None);
     let mut other = draft("c", Some("1"), Policy::Arrival);
     other.member = 6;
-    let own = outbox.draw_up(other, None, 0);
-    outbox.keep(own);
+    let entry = outbox.draw_up(other, None, 0);
+    outbox.keep(entry);
     let numbers = |upto| {
         let (member, batch) = outbox.first_batch(upto)?;
         Some((
@@ -130,9 +130,9 @@ fn batches_are_of_one_member_and_of_what_is_on_the_disk() {
 
 #[test]
 fn golden_bytes_and_every_prefix_is_a_legal_prefix() {
-    let mut outbox = Writes::default();
+    let mut outbox = OutboxQueue::default();
     let write = add(&mut outbox, "k", Some("v"), Policy::Base, None);
-    let records = [Stored::Last(7), Stored::Write(5, write.clone())];
+    let records = [OutboxRecord::Last(7), OutboxRecord::Write(5, write.clone())];
     let bytes = encode(&records, true);
     assert_eq!(&bytes[..12], b"QROUTB01\x02\0\0\0");
     assert_eq!(&bytes[16..22], b"\x00\x07\x0e\0\0\0");
@@ -144,12 +144,12 @@ fn golden_bytes_and_every_prefix_is_a_legal_prefix() {
         assert!(part.writes.is_empty() && !part.is_damaged, "{length}");
         assert!(part.good_bytes <= length);
     }
-    let owned = Own {
+    let owned = QueuedWrite {
         member: 5,
         write,
         owner: Owner::of("app"),
     };
-    let bytes = encode(&[Stored::from(owned.clone())], true);
+    let bytes = encode(&[OutboxRecord::from(owned.clone())], true);
     assert_eq!(
         &bytes[16..],
         b"\x02\x05\x01\0\0\x01k\x01\x01v\0\0\x64\x01\xcb\x8e\x9d\xf2\xca\xdb\xb3\xb9\xa1\x01"

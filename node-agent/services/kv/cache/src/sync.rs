@@ -1,11 +1,11 @@
-//! The edge cache's side of a feed ([`Follow`]): what to request next, and how to apply each part of the response.
+//! The edge cache's side of a feed ([`FeedRequest`]): what to request next, and how to apply each part of the response.
 //! Pure.
 //!
 //! The cache holds keys in sorted order up to its size limit. It holds no key after the first one that does not fit.
 
 use std::collections::BTreeMap;
 
-use kv_requests::peer::{Follow, Told, Wanted};
+use kv_requests::peer::{FeedPart, FeedRequest, FeedScope};
 use kv_store::{Copied, Extent, Item, Key, KvState, Merged, Mirrored, Walk, cost};
 use replication::NodeId;
 
@@ -16,7 +16,7 @@ const LEAVING_MAX: usize = 4096;
 
 /// The volatile state of an edge cache's synchronization. It is safe to lose in a restart.
 #[derive(Debug)]
-pub struct Copying {
+pub struct CacheSync {
     member: NodeId,
     prefixes: Vec<Key>,
     bytes_max: u64,
@@ -28,23 +28,23 @@ pub struct Copying {
 
 /// The edge cache's next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum SyncStep {
     /// Send this request to a member.
-    Ask(Follow),
+    Ask(FeedRequest),
     /// Apply this update to the cache's state, then continue.
     Enter(Mirrored),
 }
 
 /// The result of processing one part of a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct SyncUpdate {
     /// The update to apply, if anything has changed.
     pub part: Option<Mirrored>,
     /// Whether to keep reading this feed. If not, the cache sends a new request.
     pub goes_on: bool,
 }
 
-impl Copying {
+impl CacheSync {
     /// Copies the keys with these prefixes, or all keys if there are none, up to a total of `bytes_max`
     /// ([`KvState::used`]). `member` is the ID under which the cache numbers its offline writes.
     #[must_use]
@@ -67,9 +67,9 @@ impl Copying {
 
     /// Computes the next step from the cache's state.
     #[must_use]
-    pub fn step(&mut self, state: &KvState) -> Step {
+    pub fn step(&mut self, state: &KvState) -> SyncStep {
         let Some(extent) = state.extent() else {
-            return Step::Ask(self.ask(state, &Extent::default()));
+            return SyncStep::Ask(self.ask(state, &Extent::default()));
         };
         if extent.prefixes != self.prefixes {
             let is_held = |prefix: &Key| extent.prefixes.iter().any(|held| prefix.starts_with(held));
@@ -82,11 +82,11 @@ impl Copying {
                 Some(walk) => walk.known_to.clone(),
                 None => extent.border.clone(),
             };
-            return Step::Enter(self.begin(state.revision(), extent.group, border, known_to));
+            return SyncStep::Enter(self.begin(state.revision(), extent.group, border, known_to));
         }
         if state.used() > self.bytes_max {
             let (part, _) = self.fitting(state, extent.clone(), state.revision(), Vec::new());
-            return Step::Enter(part);
+            return SyncStep::Enter(part);
         }
         if let (None, Some(border)) = (&extent.walk, &extent.border)
             && self.has_room(state.used())
@@ -100,9 +100,9 @@ impl Copying {
                 walk: Some(walk),
                 ..extent.clone()
             };
-            return Step::Enter(unchanged(extent, state.revision()));
+            return SyncStep::Enter(unchanged(extent, state.revision()));
         }
-        Step::Ask(self.ask(state, extent))
+        SyncStep::Ask(self.ask(state, extent))
     }
 
     /// Whether enough space has been freed to retry the keys that did not fit.
@@ -110,23 +110,23 @@ impl Copying {
         used.saturating_add(self.bytes_max / FREED_PART) < self.full_at
     }
 
-    fn ask(&self, state: &KvState, extent: &Extent) -> Follow {
+    fn ask(&self, state: &KvState, extent: &Extent) -> FeedRequest {
         let revision = state.revision();
         let (held_to, seen, wanted) = match &extent.walk {
-            None => (&extent.border, revision, Wanted::Changes),
+            None => (&extent.border, revision, FeedScope::Changes),
             Some(Walk {
                 begun,
                 next,
                 known_to,
             }) => {
-                let wanted = Wanted::Keys {
+                let wanted = FeedScope::Keys {
                     from: next.clone(),
                     known: if self.distrusts { 0 } else { revision },
                 };
                 (known_to, revision.max(*begun), wanted)
             }
         };
-        Follow {
+        FeedRequest {
             group: extent.group,
             prefixes: self.prefixes.clone(),
             held_to: held_to.clone(),
@@ -139,15 +139,15 @@ impl Copying {
 
     /// Builds a request for the first keys of `group` that this cache would hold.
     #[must_use]
-    pub fn first_keys(&self, group: u128) -> Follow {
-        Follow {
+    pub fn first_keys(&self, group: u128) -> FeedRequest {
+        FeedRequest {
             group,
             prefixes: self.prefixes.clone(),
             held_to: None,
             seen: 0,
             member: self.member,
             merged: 0,
-            wanted: Wanted::Keys {
+            wanted: FeedScope::Keys {
                 from: "".into(),
                 known: 0,
             },
@@ -170,29 +170,29 @@ impl Copying {
     }
 
     /// Processes one part of a feed.
-    pub fn take(&mut self, state: &KvState, told: Told) -> Taken {
+    pub fn take(&mut self, state: &KvState, received: FeedPart) -> SyncUpdate {
         let known = state.extent().cloned().unwrap_or_default();
-        match told {
+        match received {
             // Keys copied from the previous group say nothing about the new one.
-            Told::Group(group) => {
+            FeedPart::Group(group) => {
                 let nothing = Some("".into());
                 ended(self.begin(0, group, nothing.clone(), nothing))
             }
-            Told::Forgotten => {
+            FeedPart::Forgotten => {
                 let border = known.border;
                 ended(self.begin(state.revision(), known.group, border.clone(), border))
             }
             // The feed timed out because the member lagged. The scan is still pending.
-            Told::Changes { .. } if known.walk.is_some() => Taken {
+            FeedPart::Changes { .. } if known.walk.is_some() => SyncUpdate {
                 part: None,
                 goes_on: false,
             },
-            Told::Changes {
+            FeedPart::Changes {
                 revision,
                 keys,
                 merged,
             } => self.take_changes(state, known, revision, keys, merged),
-            Told::Keys { revision, next, keys } => self.take_keys(state, known, revision, next, keys),
+            FeedPart::Keys { revision, next, keys } => self.take_keys(state, known, revision, next, keys),
         }
     }
 
@@ -203,13 +203,13 @@ impl Copying {
         revision: u64,
         mut keys: Vec<(Key, Copied)>,
         merged: Option<Merged>,
-    ) -> Taken {
+    ) -> SyncUpdate {
         keys.retain(|(key, _)| extent.holds(key));
         let border = extent.border.clone();
         let (mut part, used) = self.fitting(state, extent, revision, keys);
         part.merged = merged;
         let is_new = revision != state.revision() || part.merged.is_some();
-        Taken {
+        SyncUpdate {
             goes_on: part.extent.border == border && (border.is_none() || !self.has_room(used)),
             part: is_new.then_some(part),
         }
@@ -222,8 +222,8 @@ impl Copying {
         revision: u64,
         mut next: Option<Key>,
         mut keys: Vec<(Key, Copied)>,
-    ) -> Taken {
-        let nothing = Taken {
+    ) -> SyncUpdate {
+        let nothing = SyncUpdate {
             part: None,
             goes_on: false,
         };
@@ -251,8 +251,8 @@ impl Copying {
                     self.distrusts = true;
                     return nothing;
                 }
-                told => {
-                    copies.insert(key, told);
+                received => {
+                    copies.insert(key, received);
                 }
             }
         }
@@ -279,7 +279,7 @@ impl Copying {
             part.revision = begun;
             self.distrusts = false;
         }
-        Taken {
+        SyncUpdate {
             goes_on: is_whole && part.extent.walk.is_some() && part.extent.border == border,
             part: Some(part),
         }
@@ -353,8 +353,8 @@ fn unchanged(extent: Extent, revision: u64) -> Mirrored {
 }
 
 /// Applies an update and ends the current feed.
-fn ended(part: Mirrored) -> Taken {
-    Taken {
+fn ended(part: Mirrored) -> SyncUpdate {
+    SyncUpdate {
         part: Some(part),
         goes_on: false,
     }

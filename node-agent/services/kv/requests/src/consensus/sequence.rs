@@ -12,55 +12,55 @@ const UNKNOWN_MAX: usize = 1024;
 
 /// Assigns and tracks the sequence numbers of this member's requests.
 #[derive(Debug, Default)]
-pub(crate) struct Numbers(Mutex<Held>);
+pub(crate) struct SequenceTracker(Mutex<SequenceState>);
 
 #[derive(Debug, Default)]
-struct Held {
+struct SequenceState {
     /// The session's ID; 0 until one is open.
     session: u64,
     next: u64,
-    unanswered: BTreeSet<u64>,
+    pending: BTreeSet<u64>,
     unknown: VecDeque<(u64, Owner)>,
 }
 
 /// The ID of a request in this member's session. The request is pending until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Number {
+pub(crate) struct SequenceNumber {
     pub(crate) session: u64,
     pub(crate) seq: u64,
     pub(crate) owner: Owner,
-    numbers: Arc<Numbers>,
+    numbers: Arc<SequenceTracker>,
 }
 
-impl Numbers {
-    fn held(&self) -> MutexGuard<'_, Held> {
+impl SequenceTracker {
+    fn state(&self) -> MutexGuard<'_, SequenceState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The session's ID; 0 until one is open.
     pub(crate) fn session(&self) -> u64 {
-        self.held().session
+        self.state().session
     }
 
     /// Switches to a new session.
     pub(crate) fn begin(&self, session: u64) {
-        *self.held() = Held {
+        *self.state() = SequenceState {
             session,
-            ..Held::default()
+            ..SequenceState::default()
         };
     }
 
     /// Assigns the next sequence number; `None` until a session is open.
-    pub(crate) fn next(self: &Arc<Self>, owner: Owner) -> Option<Number> {
-        let mut held = self.held();
-        if held.session == 0 {
+    pub(crate) fn next(self: &Arc<Self>, owner: Owner) -> Option<SequenceNumber> {
+        let mut state = self.state();
+        if state.session == 0 {
             return None;
         }
-        held.next += 1;
-        let seq = held.next;
-        held.unanswered.insert(seq);
-        Some(Number {
-            session: held.session,
+        state.next += 1;
+        let seq = state.next;
+        state.pending.insert(seq);
+        Some(SequenceNumber {
+            session: state.session,
             seq,
             owner,
             numbers: self.clone(),
@@ -69,42 +69,42 @@ impl Numbers {
 
     /// The session's ID and its lowest pending sequence number.
     pub(crate) fn floor(&self) -> (u64, u64) {
-        let held = self.held();
-        let lowest = held.unanswered.first().copied().unwrap_or(held.next + 1);
-        (held.session, lowest)
+        let state = self.state();
+        let lowest = state.pending.first().copied().unwrap_or(state.next + 1);
+        (state.session, lowest)
     }
 
     /// Releases a request with an `unknown` response, because its owner has now learned the outcome.
     pub(crate) fn settle(&self, owner: Owner, session: u64, seq: u64) {
-        let mut held = self.held();
-        if held.session == session && held.unknown.contains(&(seq, owner)) {
-            held.unknown.retain(|unknown| *unknown != (seq, owner));
-            held.unanswered.remove(&seq);
+        let mut state = self.state();
+        if state.session == session && state.unknown.contains(&(seq, owner)) {
+            state.unknown.retain(|unknown| *unknown != (seq, owner));
+            state.pending.remove(&seq);
         }
     }
 }
 
-impl Number {
+impl SequenceNumber {
     /// Keeps the request pending after this is dropped: its client got `unknown`, and may look the outcome up later.
     pub(crate) fn leave_unknown(&self) {
-        let mut held = self.numbers.held();
-        if held.session != self.session {
+        let mut state = self.numbers.state();
+        if state.session != self.session {
             return;
         }
-        held.unknown.push_back((self.seq, self.owner));
-        if held.unknown.len() > UNKNOWN_MAX
-            && let Some((oldest, _)) = held.unknown.pop_front()
+        state.unknown.push_back((self.seq, self.owner));
+        if state.unknown.len() > UNKNOWN_MAX
+            && let Some((oldest, _)) = state.unknown.pop_front()
         {
-            held.unanswered.remove(&oldest);
+            state.pending.remove(&oldest);
         }
     }
 }
 
-impl Drop for Number {
+impl Drop for SequenceNumber {
     fn drop(&mut self) {
-        let mut held = self.numbers.held();
-        if held.session == self.session && !held.unknown.contains(&(self.seq, self.owner)) {
-            held.unanswered.remove(&self.seq);
+        let mut state = self.numbers.state();
+        if state.session == self.session && !state.unknown.contains(&(self.seq, self.owner)) {
+            state.pending.remove(&self.seq);
         }
     }
 }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn floor_is_the_lowest_unanswered_number() {
-        let numbers = Arc::new(Numbers::default());
+        let numbers = Arc::new(SequenceTracker::default());
         assert!(numbers.next(OWNER).is_none());
         numbers.begin(7);
         assert_eq!(numbers.floor(), (7, 1));
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn numbers_of_an_old_session_change_nothing_in_the_new_one() {
-        let numbers = Arc::new(Numbers::default());
+        let numbers = Arc::new(SequenceTracker::default());
         numbers.begin(7);
         let old = numbers.next(OWNER).unwrap();
         numbers.begin(8);

@@ -18,7 +18,7 @@ const KEY_BYTES: usize = 16;
 
 /// An edge cache's request for a feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Follow {
+pub struct FeedRequest {
     /// UUID of the group that the edge cache has copied; 0 for none.
     pub group: u128,
     /// The key prefixes to copy. There is at least one, and none is a prefix of another.
@@ -32,12 +32,12 @@ pub struct Follow {
     /// The last of those writes that the edge cache knows to be merged.
     pub merged: u64,
     /// Whether to send changes or all keys.
-    pub wanted: Wanted,
+    pub wanted: FeedScope,
 }
 
 /// What a feed contains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum FeedScope {
     /// The changes after the revision `seen`, for the keys that the edge cache holds.
     Changes,
     /// A scan of all keys, starting at `from`.
@@ -49,9 +49,9 @@ pub enum Wanted {
     },
 }
 
-/// One part of the response to a [`Follow`].
+/// One part of the response to a [`FeedRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
+pub enum FeedPart {
     /// The member belongs to this group, not to the one that the edge cache has copied. Ends the feed.
     Group(u128),
     /// Some of the changes are compacted, so the edge cache must scan all keys. Ends the feed.
@@ -78,16 +78,16 @@ pub enum Told {
 
 /// The member's next step in a feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Next {
+pub enum FeedStep {
     /// Send this part, then continue.
-    Tell(Told),
+    Tell(FeedPart),
     /// Continue; there is nothing to send yet.
     Look,
     /// Wait until the state changes.
     Wait,
 }
 
-impl Told {
+impl FeedPart {
     /// Whether this part ends the feed.
     #[must_use]
     pub const fn is_last(&self) -> bool {
@@ -98,37 +98,37 @@ impl Told {
     }
 }
 
-impl Follow {
+impl FeedRequest {
     /// Computes the next step from a member's state, and advances the request past it.
-    pub fn next(&mut self, state: &KvState) -> Next {
+    pub fn next(&mut self, state: &KvState) -> FeedStep {
         if state.revision() < self.seen {
-            return Next::Wait;
+            return FeedStep::Wait;
         }
         match &self.wanted {
-            Wanted::Changes => self.changes(state),
-            Wanted::Keys { from, known } => {
-                let (told, next) = self.keys(state, from, *known);
-                if let (Some(next), Wanted::Keys { from, .. }) = (next, &mut self.wanted) {
+            FeedScope::Changes => self.changes(state),
+            FeedScope::Keys { from, known } => {
+                let (received, next) = self.keys(state, from, *known);
+                if let (Some(next), FeedScope::Keys { from, .. }) = (next, &mut self.wanted) {
                     *from = next;
                 }
-                Next::Tell(told)
+                FeedStep::Tell(received)
             }
         }
     }
 
     /// The last part of a feed that timed out without further changes.
     #[must_use]
-    pub const fn nothing_more(&self) -> Told {
-        Told::Changes {
+    pub const fn nothing_more(&self) -> FeedPart {
+        FeedPart::Changes {
             revision: self.seen,
             keys: Vec::new(),
             merged: None,
         }
     }
 
-    fn changes(&mut self, state: &KvState) -> Next {
+    fn changes(&mut self, state: &KvState) -> FeedStep {
         let Ok(events) = state.changes(self.seen + 1) else {
-            return Next::Tell(Told::Forgotten);
+            return FeedStep::Tell(FeedPart::Forgotten);
         };
         let (mut keys, mut bytes, mut is_cut) = (Vec::new(), 0, false);
         for (looked_at, event) in events.enumerate() {
@@ -159,10 +159,10 @@ impl Follow {
             state.merged_after(self.member, self.merged)
         };
         if keys.is_empty() && merged.is_none() {
-            return if is_cut { Next::Look } else { Next::Wait };
+            return if is_cut { FeedStep::Look } else { FeedStep::Wait };
         }
         self.merged = merged.as_ref().map_or(self.merged, |merged| merged.number);
-        Next::Tell(Told::Changes {
+        FeedStep::Tell(FeedPart::Changes {
             revision: self.seen,
             keys,
             merged,
@@ -178,7 +178,7 @@ impl Follow {
     }
 
     /// A page of the wanted keys starting at `from`, and the first key of the next page.
-    fn keys(&self, state: &KvState, from: &[u8], known: u64) -> (Told, Option<Key>) {
+    fn keys(&self, state: &KvState, from: &[u8], known: u64) -> (FeedPart, Option<Key>) {
         let wanted = self.prefixes.iter().flat_map(|prefix| {
             let keys = state.range_from(from.max(&**prefix));
             keys.take_while(move |(key, _)| key.starts_with(prefix))
@@ -197,11 +197,11 @@ impl Follow {
             bytes += key.len() + value_bytes + KEY_BYTES;
             keys.push((key.clone(), copied));
         }
-        let told = Told::Keys {
+        let received = FeedPart::Keys {
             revision: state.revision(),
             next: next.clone(),
             keys,
         };
-        (told, next)
+        (received, next)
     }
 }

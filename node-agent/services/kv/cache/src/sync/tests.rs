@@ -1,6 +1,6 @@
 //! Tests an edge cache against its group's state directly, without a network.
 
-use kv_requests::peer::{self, Next};
+use kv_requests::peer::{self, FeedStep};
 use kv_store::{Change, Command, Event, OfflineWrite, Policy, Request, Value};
 use proptest::prelude::*;
 use replication::{LogTime, State as _};
@@ -13,7 +13,7 @@ struct Pair {
     id: u128,
     group: KvState,
     cache: KvState,
-    copying: Copying,
+    sync: CacheSync,
 }
 
 fn apply(state: &mut KvState, change: Change) {
@@ -43,7 +43,7 @@ impl Pair {
             id: 7,
             group: KvState::default(),
             cache: KvState::default(),
-            copying: copying(prefixes, bytes_max),
+            sync: sync(prefixes, bytes_max),
         }
     }
 
@@ -55,30 +55,30 @@ impl Pair {
     fn follow(&mut self, mut parts: usize) -> usize {
         let mut bytes = 0;
         'questions: loop {
-            let mut question = match self.copying.step(&self.cache) {
-                Step::Enter(part) => {
+            let mut request = match self.sync.step(&self.cache) {
+                SyncStep::Enter(part) => {
                     apply(&mut self.cache, Change::Mirror(part));
                     continue;
                 }
-                Step::Ask(question) => question,
+                SyncStep::Ask(request) => request,
             };
             loop {
-                let next = match question.group == self.id {
-                    true => question.next(&self.group),
-                    false => Next::Tell(Told::Group(self.id)),
+                let next = match request.group == self.id {
+                    true => request.next(&self.group),
+                    false => FeedStep::Tell(FeedPart::Group(self.id)),
                 };
-                let told = match next {
-                    Next::Tell(told) => told,
-                    Next::Look => continue,
-                    Next::Wait => return bytes,
+                let received = match next {
+                    FeedStep::Tell(received) => received,
+                    FeedStep::Look => continue,
+                    FeedStep::Wait => return bytes,
                 };
                 if parts == 0 {
                     return bytes;
                 }
                 parts -= 1;
-                bytes += peer::encode(&told).len();
-                let is_last = told.is_last();
-                let taken = self.copying.take(&self.cache, told);
+                bytes += peer::encode(&received).len();
+                let is_last = received.is_last();
+                let taken = self.sync.take(&self.cache, received);
                 if let Some(part) = taken.part {
                     apply(&mut self.cache, Change::Mirror(part));
                 }
@@ -91,7 +91,7 @@ impl Pair {
 
     fn restart(&mut self, prefixes: &[&str], bytes_max: u64) {
         self.cache = KvState::restore(&self.cache.snapshot()).unwrap();
-        self.copying = copying(prefixes, bytes_max);
+        self.sync = sync(prefixes, bytes_max);
     }
 
     /// The cache's keys. Also asserts that whatever the cache reports about a key matches the group.
@@ -119,9 +119,9 @@ impl Pair {
     }
 }
 
-fn copying(prefixes: &[&str], bytes_max: u64) -> Copying {
+fn sync(prefixes: &[&str], bytes_max: u64) -> CacheSync {
     let prefixes: Vec<_> = prefixes.iter().map(ToString::to_string).collect();
-    Copying::new(CACHE, &prefixes, bytes_max)
+    CacheSync::new(CACHE, &prefixes, bytes_max)
 }
 
 /// Makes more changes than a member's history keeps.
@@ -132,7 +132,7 @@ fn forget_history(pair: &mut Pair) {
 }
 
 #[test]
-fn changes_are_told_once_and_watchers_see_them_in_order() {
+fn changes_are_sent_once_and_watchers_see_them_in_order() {
     let mut pair = Pair::new(&["b", "a/", "a/x"], u64::MAX);
     for key in ["a", "a/1", "a/2", "b", "c"] {
         pair.change(set(key, "1"));
@@ -159,7 +159,7 @@ fn changes_are_told_once_and_watchers_see_them_in_order() {
 }
 
 #[test]
-fn part_that_is_taken_in_twice_changes_nothing_more() {
+fn applying_a_part_twice_is_idempotent() {
     let mut pair = Pair::new(&[], u64::MAX);
     pair.change(set("a", "1"));
     pair.follow(99);
@@ -181,25 +181,25 @@ fn part_that_is_taken_in_twice_changes_nothing_more() {
             remembered: both.clone(),
         });
     }
-    let Step::Ask(mut question) = pair.copying.step(&pair.cache) else {
+    let SyncStep::Ask(mut request) = pair.sync.step(&pair.cache) else {
         panic!();
     };
-    let Next::Tell(told) = question.next(&pair.group) else {
+    let FeedStep::Tell(received) = request.next(&pair.group) else {
         panic!();
     };
-    let part = pair.copying.take(&pair.cache, told).part.unwrap();
+    let part = pair.sync.take(&pair.cache, received).part.unwrap();
     apply(&mut pair.cache, Change::Mirror(part.clone()));
     let once = pair.cache.snapshot();
     apply(&mut pair.cache, Change::Mirror(part));
     assert_eq!(pair.cache.snapshot(), once);
     assert_eq!((pair.cache.merged(CACHE), pair.cache.dropped()), (2, 1));
     assert!(pair.cache.was_dropped(CACHE, 1));
-    assert_eq!(question.next(&pair.group), Next::Wait);
+    assert_eq!(request.next(&pair.group), FeedStep::Wait);
     assert_eq!(pair.keys(), ["a"]);
 }
 
 #[test]
-fn interrupted_walk_goes_on_where_it_stopped() {
+fn interrupted_scan_resumes_where_it_stopped() {
     let mut pair = Pair::new(&[], u64::MAX);
     let value = "v".repeat(1000);
     for number in 0..500 {
@@ -239,7 +239,7 @@ fn long_outage_costs_little_more_than_what_has_changed() {
 }
 
 #[test]
-fn keys_from_the_first_without_room_on_are_not_held() {
+fn no_key_is_held_after_the_first_that_does_not_fit() {
     let mut pair = Pair::new(&[], 3 * 150);
     for key in ["a", "b", "c", "d", "e"] {
         pair.change(set(key, "1"));
@@ -268,7 +268,7 @@ fn keys_from_the_first_without_room_on_are_not_held() {
 }
 
 #[test]
-fn many_keys_leave_in_several_steps() {
+fn many_keys_are_evicted_in_several_steps() {
     let mut pair = Pair::new(&[], u64::MAX);
     for number in 0..2 * LEAVING_MAX + 9 {
         pair.change(set(&format!("k{number:05}"), "v"));
@@ -322,10 +322,10 @@ fn member_that_lags_is_waited_for() {
     pair.restart(&["a"], u64::MAX);
     assert_eq!(pair.follow(99), 0);
     // The member's feed times out without data, so the scan is still pending.
-    let Step::Ask(question) = pair.copying.step(&pair.cache) else {
+    let SyncStep::Ask(request) = pair.sync.step(&pair.cache) else {
         panic!();
     };
-    let taken = pair.copying.take(&pair.cache, question.nothing_more());
+    let taken = pair.sync.take(&pair.cache, request.nothing_more());
     assert_eq!((taken.part, taken.goes_on), (None, false));
     pair.group = current;
     assert_eq!(pair.keys(), ["a"]);
@@ -334,7 +334,7 @@ fn member_that_lags_is_waited_for() {
 proptest! {
     /// After any sequence of events, the cache converges to the group's state.
     #[test]
-    fn copy_ends_the_same(
+    fn copy_converges(
         steps in prop::collection::vec((0..12_usize, 0..200_usize, 0..8_usize), 1..60),
         keys_max in 1..12_u64,
     ) {
