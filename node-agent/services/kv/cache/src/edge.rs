@@ -27,7 +27,8 @@ pub struct EdgeCache {
 }
 
 impl EdgeCache {
-    /// Loads the stored copy of the group's tokens. `has_tokens_file` says whether the edge cache also has tokens of its own.
+    /// Loads the stored copy of the group's tokens. `has_tokens_file` says whether the edge cache also has tokens of
+    /// its own.
     #[must_use]
     pub fn open(cache: KvCacheLink, outbox_file: &Path, has_tokens_file: bool) -> Self {
         let file = outbox_file.with_file_name(GROUP_TOKENS_FILE);

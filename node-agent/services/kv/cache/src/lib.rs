@@ -1,8 +1,8 @@
 //! The edge cache of the key-value service: a copy of a group's keys behind a WAN link that may be slow or down.
 //!
 //! An edge cache is a Raft group of one member, whose state mirrors the upstream group's keys. It serves reads with
-//! `consistent=false` and watches from its own disk, and queues writes with `consistent=false` in its outbox. It forwards
-//! all other requests to a member.
+//! `consistent=false` and watches from its own disk, and queues writes with `consistent=false` in its outbox. It
+//! forwards all other requests to a member.
 //!
 //! - `link`: the connection to the group, and the loop that copies the keys; `sync` decides what to copy
 //! - `tokens`: the copy of the group's tokens

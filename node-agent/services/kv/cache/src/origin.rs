@@ -137,7 +137,8 @@ impl CacheOrigin {
         .boxed()
     }
 
-    /// The group's tokens; `None` if their fingerprint is `known`. With `wait`, waits up to [`FEED_DURATION`] for a change.
+    /// The group's tokens; `None` if their fingerprint is `known`. With `wait`, waits up to [`FEED_DURATION`] for a
+    /// change.
     async fn tokens(
         &self,
         group: u128,
@@ -174,8 +175,8 @@ impl CacheOrigin {
         }
     }
 
-    /// Sends a part once there is memory for its encoded copy. `reserved` is the reservation for the values in it. Returns `false`
-    /// if the edge cache has disconnected, or was evicted for being slow.
+    /// Sends a part once there is memory for its encoded copy. `reserved` is the reservation for the values in it.
+    /// Returns `false` if the edge cache has disconnected, or was evicted for being slow.
     async fn send_part<T: Serialize + Sync>(&self, part: &T, reserved: Reserved, parts: &Parts) -> bool {
         let bytes = postcard::experimental::serialized_size(part).unwrap_or_default();
         let eviction = EvictionSignal::default();
@@ -189,7 +190,7 @@ impl CacheOrigin {
                 .await
                 .map(|reserved| eviction.hold(reserved));
             let is_sent = parts.send(Ok(peer::encode(part))).await.is_ok();
-            // The queue has one place, which is free again once the connection has taken the part.
+            // The channel has one slot, so a free slot means that the connection has taken the part.
             is_sent && (held.is_none() && copy.is_none() || parts.reserve().await.is_ok())
         };
         tokio::select! {

@@ -1,7 +1,8 @@
 //! Serves a client's operation from the cached keys, or forwards it to a member.
 //!
 //! While the WAN link is down, an edge cache responds like a member without a quorum. A write is forwarded only if the
-//! link worked a moment ago. If the link fails before the response arrives, the client is told that the outcome is unknown.
+//! link worked a moment ago. If the link fails before the response arrives, the client is told that the outcome is
+//! unknown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,7 +151,7 @@ impl CacheRouter {
     ) -> Result<NativeResponse, Refusal> {
         let Requester { terms, deadline, .. } = requester;
         let is_change = operation.repeats() != RetrySafety::Freely;
-        // The client may have sent an earlier copy to a member.
+        // The client may have sent an earlier attempt to a member.
         let mut in_doubt = is_change && requester.may_be_retry();
         if !terms.local {
             tokio::select! {
@@ -185,7 +186,7 @@ impl CacheRouter {
             }
             self.cache.fail_over();
             in_doubt = is_change;
-            // With its number, a change acts once.
+            // A write with a request ID is deduplicated, so it is safe to retry.
             let may_repeat = !is_change || terms.request.is_some();
             if !may_repeat || is_past(until) {
                 return Ok(NativeResponse::Answer(given_up(in_doubt, terms)));
@@ -194,8 +195,8 @@ impl CacheRouter {
         }
     }
 
-    /// Sends one request. The outer error means that no response arrived, although a member may have received the request.
-    /// With `once`, at most one member has.
+    /// Sends one request. The outer error means that no response arrived, although a member may have received the
+    /// request. With `once`, at most one member has.
     async fn send(
         &self,
         request: &PeerRequest,
@@ -231,8 +232,8 @@ impl CacheRouter {
         })
     }
 
-    /// Relays the events that a member streams. A client that is too slow is disconnected, because its backlog would block
-    /// the WAN link for all others.
+    /// Relays the events that a member streams. A client that is too slow is disconnected, because its backlog would
+    /// block the WAN link for all others.
     fn events(&self, first: StreamEvent, mut replies: ReplyStream) -> EventStream {
         let ((queue, events), responses) = (Backlog::new(EVENTS_MAX), self.handles.limits.responses.clone());
         self.tasks.spawn(async move {
@@ -241,7 +242,7 @@ impl CacheRouter {
                     event = next(&mut replies) => event,
                     () = queue.closed() => return,
                 };
-                // A client whose stream ends asks again.
+                // On any error the stream ends, and the client reconnects.
                 let Some(Ok(ForwardedPart::Event(event))) = event else {
                     return;
                 };
@@ -278,8 +279,8 @@ fn given_up(in_doubt: bool, terms: &RequestOptions) -> ApiResponse {
     }
 }
 
-/// Builds the peer request that forwards an operation with its remaining timeout. `in_doubt` says that a member may have
-/// received an earlier attempt.
+/// Builds the peer request that forwards an operation with its remaining timeout. `in_doubt` says that a member may
+/// have received an earlier attempt.
 fn forwarded_request(
     operation: &Operation,
     requester: Requester<'_>,

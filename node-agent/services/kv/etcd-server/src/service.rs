@@ -85,14 +85,15 @@ impl EtcdService {
         self.handles.cluster.replica()
     }
 
-    /// Reads a request's body. Only an authenticated client gets memory for a large one; calls that need no token are small.
+    /// Reads a request's body. Only an authenticated client gets memory for a large one; calls that need no token are
+    /// small.
     pub(crate) async fn body(&self, incoming: &mut IncomingRequest<'_>) -> Result<Bytes, Status> {
         let admit = |headers: &HeaderMap| match self.grant(headers) {
             Ok(_) => Ok(()),
             Err(error) => Err(Refusal::new(StatusCode::UNAUTHORIZED, error.text())),
         };
         let body = incoming.body(self.request_bytes_max(), admit).await;
-        // A candidate waits until it leads. gRPC and the gateway differ in the case of its path.
+        // A campaign may wait indefinitely. Its path is capitalized in gRPC, and lowercase in the gateway.
         if matches!(
             incoming.request.uri().path().rsplit('/').next(),
             Some("Campaign" | "campaign")

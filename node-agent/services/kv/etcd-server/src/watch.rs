@@ -91,7 +91,8 @@ impl Watch for EtcdService {
         let responses = stream::unfold(receiver, |mut receiver| async move {
             receiver.recv().await.map(|response| (response, receiver))
         });
-        // Removing the token ends the stream. If the token only loses a prefix, the driver cancels the watches under it.
+        // Removing the token ends the stream. If the token only loses a prefix, the driver cancels the watches under
+        // it.
         Ok(streamed_all(self.while_allowed(
             caller.grant,
             |_| true,
@@ -143,7 +144,8 @@ impl StreamDriver {
                 .min();
             let step = tokio::select! {
                 biased;
-                // After this error etcd's client fails over to another member; after `NoLeader` it would end its watches.
+                // After this error etcd's client fails over to another member; after `NoLeader` it would end its
+                // watches.
                 () = until.requested() => return self.end(Error::Stopped).await,
                 Ok(()) = self.tokens.changed() => self.cancel_forbidden().await,
                 request = requests.message(), if has_requests => match request {
@@ -371,7 +373,8 @@ impl StreamDriver {
         }
     }
 
-    /// Sends one watch its events of a batch. `revision` and `previous_from` are as in [`kv_requests::watches::WatchScan`].
+    /// Sends one watch its events of a batch. `revision` and `previous_from` are as in
+    /// [`kv_requests::watches::WatchScan`].
     async fn send_events(
         &mut self,
         id: i64,

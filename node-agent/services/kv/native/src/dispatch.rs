@@ -73,8 +73,8 @@ impl NativeApi {
         })
     }
 
-    /// Like [`NativeApi::execute`], and reserves memory for the response. A read that finds none is repeated once there is
-    /// some. A write waits for memory before it is proposed, so a refusal means that nothing was changed.
+    /// Like [`NativeApi::execute`], and reserves memory for the response. A read that finds none is repeated once there
+    /// is some. A write waits for memory before it is proposed, so a refusal means that nothing was changed.
     ///
     /// # Errors
     /// When the operation is refused.
@@ -91,7 +91,7 @@ impl NativeApi {
             if !has_room {
                 let deadline = (!terms.blocking).then(|| now() + terms.timeout.unwrap_or(DEFAULT_TIMEOUT));
                 claim.wait(deadline).await?;
-                // The token may have been withdrawn during the wait.
+                // The token may have been revoked during the wait.
                 let present = self.handles.authenticator.renew(grant)?;
                 present.check_operation(&operation)?;
                 present.check_whole(&operation)?;
@@ -300,8 +300,8 @@ impl NativeApi {
         outcomes::written(self.handles.writes.submit(&change, requester).await, &change)
     }
 
-    /// `get_last_log`: returns the lines of the client's copy of a log that no client has received yet. After a timeout, this
-    /// request has marked no lines as received, and never will.
+    /// `get_last_log`: returns the lines of the client's copy of a log that no client has received yet. After a
+    /// timeout, this request has marked no lines as received, and never will.
     async fn extract(
         &self,
         server: Arc<str>,

@@ -95,7 +95,7 @@ fn encode(
                 value.share(answer.value);
                 (StatusCode::OK, BYTES, value)
             }
-            // Without the JSON only the status can say that there is no value.
+            // A raw response has no `valid` field, so only the status can report a missing value.
             StatusCode::OK if is_raw => return complete(StatusCode::NOT_FOUND, JSON, answer.to_json()),
             status if hold.is_none() => return complete(status, JSON, answer.to_json()),
             status => (status, JSON, json::answer(answer)),

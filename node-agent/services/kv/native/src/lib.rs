@@ -1,7 +1,7 @@
 //! The native API of the key-value service, over HTTP and gRPC.
 //!
-//! [`http`] and [`grpc`] decode a request into a [`kv_api::Operation`]. [`NativeApi`] maps the operation to a call of the
-//! request layer, and the result to a response.
+//! [`http`] and [`grpc`] decode a request into a [`kv_api::Operation`]. [`NativeApi`] maps the operation to a call of
+//! the request layer, and the result to a response.
 
 mod dispatch;
 pub mod grpc;

@@ -335,8 +335,8 @@ impl Grant {
         })
     }
 
-    /// Removes the values from the outcome of an earlier request, unless the caller may read all keys. Its token may have
-    /// lost rights since that request.
+    /// Removes the values from the outcome of an earlier request, unless the caller may read all keys. Its token may
+    /// have lost rights since that request.
     #[must_use]
     pub fn hide_values(&self, answer: ApiResponse) -> ApiResponse {
         if self.allows(Level::Read, "") {

@@ -1,7 +1,7 @@
 //! Memory budgets: one for request bodies, one for responses.
 //!
-//! A budget has two pools, so that large transfers never block small ones. A request takes a [`Reservation`] from one pool, or
-//! waits for it. While a request waits, slow clients in the same pool are evicted (`transfer.rs`).
+//! A budget has two pools, so that large transfers never block small ones. A request takes a [`Reservation`] from one
+//! pool, or waits for it. While a request waits, slow clients in the same pool are evicted (`transfer.rs`).
 
 mod backlog;
 mod claim;

@@ -84,8 +84,9 @@ impl MvccHistory {
         }
     }
 
-    /// Prepares a serializable read: waits until this member has replayed its log, and tries briefly to enable the history,
-    /// because the client may next watch from the revision that it reads. Without a quorum the read is served anyway.
+    /// Prepares a serializable read: waits until this member has replayed its log, and tries briefly to enable the
+    /// history, because the client may next watch from the revision that it reads. Without a quorum the read is served
+    /// anyway.
     ///
     /// # Errors
     /// When this member has not replayed its log by the deadline.

@@ -72,8 +72,8 @@ impl Leases {
         }))
     }
 
-    /// Looks a lease up; the value is `None` if it does not exist. With `with_keys`, lists all attached keys that the client
-    /// may read.
+    /// Looks a lease up; the value is `None` if it does not exist. With `with_keys`, lists all attached keys that the
+    /// client may read.
     ///
     /// # Errors
     /// When the lease belongs to another token, or the deadline passes.

@@ -118,8 +118,8 @@ impl Locks {
         }
     }
 
-    /// Joins the queue of the lock `name`, and waits until all earlier contenders have left. Returns the contender and the
-    /// store's revision. A `lease` of 0 grants a new one.
+    /// Joins the queue of the lock `name`, and waits until all earlier contenders have left. Returns the contender and
+    /// the store's revision. A `lease` of 0 grants a new one.
     ///
     /// The deadline limits only the join. Dropping the future leaves the queue.
     ///
@@ -284,7 +284,8 @@ impl Locks {
         }
     }
 
-    /// Creates the key `NAME/LEASE`. If the same client has created it before, keeps its position and updates its value.
+    /// Creates the key `NAME/LEASE`. If the same client has created it before, keeps its position and updates its
+    /// value.
     async fn join(
         &self,
         prefix: &[u8],

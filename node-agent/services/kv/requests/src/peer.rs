@@ -49,7 +49,8 @@ pub enum PeerRequest {
     /// Requests the group's tokens, without their secrets. The response is one `Option<TokensCopy>`, which is `None` if
     /// the edge cache's copy is current. Members before log format 3 cannot decode this request.
     Tokens {
-        /// UUID of the group whose keys the edge cache holds; 0 for none. The tokens of another group must not unlock them.
+        /// UUID of the group whose keys the edge cache holds; 0 for none. The tokens of another group must not unlock
+        /// them.
         group: u128,
         /// Fingerprint of the copy that the edge cache has.
         known: Option<[u8; 32]>,
@@ -60,7 +61,8 @@ pub enum PeerRequest {
 
 /// Index of the first variant of [`PeerRequest`] with a streamed response.
 const IN_PARTS: u8 = 5;
-/// Appended to a [`PeerRequest::Order`] whose sender collects large outcomes itself. Older leaders ignore trailing bytes.
+/// Appended to a [`PeerRequest::Order`] whose sender collects large outcomes itself. Older leaders ignore trailing
+/// bytes.
 const GATHERS_READS: u8 = 1;
 
 /// A client's request that an edge cache forwards to a member, in its HTTP form.
@@ -120,8 +122,8 @@ pub enum BusRequest {
 /// The response to a [`PeerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerResponse {
-    /// For [`PeerRequest::ReadIndex`] and [`PeerRequest::Confirm`]: the log index that must be applied to see every write
-    /// acknowledged so far.
+    /// For [`PeerRequest::ReadIndex`] and [`PeerRequest::Confirm`]: the log index that must be applied to see every
+    /// write acknowledged so far.
     Index(u64),
     /// The command was committed. These are the outcomes of its requests, in order.
     Ordered(Vec<Outcome>),

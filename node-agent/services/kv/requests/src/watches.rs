@@ -1,7 +1,7 @@
 //! Watches: the changes of keys in revision order, from any revision that is still in the history.
 //!
-//! A watch is a cursor into the history that every member holds, so it needs no queue. Events that a slow client has not
-//! taken stay in the history. If they are compacted away first, the watch is cancelled.
+//! A watch is a cursor into the history that every member holds, so it needs no queue. Events that a slow client has
+//! not taken stay in the history. If they are compacted away first, the watch is cancelled.
 
 pub(crate) mod batch;
 mod set;
@@ -65,8 +65,8 @@ impl Watches {
         }
     }
 
-    /// Watches the keys with a prefix, or with `exact` the one key, from the revision `from` or else from now on. The caller
-    /// has checked the client's rights.
+    /// Watches the keys with a prefix, or with `exact` the one key, from the revision `from` or else from now on. The
+    /// caller has checked the client's rights.
     ///
     /// # Errors
     /// When `from` is compacted, or this member has not replayed its log by the deadline.

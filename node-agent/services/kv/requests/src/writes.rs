@@ -87,8 +87,8 @@ impl Writes {
         let change = write.change();
         self.check(&change, requester.grant)?;
         let deadline = || offline::quorum_deadline(requester, self.limits.doubt);
-        // A retry may have been applied already, and then gets its response even over the quota. An edge cache leaves the
-        // quota to its group.
+        // A retry may have been applied already, and then gets its response even over the quota. An edge cache leaves
+        // the quota to its group.
         let is_edge_cache = self.offline.is_edge_cache();
         if !requester.may_be_retry()
             && !is_edge_cache
@@ -98,8 +98,8 @@ impl Writes {
         }
         match self.offline.reserve(&write) {
             Ok(slot) => self.offline.write(write, slot, requester, deadline()).await,
-            // Only a quorum can take the write now. An edge cache does not try: its outbox fills only while the WAN link is
-            // down.
+            // Only a quorum can take the write now. An edge cache does not try: its outbox fills only while the WAN
+            // link is down.
             Err(RequestError::Outbox { reason, .. }) if !is_edge_cache => {
                 let deadline = deadline();
                 match self
@@ -141,8 +141,8 @@ impl Writes {
             let first: Vec<Arc<str>> = keys.by_ref().take(STEPS_MAX).collect();
             (first, keys.next().is_some())
         };
-        // An earlier attempt of an idempotent request may have deleted the keys. So such a request is proposed even if no key
-        // is found, and the group returns the earlier outcome.
+        // An earlier attempt of an idempotent request may have deleted the keys. So such a request is proposed even if
+        // no key is found, and the group returns the earlier outcome.
         let (keys, more) = match self.barrier.linearizable(requester.deadline, read).await {
             Some((keys, _)) if keys.is_empty() && requester.terms.request.is_none() => return Ok(None),
             Some(found) => found,

@@ -107,7 +107,7 @@ impl Serve for ClientConnection {
 /// Performs the TLS handshake if one is configured, and serves the HTTP version that the client chose.
 async fn negotiate(stream: TcpStream, client: ClientConnection) {
     stream.set_nodelay(true).ok();
-    // The kernel counts unacknowledged bytes and closed windows alike (tcp(7), TCP_USER_TIMEOUT).
+    // The timeout covers both unacknowledged data and a zero window (tcp(7), TCP_USER_TIMEOUT).
     socket2::SockRef::from(&stream)
         .set_tcp_user_timeout(Some(WRITE_TIMEOUT))
         .ok();
@@ -115,7 +115,7 @@ async fn negotiate(stream: TcpStream, client: ClientConnection) {
         return match tokio::time::timeout(HEADER_TIMEOUT, http2::has_preface(&stream)).await {
             Ok(Ok(true)) => http2::serve(stream, client).await,
             Ok(Ok(false)) => serve_http1(stream, client).await,
-            // The client is gone, or was silent for too long.
+            // The client has disconnected, or sent nothing before the timeout.
             Ok(Err(_)) | Err(_) => {}
         };
     };

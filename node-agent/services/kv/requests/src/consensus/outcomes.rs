@@ -95,8 +95,8 @@ impl ExpectedOutcome<'_> {
         Some(outcome)
     }
 
-    /// Like [`ExpectedOutcome::take`], after waiting for this member to apply the entry. Returns `None` if the deadline passes
-    /// first, a snapshot replaced the entry, or the request read more than a transaction may.
+    /// Like [`ExpectedOutcome::take`], after waiting for this member to apply the entry. Returns `None` if the deadline
+    /// passes first, a snapshot replaced the entry, or the request read more than a transaction may.
     pub(crate) async fn applied(
         &self,
         replica: &Replica<KvState>,

@@ -20,8 +20,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const LOOK_AHEAD_MS: u64 = 2000;
 /// Number of leases renewed by one log entry.
 const RENEWED_AT_ONCE: usize = 1024;
-/// Maximum number of log entries that a new leader spends on renewals. All leases are renewed each time the shortest one
-/// would have expired. If an outage was so long that this takes more entries, leases shorter than its remainder expire.
+/// Maximum number of log entries that a new leader spends on renewals. All leases are renewed each time the shortest
+/// one would have expired. If an outage was so long that this takes more entries, leases shorter than its remainder
+/// expire.
 const RENEWALS_MAX: usize = 1000;
 
 /// Expires leases and keys while this member is the leader.
@@ -90,8 +91,8 @@ impl Expiry {
         }
     }
 
-    /// Renews every lease for its full TTL while the log's time catches up with the clock. The time advances in steps, so
-    /// that no lease expires in between.
+    /// Renews every lease for its full TTL while the log's time catches up with the clock. The time advances in steps,
+    /// so that no lease expires in between.
     async fn renew_leases(&self) -> Result<(), NoOutcome> {
         let replica = &self.replica;
         let mut entries = 0;

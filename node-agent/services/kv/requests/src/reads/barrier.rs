@@ -119,8 +119,8 @@ impl ReadBarrier {
         }
     }
 
-    /// A linearizable read that returns nothing expired. `read` also returns the earliest expiry of what it read. If that
-    /// has passed by this member's clock, the leader expires what is due and the read is repeated.
+    /// A linearizable read that returns nothing expired. `read` also returns the earliest expiry of what it read. If
+    /// that has passed by this member's clock, the leader expires what is due and the read is repeated.
     pub(crate) async fn unexpired<T>(
         &self,
         deadline: Deadline,
@@ -202,8 +202,8 @@ impl ReadBarrier {
         }
     }
 
-    /// Waits until a local read at `revision` may be returned. After a restart without a quorum, a member shows what its
-    /// disk records as committed, and that must not be older. Syncs the disk only if the store has changed.
+    /// Waits until a local read at `revision` may be returned. After a restart without a quorum, a member shows what
+    /// its disk records as committed, and that must not be older. Syncs the disk only if the store has changed.
     pub(crate) async fn make_durable(&self, revision: u64) {
         if revision <= self.durable.load(Ordering::Relaxed) {
             return;

@@ -12,8 +12,8 @@ use crate::outbox::Outbox;
 use crate::outbox::queue::PendingItem;
 use crate::rows;
 
-/// The keys with `prefix` that sort after `after`, and the store's revision. There are more than `limit` rows if more keys
-/// exist.
+/// The keys with `prefix` that sort after `after`, and the store's revision. There are more than `limit` rows if more
+/// keys exist.
 pub(super) fn list(
     replica: &Replica<KvState>,
     outbox: &Outbox,

@@ -34,8 +34,8 @@ impl WatchCursor {
         event.revision >= self.next && !is_skipped && self.span.has(&event.key)
     }
 
-    /// Whether `revision` may be reported as the watch's progress; the client resumes at the next one. A member that lags
-    /// behind the client's previous member must report nothing, or the client would get events twice.
+    /// Whether `revision` may be reported as the watch's progress; the client resumes at the next one. A member that
+    /// lags behind the client's previous member must report nothing, or the client would get events twice.
     #[must_use]
     pub const fn is_at(&self, revision: u64) -> bool {
         self.next == revision + 1
@@ -69,8 +69,8 @@ pub struct WatchScan {
     pub compacted: Vec<i64>,
     /// The oldest revision that can be watched.
     pub oldest: u64,
-    /// The first revision whose events can include the previous value. That value belongs to an earlier revision, which may
-    /// be compacted.
+    /// The first revision whose events can include the previous value. That value belongs to an earlier revision, which
+    /// may be compacted.
     pub previous_from: u64,
     /// The revision at which the next scan continues; 0 if this one made no progress.
     next: u64,
@@ -148,8 +148,8 @@ impl<T> WatchSet<T> {
         self.applied.changed().await.is_ok()
     }
 
-    /// Finds the next events that any watch wants. For a large revision this waits for memory. Send the events, then call
-    /// [`WatchSet::advance`].
+    /// Finds the next events that any watch wants. For a large revision this waits for memory. Send the events, then
+    /// call [`WatchSet::advance`].
     pub async fn scan(&mut self) -> WatchScan {
         self.applied.mark_unchanged();
         let (mut scan, found) = self.search();
@@ -177,8 +177,8 @@ impl<T> WatchSet<T> {
         scan.next > scan.revision
     }
 
-    /// For a cursor at the first readable revision, which a scan would treat as compacted: the events of that revision, and
-    /// the store's revision. Patroni watches from the revision that it has just read.
+    /// For a cursor at the first readable revision, which a scan would treat as compacted: the events of that revision,
+    /// and the store's revision. Patroni watches from the revision that it has just read.
     #[must_use]
     pub fn initial_events(&self, cursor: &WatchCursor) -> Option<(EventBatch, u64)> {
         let read = |state: &KvState| Some((state.beginning(cursor.next, &cursor.span)?, state.revision()));

@@ -107,8 +107,8 @@ impl OfflineWrites {
         requester: Requester<'_>,
         deadline: Deadline,
     ) -> Result<OfflineOutcome, RequestError> {
-        // A write goes behind those that are already queued, so that the order here is the order of the merge. An edge cache
-        // queues every write at once: a round trip over the WAN link is too slow for a local response.
+        // A write goes behind those that are already queued, so that the order here is the order of the merge. An edge
+        // cache queues every write at once: a round trip over the WAN link is too slow for a local response.
         let in_doubt = if !self.is_edge_cache() && self.outbox.is_empty() {
             match self.proposer.attempt(write.change(), requester, deadline).await {
                 Ok((outcome, identity)) => {
@@ -170,8 +170,9 @@ impl OfflineWrites {
             .unwrap_or_default()
     }
 
-    /// Waits until this member shows a committed write, and would still show it after a restart without a quorum. Returns
-    /// `false` if the deadline passes first. The write is then queued too, because a member must show what it has accepted.
+    /// Waits until this member shows a committed write, and would still show it after a restart without a quorum.
+    /// Returns `false` if the deadline passes first. The write is then queued too, because a member must show what it
+    /// has accepted.
     async fn is_durable_here(&self, outcome: &Outcome, key: &str, deadline: Deadline) -> bool {
         let is_shown = |state: &KvState| match outcome {
             Outcome::Done { revision } => state.revision() >= *revision,

@@ -88,8 +88,8 @@ impl Proposer {
             } else {
                 change.clone()
             };
-            // With `confirmed`, a quorum confirms the leader first, so that a lost quorum gives a clean timeout. A request
-            // that is already in doubt can only be settled through the log.
+            // With `confirmed`, a quorum confirms the leader first, so that a lost quorum gives a clean timeout. A
+            // request that is already in doubt can only be settled through the log.
             let confirmed = deadline.at.is_some() && !in_doubt;
             let (proposal, mut pending) = identity.proposal(change, confirmed);
             // The likeliest branch comes first: if it is ready at once, no timer is created.
@@ -154,8 +154,8 @@ impl Proposer {
         }
     }
 
-    /// Proposes a change once. Without an outcome by the deadline, the error has the ID under which the change may still be
-    /// committed, if there is one.
+    /// Proposes a change once. Without an outcome by the deadline, the error has the ID under which the change may
+    /// still be committed, if there is one.
     pub(super) async fn attempt(
         &self,
         change: Change,
