@@ -32,8 +32,9 @@ use operator_api::admin::{
     Away, GroupMember, ListedCache, MemberDetail, MemberStatus, Neighbours, Problem, Role, Succession,
 };
 use operator_api::{AUTHORIZATION_SCHEME, ServiceKind};
+use replication::edge::EdgeCacheReport;
 use replication::{
-    Guest, Health, Identity, LogEnd, MembershipError, Node, NodeId, NodeStatus, RecentEntry, TakenBackup,
+    Health, Identity, LogEnd, MembershipError, Node, NodeId, NodeStatus, RecentEntry, TakenBackup,
 };
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
@@ -54,7 +55,7 @@ pub(crate) trait Control: Send + Sync + 'static {
     /// What the service reports about its own health.
     fn health(&self) -> Health;
     /// The edge caches that contacted this member in the last hour, each with the time since its last request.
-    fn guests(&self) -> Vec<(Guest, Duration)>;
+    fn edge_caches(&self) -> Vec<(EdgeCacheReport, Duration)>;
     /// Bootstraps a new group with this member as its only voter.
     fn initialize(&self, group_id: Uuid) -> Step<'_, Identity>;
     /// Adds a member as a learner, which does not vote.
@@ -86,8 +87,8 @@ impl Control for Node {
     fn health(&self) -> Health {
         Self::health(self)
     }
-    fn guests(&self) -> Vec<(Guest, Duration)> {
-        Self::guests(self)
+    fn edge_caches(&self) -> Vec<(EdgeCacheReport, Duration)> {
+        Self::edge_caches(self)
     }
     fn initialize(&self, group_id: Uuid) -> Step<'_, Identity> {
         Box::pin(Self::initialize(self, group_id))
@@ -369,7 +370,7 @@ impl Admin {
                 succession,
                 process: Some(self.metrics.process()),
                 neighbours: Some(Neighbours {
-                    caches: caches(self.control.guests()),
+                    caches: caches(self.control.edge_caches()),
                     ..self.discovery.shown()
                 }),
                 service_detail: (self.detail)(),
@@ -390,12 +391,12 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn caches(guests: Vec<(Guest, Duration)>) -> Vec<ListedCache> {
-    let listed = guests.into_iter().map(|(guest, silent_for)| ListedCache {
-        name: guest.name,
-        admin_address: guest.admin_address,
-        client_address: guest.client_address,
-        lacks_bytes: guest.lacks,
+fn caches(edge_caches: Vec<(EdgeCacheReport, Duration)>) -> Vec<ListedCache> {
+    let listed = edge_caches.into_iter().map(|(report, silent_for)| ListedCache {
+        name: report.name,
+        admin_address: report.admin_address,
+        client_address: report.client_address,
+        lacks_bytes: report.lacks,
         silent_ms: milliseconds(silent_for),
     });
     listed.collect()
@@ -419,7 +420,7 @@ fn members(members: Vec<replication::MemberInfo>) -> Vec<GroupMember> {
 }
 
 /// Reports a member as unreachable only after a second, which is enough for a restart.
-fn away(away: replication::Away) -> Option<Away> {
+fn away(away: replication::PeerOutage) -> Option<Away> {
     let seconds = away.lasts.as_secs();
     (seconds > 0).then_some(Away {
         seconds,

@@ -303,7 +303,7 @@ async fn vote(node: &Node, lacks: Lacks) {
         }
         if status.ready
             && lacks().is_none()
-            && let Err(error) = node.ask_for_vote().await
+            && let Err(error) = node.request_promotion().await
         {
             let why = error.to_string();
             if why != refused {

@@ -44,7 +44,7 @@ impl Control for Fake {
     fn health(&self) -> Health {
         self.health.clone()
     }
-    fn guests(&self) -> Vec<(Guest, Duration)> {
+    fn edge_caches(&self) -> Vec<(EdgeCacheReport, Duration)> {
         Vec::new()
     }
     fn initialize(&self, group_id: Uuid) -> Step<'_, Identity> {

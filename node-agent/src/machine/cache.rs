@@ -6,7 +6,8 @@ use clap::ValueEnum;
 use cli::group::MemberAddress;
 use operator_api::AgentConfig;
 use operator_api::config::{CacheConfig, CacheLimits, ServiceKind};
-use replication::{Line, Node, Seeds};
+use replication::edge::UpstreamLink;
+use replication::{Node, Seeds};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Duration, sleep};
 
@@ -106,13 +107,13 @@ impl Cache {
     }
 
     /// Connects to the upstream group. On the first start, this marks the data directory as an edge cache's.
-    pub(crate) async fn line(&self, node: &Node, client_address: &str) -> anyhow::Result<Line> {
+    pub(crate) async fn line(&self, node: &Node, client_address: &str) -> anyhow::Result<UpstreamLink> {
         let line = node.follow(&self.seeds, client_address.to_owned(), self.window());
         line.await.map_err(|error| anyhow!(error))
     }
 
     /// Writes the members' addresses for this machine's commands, once the members have responded.
-    pub(super) async fn describe(self, line: Line, config: AgentConfig) {
+    pub(super) async fn describe(self, line: UpstreamLink, config: AgentConfig) {
         let kind = config.service.kind();
         let mut members = vec![MemberAddress {
             service: kind,

@@ -32,7 +32,7 @@ pub(super) async fn start(adc: &AdcConfig, member: Member<'_>) -> anyhow::Result
     let (password_key, tls) = read_files(adc)?;
     let shown_tls = tls.clone();
     let (node, replica) = start_node::<Adc>(config).await?;
-    replica.keep_with(Arc::new(BackupKey::new(password_key.clone())));
+    replica.set_backup_hook(Arc::new(BackupKey::new(password_key.clone())));
     let socket = sockets
         .take_tcp_listener(0)
         .context("taking the client socket passed by the parent")?;

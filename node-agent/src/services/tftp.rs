@@ -65,7 +65,7 @@ pub(super) async fn start(tftp: &TftpConfig, member: Member<'_>) -> anyhow::Resu
     let (store, files) = open_files(tftp, data_dir, &replica).await?;
     if let Some(backup) = &config.restore_from {
         let content = backup.with_file_name(backup::CONTENT);
-        replica.keep_with(Arc::new(ContentRestorer::new(store.clone(), content)));
+        replica.set_backup_hook(Arc::new(ContentRestorer::new(store.clone(), content)));
     }
     let cache = match cache {
         Some(terms) => Some(cache::follow(terms, tftp, (&node, &files), config).await?),

@@ -23,7 +23,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use replication::{LogTime, NodeId, RestoreError, State, Words};
+use replication::{EntrySummary, LogTime, NodeId, RestoreError, State};
 use serde::{Deserialize, Serialize};
 
 pub use claims::{Claim, Refusal, merged_inf};
@@ -431,7 +431,7 @@ impl State for AdcState {
         Outcome::Applied
     }
 
-    fn describe(command: &Command) -> Words {
+    fn describe(command: &Command) -> EntrySummary {
         describe::describe(command)
     }
 

@@ -121,7 +121,7 @@ impl Service for Tftp {
     async fn serve(options: Options, replica: Replica<TftpState>, until: Shutdown) -> Result<(), ServeError> {
         let files = options.files.clone();
         let (answerer, mut relayed) = relay::answerer(&files);
-        replica.answer_with(answerer);
+        replica.set_request_handler(answerer);
         let position_table = options.metrics.position_table();
         let context = Arc::new(Context {
             options,
@@ -200,7 +200,7 @@ fn open(options: &Options, kept: Option<&mut KeptPort<'_>>) -> io::Result<Server
 }
 
 /// Records the client positions that the leader publishes.
-async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::Told>>) {
+async fn listen(context: Arc<Context>, told: Option<mpsc::Receiver<replication::PeerMessage>>) {
     let Some(mut told) = told else {
         return std::future::pending().await;
     };

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-use replication::{LogTime, RestoreError, State, Words};
+use replication::{EntrySummary, LogTime, RestoreError, State};
 use serde::{Deserialize, Serialize};
 
 pub use command::{Command, NewFile, Outcome};
@@ -420,7 +420,7 @@ impl State for TftpState {
         }
     }
 
-    fn describe(command: &Command) -> Words {
+    fn describe(command: &Command) -> EntrySummary {
         describe::describe(command)
     }
 

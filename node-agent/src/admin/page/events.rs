@@ -194,7 +194,7 @@ impl Events {
 
 #[cfg(test)]
 mod tests {
-    use replication::Away;
+    use replication::PeerOutage;
 
     use super::*;
 
@@ -206,7 +206,7 @@ mod tests {
             admin_address: String::new(),
             voter: true,
             matched_index: None,
-            away: (away == Some(id)).then(|| Away {
+            away: (away == Some(id)).then(|| PeerOutage {
                 lasts: Duration::from_secs(2),
                 why: "connection refused".to_owned(),
             }),

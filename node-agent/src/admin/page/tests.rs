@@ -1,7 +1,7 @@
 use axum::http::HeaderMap;
 use operator_api::Role;
 use operator_api::admin::{GroupMember, MemberDetail, ProcessUse};
-use replication::{NodeStatus, Shutdown, Words};
+use replication::{EntrySummary, NodeStatus, Shutdown};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -89,7 +89,7 @@ fn entry(index: u64, what: &str, names: &str) -> RecentEntry {
         index,
         term: 7,
         unix_ms: Some(1_766_181_604_000),
-        words: Words {
+        words: EntrySummary {
             what: what.to_owned().into(),
             names: names.to_owned(),
         },

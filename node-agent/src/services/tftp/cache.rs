@@ -5,7 +5,8 @@ use std::sync::Arc;
 use anyhow::ensure;
 use operator_api::AgentConfig;
 use operator_api::config::TftpConfig;
-use replication::{Line, Node, Replica};
+use replication::edge::UpstreamLink;
+use replication::{Node, Replica};
 use serde_json::{Value, json};
 use tftp::ExplainCacheMiss;
 use tftp::files::{FileCacheOptions, FileCacheStatus, Files};
@@ -15,7 +16,7 @@ use super::Started;
 use crate::machine;
 
 /// The edge cache of the TFTP service's files.
-type Cache = tftp::files::Cache<Replica<TftpState>, Line>;
+type Cache = tftp::files::Cache<Replica<TftpState>, UpstreamLink>;
 
 /// Sets this process up as an edge cache of the upstream group configured in `terms`.
 pub(super) async fn follow(

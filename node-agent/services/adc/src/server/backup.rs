@@ -21,7 +21,7 @@ impl BackupKey {
     }
 }
 
-impl replication::Keeper for BackupKey {
+impl replication::BackupHook for BackupKey {
     fn secret(&self) -> Option<String> {
         self.0.as_ref().map(|key| HEXLOWER.encode(&key.0))
     }
@@ -64,7 +64,7 @@ impl replication::Keeper for BackupKey {
 
 #[cfg(test)]
 mod tests {
-    use replication::{Keeper as _, LogTime};
+    use replication::{BackupHook as _, LogTime};
 
     use super::*;
     use crate::state::{Class, Command, Limits, Order};

@@ -1,18 +1,20 @@
 //! Describes commands for the status page's log view. Descriptions contain no nicks and no chat text, because only the
 //! admin token gives access to those.
 
-use replication::Words;
+use replication::EntrySummary;
 
 use super::{Command, Event};
 
-pub(super) fn describe(command: &Command) -> Words {
-    let plain = |what| Words::of([(what, None::<&str>)]);
+pub(super) fn describe(command: &Command) -> EntrySummary {
+    let plain = |what| EntrySummary::of([(what, None::<&str>)]);
     match command {
         Command::Open { .. } => plain("a member starts serving users"),
         Command::Lose { .. } => plain("a member is lost; its users' sessions are kept"),
         Command::Expire => plain("expiry of sessions, bans and mutes"),
         Command::Order { .. } => plain("order of an operator"),
-        Command::Batch { events, .. } => Words::of(events.iter().map(|event| (what(event), None::<&str>))),
+        Command::Batch { events, .. } => {
+            EntrySummary::of(events.iter().map(|event| (what(event), None::<&str>)))
+        }
     }
 }
 

@@ -10,7 +10,8 @@ use futures::StreamExt as _;
 use kv_requests::deadline::now;
 use kv_requests::peer::{self, FeedPart, PeerRequest, PeerResponse};
 use kv_store::{Change, Command, KvState, Mirrored, OfflineWrite, Outcome, Owner, Request};
-use replication::{AskError, Leadership, Line, NodeId, Replica, ReplyStream, same_lineage};
+use replication::edge::UpstreamLink;
+use replication::{AskError, Leadership, NodeId, Replica, ReplyStream, same_lineage};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -45,7 +46,7 @@ pub struct KvCacheOptions {
 pub struct KvCacheLink(Arc<LinkShared>);
 
 struct LinkShared {
-    line: Line,
+    line: UpstreamLink,
     options: KvCacheOptions,
     link_state: Mutex<LinkState>,
 }
@@ -69,7 +70,7 @@ impl std::fmt::Debug for KvCacheLink {
 impl KvCacheLink {
     /// Creates an edge cache of the group that `line` connects to.
     #[must_use]
-    pub fn new(line: Line, options: KvCacheOptions) -> Self {
+    pub fn new(line: UpstreamLink, options: KvCacheOptions) -> Self {
         line.expect_small_messages();
         Self(Arc::new(LinkShared {
             line,

@@ -1,15 +1,15 @@
 //! Human-readable descriptions of commands, for log listings and error messages. They never include values.
 
-use replication::Words;
+use replication::EntrySummary;
 
 use crate::journal::JOURNALS_MAX;
 use crate::leases::LEASES_MAX;
 use crate::logs::SERVERS_MAX;
 use crate::{Change, Command};
 
-pub(crate) fn command(command: &Command) -> Words {
+pub(crate) fn command(command: &Command) -> EntrySummary {
     let Command::Batch(requests) = command;
-    Words::of(requests.iter().map(|request| change(&request.change)))
+    EntrySummary::of(requests.iter().map(|request| change(&request.change)))
 }
 
 impl Change {

@@ -43,7 +43,7 @@ mod write;
 
 use std::io;
 
-use replication::{Frozen, LogTime, RestoreError, State, Words};
+use replication::{EntrySummary, Frozen, LogTime, RestoreError, State};
 
 pub use command::{Change, Command, Declined, Outcome, Request};
 #[doc(hidden)]
@@ -153,7 +153,7 @@ impl State for KvState {
         self.extent = None;
     }
 
-    fn describe(command: &Command) -> Words {
+    fn describe(command: &Command) -> EntrySummary {
         describe::command(command)
     }
 }

@@ -95,7 +95,7 @@ pub trait FileUpstream: Clone + Send + Sync + 'static {
     }
 }
 
-impl FileUpstream for replication::Line {
+impl FileUpstream for replication::edge::UpstreamLink {
     fn ask(
         &self,
         lane: usize,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use base::error_chain;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
-use replication::{Answerer, AskError, Leadership, NodeId, ReplyStream};
+use replication::{AskError, Leadership, NodeId, ReplyStream, RequestHandler};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -195,7 +195,7 @@ impl<G: Group> FilesOf<G> {
     /// Returns the handler for content requests from peers. It holds only a weak reference to `self`, and rejects
     /// requests once `self` is dropped.
     #[must_use]
-    pub fn answerer(&self) -> Answerer {
+    pub fn answerer(&self) -> RequestHandler {
         let weak = Arc::downgrade(&self.inner);
         Arc::new(move |request| match weak.upgrade() {
             Some(inner) => Self { inner }.handle_request(&request),

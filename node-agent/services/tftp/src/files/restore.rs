@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use base::error_chain;
 use bytes::Bytes;
 use futures::StreamExt;
-use replication::{Keeper, State};
+use replication::{BackupHook, State};
 use tokio::fs::File;
 use tokio::runtime::Handle;
 use tokio_util::io::ReaderStream;
@@ -55,7 +55,7 @@ impl ContentRestorer {
     }
 }
 
-impl Keeper for ContentRestorer {
+impl BackupHook for ContentRestorer {
     fn secret(&self) -> Option<String> {
         None
     }

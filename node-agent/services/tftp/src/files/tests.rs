@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{FutureExt, TryStreamExt, stream};
-use replication::{Answerer, AskError, LogTime, NodeId, Peer, ReplyStream, Shutdown, State};
+use replication::{AskError, LogTime, NodeId, Peer, ReplyStream, RequestHandler, Shutdown, State};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -41,7 +41,7 @@ struct Member {
     state: Mutex<TftpState>,
     applied: watch::Sender<u64>,
     leadership: watch::Sender<Leadership>,
-    answerer: Mutex<Option<Answerer>>,
+    answerer: Mutex<Option<RequestHandler>>,
     fault: Mutex<Fault>,
 }
 

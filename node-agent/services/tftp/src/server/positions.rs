@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use replication::Told;
+use replication::PeerMessage;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -104,7 +104,7 @@ impl PositionTable {
     }
 
     /// Applies a message from a leader. Late messages from an earlier term are ignored.
-    pub(crate) fn update(&self, told: &Told) {
+    pub(crate) fn update(&self, told: &PeerMessage) {
         let Some((&MESSAGE_VERSION, body)) = told.message.split_first() else {
             return;
         };
@@ -168,9 +168,9 @@ pub(crate) fn message(acked: Vec<(SessionId, u64)>, is_final: bool) -> Bytes {
 mod tests {
     use super::*;
 
-    fn told(term: u64, acked: &[(u64, u64)], is_final: bool) -> Told {
+    fn told(term: u64, acked: &[(u64, u64)], is_final: bool) -> PeerMessage {
         let acked = acked.iter().map(|(id, block)| (SessionId(*id), *block)).collect();
-        Told {
+        PeerMessage {
             from: 1,
             term,
             message: message(acked, is_final),
@@ -230,7 +230,7 @@ mod tests {
     fn garbage_is_ignored() {
         let position_table = PositionTable::default();
         for bytes in [&b""[..], b"\x01", b"\x02\x00\x00", b"\x01\xff\xff\xff"] {
-            position_table.update(&Told {
+            position_table.update(&PeerMessage {
                 from: 1,
                 term: 1,
                 message: Bytes::copy_from_slice(bytes),

@@ -1,36 +1,40 @@
 //! Human-readable descriptions of commands, for inspecting the Raft log.
 
-use replication::Words;
+use replication::EntrySummary;
 
 use super::{Command, NewFile};
 
-pub(super) fn describe(command: &Command) -> Words {
+pub(super) fn describe(command: &Command) -> EntrySummary {
     match command {
-        Command::Put { files, .. } => Words::of(files.iter().map(|file| ("file stored", Some(&file.path)))),
+        Command::Put { files, .. } => {
+            EntrySummary::of(files.iter().map(|file| ("file stored", Some(&file.path))))
+        }
         Command::PutNew {
             file: NewFile { path, .. },
             ..
-        } => Words::of([("file uploaded", Some(path))]),
-        Command::PutFrom { source, file, .. } => Words::of([(
+        } => EntrySummary::of([("file uploaded", Some(path))]),
+        Command::PutFrom { source, file, .. } => EntrySummary::of([(
             "file imported from a source",
             Some(format!("{} from {source}", file.path)),
         )]),
-        Command::Remove { path } => Words::of([("file removed", Some(path))]),
-        Command::RemoveFrom { source, path } => Words::of([(
+        Command::Remove { path } => EntrySummary::of([("file removed", Some(path))]),
+        Command::RemoveFrom { source, path } => EntrySummary::of([(
             "file removed from its source",
             Some(format!("{path} from {source}")),
         )]),
-        Command::Open { session, .. } => Words::of([(
+        Command::Open { session, .. } => EntrySummary::of([(
             "download started",
             Some(format!("{} to {}", session.path, session.key.peer())),
         )]),
-        Command::OpenMade { session, .. } => Words::of([(
+        Command::OpenMade { session, .. } => EntrySummary::of([(
             "download of a rendered template started",
             Some(format!("{} to {}", session.path, session.key.peer())),
         )]),
         Command::Checkpoint { positions } => {
-            Words::of(positions.iter().map(|_| ("download checkpoint", None::<&str>)))
+            EntrySummary::of(positions.iter().map(|_| ("download checkpoint", None::<&str>)))
         }
-        Command::Close { sessions } => Words::of(sessions.iter().map(|_| ("download ended", None::<&str>))),
+        Command::Close { sessions } => {
+            EntrySummary::of(sessions.iter().map(|_| ("download ended", None::<&str>)))
+        }
     }
 }

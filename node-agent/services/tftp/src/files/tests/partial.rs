@@ -106,7 +106,7 @@ async fn text_is_converted_once_it_is_whole() {
 #[tokio::test]
 async fn members_that_know_no_copies_hold_up_no_upload() {
     let fixture = fixture(3).await;
-    let refuses = || -> Answerer { Arc::new(|_| peer::refused("request has version 3")) };
+    let refuses = || -> RequestHandler { Arc::new(|_| peer::refused("request has version 3")) };
     for id in [2, 3] {
         *lock(&fixture.net.members[&id].answerer) = Some(refuses());
     }
@@ -120,7 +120,7 @@ async fn members_that_know_no_copies_hold_up_no_upload() {
 #[tokio::test]
 async fn member_that_refuses_is_no_copy_while_another_could_be_one() {
     let fixture = fixture(3).await;
-    let refuses: Answerer = Arc::new(|_| peer::refused("the disk is full"));
+    let refuses: RequestHandler = Arc::new(|_| peer::refused("the disk is full"));
     *lock(&fixture.net.members[&2].answerer) = Some(refuses);
     fixture.net.fail(3, Fault::Down);
     keeping(&fixture, async {

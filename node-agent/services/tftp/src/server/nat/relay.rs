@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use replication::{Answerer, AskError, NodeId, Replica, ReplyStream};
+use replication::{AskError, NodeId, Replica, ReplyStream, RequestHandler};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -88,14 +88,14 @@ pub(super) fn encode_response(client: SocketAddr, packet: &[u8]) -> Bytes {
 }
 
 /// Returns the handler for all peer requests, and the channel that receives relayed datagrams.
-pub(in crate::server) fn answerer(files: &Files) -> (Answerer, mpsc::Receiver<Relayed>) {
+pub(in crate::server) fn answerer(files: &Files) -> (RequestHandler, mpsc::Receiver<Relayed>) {
     let of_files = files.answerer();
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
     let endpoint = RelayEndpoint {
         open: Mutex::default(),
         relayed: sender,
     };
-    let answerer: Answerer = Arc::new(move |request: Bytes| match request.split_first() {
+    let answerer: RequestHandler = Arc::new(move |request: Bytes| match request.split_first() {
         Some((&REQUEST_VERSION, body)) => match endpoint.handle(body) {
             Ok(responses) => responses,
             Err(reason) => stream::iter([Err(AskError(reason))]).boxed(),
