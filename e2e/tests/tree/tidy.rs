@@ -112,8 +112,6 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("front", BTreeSet::from(["replication"])),
         ("gossip", BTreeSet::new()),
         ("heap", BTreeSet::new()),
-        // Stands in for a crate that chitchat uses.
-        ("zstd", BTreeSet::new()),
         ("kv-api", BTreeSet::new()),
         ("kv-store", BTreeSet::from(["kv-api", "replication"])),
         ("etcd-api", BTreeSet::new()),

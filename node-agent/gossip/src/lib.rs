@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+mod blocks;
 mod datagram;
 mod driver;
 mod facts;

@@ -6,7 +6,7 @@
 //! | kind   |                                                             ...   ACK
 //! ```
 //! A SYN and a SYN-ACK carry a digest: the members that the sender knows, and its version of their metadata. In a
-//! SYN-ACK and an ACK, metadata updates follow in compressed blocks.
+//! SYN-ACK and an ACK, metadata updates follow in compressed blocks (`blocks.rs`).
 //!
 //! `who` is a token, or 0 followed by the full id. chitchat always writes the full id, which would be most of the
 //! traffic of an idle group, so it is omitted where the receiver should know it. A receiver skips unknown tokens and
@@ -14,6 +14,7 @@
 
 use chitchat::{ChitchatId, Deserializable, Serializable};
 
+use crate::blocks;
 use crate::datagram::Token;
 
 /// One member's entry in a message's digest.
@@ -69,7 +70,7 @@ pub(crate) fn pack(message: &[u8], short: impl Fn(&ChitchatId) -> Option<Token>)
         }
     }
     if kind != SYN {
-        body.extend(rest);
+        blocks::to_wire(rest, &mut body)?;
     }
     Some(body)
 }
@@ -100,8 +101,7 @@ pub(crate) fn unpack(
     match kind {
         // chitchat's cluster id is empty, because the group's name is part of the authentication key.
         SYN => "".serialize(&mut message),
-        _ if has_few_blocks(rest) => message.extend(rest),
-        _ => return None,
+        _ => blocks::from_wire(rest, &mut message)?,
     }
     Some(message)
 }
@@ -143,32 +143,10 @@ fn read(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Whether the blocks may be unpacked: each has a kind, a length and its bytes, and kind 0 ends them.
-fn has_few_blocks(mut blocks: &[u8]) -> bool {
-    for _ in 0..=BLOCKS_MAX {
-        match blocks {
-            [0, ..] => return true,
-            [_, low, high, rest @ ..] => {
-                let length = u16::from_le_bytes([*low, *high]);
-                let Some(next) = rest.get(usize::from(length)..) else {
-                    return false;
-                };
-                blocks = next;
-            }
-            _ => return false,
-        }
-    }
-    false
-}
-
 /// Header of every chitchat message. The last byte is the message kind.
 const HEADER: [u8; 4] = [0x53, 0xb0, 0, 0];
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
-
-/// Members write blocks of 16 KiB, so this is 2 KiB for each of [`MEMBERS_MAX`](crate::MEMBERS_MAX). A hostile
-/// block unpacks to 64 KiB at most.
-const BLOCKS_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests {
@@ -249,19 +227,5 @@ mod tests {
         for length in 0..body.len() {
             assert_eq!(unpack(&body[..length], take), None, "{length} bytes");
         }
-    }
-
-    #[test]
-    fn a_message_cannot_unpack_to_any_size() {
-        let message = |blocks: usize| {
-            let mut body = vec![ACK];
-            for _ in 0..blocks {
-                body.extend([1, 2, 0, 0xff, 0xff]);
-            }
-            body.push(0);
-            unpack(&body, take)
-        };
-        assert!(message(BLOCKS_MAX).is_some());
-        assert!(message(BLOCKS_MAX + 1).is_none());
     }
 }
