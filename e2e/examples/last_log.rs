@@ -64,7 +64,7 @@ fn hash<'a>(lines: impl Iterator<Item = &'a str>) -> String {
 /// The response body of every operation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct HttpResponse {
     valid: bool,
     timeout: bool,
     value: String,
@@ -152,7 +152,7 @@ impl Caller {
     async fn ask(
         &mut self,
         request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<HttpResponse> {
         loop {
             let base = &self.members[self.member % self.members.len()];
             if let Ok(response) = request(&self.http, base).send().await {
@@ -161,7 +161,7 @@ impl Caller {
                 if status.is_client_error() {
                     bail!("{status}: {text}");
                 }
-                match serde_json::from_str::<Answer>(&text) {
+                match serde_json::from_str::<HttpResponse>(&text) {
                     Ok(answer) if status.is_success() && !answer.timeout => return Ok(answer),
                     _ => {}
                 }

@@ -112,7 +112,7 @@ where
         std::thread::Builder::new()
             .name("service".to_owned())
             .spawn(move || {
-                // Sending fails when nobody waits for the end any more.
+                // Sending fails if the caller has stopped waiting.
                 tell_end
                     .send(runtime.block_on(S::serve(options, replica, until)))
                     .ok();

@@ -158,7 +158,7 @@ fn operator_recreates_its_deleted_certificates_under_a_running_group() {
     eventually("the former CA is no longer trusted", DEADLINE * 5, || {
         let trusted = secret_file(&space, "boot-peer-tls", "ca.crt").context("no Secret")?;
         let count = trusted.matches("BEGIN CERTIFICATE").count();
-        anyhow::ensure!(count == 1 && trusted != ca, "{count} authorities are trusted");
+        anyhow::ensure!(count == 1 && trusted != ca, "{count} CAs are trusted");
         Ok(())
     })
     .unwrap();

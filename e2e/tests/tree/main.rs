@@ -6,3 +6,4 @@ mod images;
 mod layers;
 mod manual;
 mod tidy;
+mod words;

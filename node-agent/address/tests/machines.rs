@@ -232,7 +232,7 @@ fn member() -> anyhow::Result<()> {
     if let Some(user) = std::env::var_os(USER) {
         let user = user.into_string().ok().context("a user's id is text")?;
         address::drop_root(user.parse()?)?;
-        println!("goes on as {}", rustix::process::getuid().as_raw());
+        println!("runs as {}", rustix::process::getuid().as_raw());
     }
     tracing_subscriber::fmt()
         .with_ansi(false)
@@ -572,7 +572,7 @@ fn member_that_gave_up_root_holds_addresses() -> anyhow::Result<()> {
             few,
         ];
         let mut first = Member::start_program(&copy, "first", &format!("{IPV4} {IPV6}"), &wrapper)?;
-        first.says("goes on as 65532")?;
+        first.says("runs as 65532")?;
         first.says("checked: all is well")?;
         first.order("lead")?;
         first.says("holds [10")?;

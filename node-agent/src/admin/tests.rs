@@ -203,7 +203,10 @@ async fn closed_port_is_neither_serving_nor_ready_but_still_leads() {
 
     health.down("client port", "UDP port 69 cannot be opened");
     let seen = status().await;
-    assert!(seen.leads(), "it takes the steps that mend the group");
+    assert!(
+        seen.leads(),
+        "it makes the membership changes that repair the group"
+    );
     let seen = seen.detail.unwrap();
     assert_eq!((seen.serving, seen.ready), (false, false));
     let (code, why) = member.get("/readyz").await;

@@ -42,7 +42,7 @@ impl BootstrapServer {
 }
 
 /// The service's response to an edge cache.
-type Answer = ReplyStreamOf<proto::Message>;
+type ResponseStream = ReplyStreamOf<proto::Message>;
 
 fn refused(error: MembershipError) -> Status {
     Status::failed_precondition(error.to_string())
@@ -137,9 +137,9 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
         }))
     }
 
-    type AskStream = Answer;
+    type AskStream = ResponseStream;
 
-    async fn ask(&self, request: Request<proto::Question>) -> Result<Response<Answer>, Status> {
+    async fn ask(&self, request: Request<proto::Question>) -> Result<Response<ResponseStream>, Status> {
         // Mandatory mTLS has authenticated the caller. Without it, serve edge caches only if any caller may also join.
         let certificates = self.member.certificates.as_ref();
         if certificates.is_none_or(|certificates| certificates.are_optional) {

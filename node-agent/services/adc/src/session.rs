@@ -247,7 +247,7 @@ impl Session {
             settings,
             origin,
             phase: Phase::Protocol,
-            sid: Sid::NOBODY,
+            sid: Sid::NONE,
             errors: 0,
             has_menus: false,
             redirects: Redirects::of(""),
@@ -291,7 +291,7 @@ impl Session {
     /// The client's SID, once it has one.
     #[must_use]
     pub fn sid(&self) -> Option<Sid> {
-        (self.sid != Sid::NOBODY).then_some(self.sid)
+        (self.sid != Sid::NONE).then_some(self.sid)
     }
 
     /// When [`Input::Deadline`] is due, measured from the start of the connection. `None` after login, or when the

@@ -99,7 +99,7 @@ async fn heartbeats_continue_while_a_long_entry_is_applied_and_a_request_waits_f
     };
     let (proposed, confirmed) = tokio::join!(leader.propose(LONG.to_owned()), meanwhile);
     proposed.unwrap();
-    confirmed.expect("Raft's thread stood still").unwrap();
+    confirmed.expect("Raft's thread stalled").unwrap();
     assert_eq!(answer.next().await.unwrap().unwrap(), LONG);
 }
 

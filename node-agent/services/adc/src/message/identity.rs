@@ -31,10 +31,12 @@ pub struct ParseIdError;
 pub struct Sid(u32);
 
 impl Sid {
-    /// How many SIDs there are, [`Sid::NOBODY`] included.
+    /// How many SIDs there are, [`Sid::NONE`] included.
     pub const COUNT: u32 = 1 << 20;
     /// The SID of a session that has none yet. Messages to it are for the hub.
-    pub const NOBODY: Self = Self(0);
+    pub const NONE: Self = Self(0);
+    #[doc(hidden)]
+    pub const NOBODY: Self = Self::NONE;
 
     /// The SID with that number; numbers roll over, and 0 is skipped.
     #[must_use]

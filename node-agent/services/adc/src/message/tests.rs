@@ -128,7 +128,7 @@ fn sids_skip_zero_and_roll_over() {
     assert_eq!(Sid::from_number(0).to_string(), "AAAB");
     assert_eq!(Sid::from_number(u64::from(Sid::COUNT) - 2).to_string(), "7777");
     assert_eq!(Sid::from_number(u64::from(Sid::COUNT) - 1).to_string(), "AAAB");
-    assert_eq!(sid("AAAA"), Sid::NOBODY);
+    assert_eq!(sid("AAAA"), Sid::NONE);
 }
 
 #[test]

@@ -226,9 +226,9 @@ impl Outgoing {
     /// numbers.
     fn take_direct_lines(&mut self, letters: &mut Vec<Relayed>) {
         for line in &mut self.lines {
-            if matches!(line.reach, Reach::One(to) if to != Sid::NOBODY) {
+            if matches!(line.reach, Reach::One(to) if to != Sid::NONE) {
                 let nothing = Relayed {
-                    reach: Reach::One(Sid::NOBODY),
+                    reach: Reach::One(Sid::NONE),
                     line: String::new(),
                 };
                 let letter = std::mem::replace(line, nothing);

@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     fn text(roster: &mut Roster) -> String {
-        text_without(roster, Sid::NOBODY)
+        text_without(roster, Sid::NONE)
     }
 
     fn text_without(roster: &mut Roster, own: Sid) -> String {
@@ -262,7 +262,7 @@ mod tests {
         for number in 0..600 {
             roster.put(sid(number), format!("NIn{number}").into(), None);
         }
-        assert_eq!(roster.list_without(Sid::NOBODY).len(), 3);
+        assert_eq!(roster.list_without(Sid::NONE).len(), 3);
         let one_fewer = |text: &str, own: u64| {
             let own = format!("BINF {} ", sid(own));
             let others: Vec<_> = text.lines().filter(|line| !line.starts_with(&own)).collect();

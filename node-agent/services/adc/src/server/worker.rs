@@ -385,7 +385,7 @@ impl Worker {
     fn drain(&mut self, spread_s: u64) {
         for (link, connection) in &mut self.connections {
             if !connection.is_closing() {
-                let sid = connection.sid().unwrap_or(Sid::NOBODY);
+                let sid = connection.sid().unwrap_or(Sid::NONE);
                 let quit = LineBuilder::new(&format!("IQUI {sid}"))
                     .named("MS", "The hub moves: you are connected again in a moment")
                     .named("TL", 1 + link % (spread_s + 1));

@@ -153,7 +153,7 @@ impl Session {
             b"INF" => return,
             b"MSG" if !self.is_own_reply(message) => return,
             // A private message to the hub.
-            b"MSG" if to == Sid::NOBODY => {
+            b"MSG" if to == Sid::NONE => {
                 if !self.takes_command(message) {
                     self.tell("This is the hub: commands begin with +, and +help lists them.");
                 }

@@ -58,7 +58,7 @@ impl Session {
     }
 
     pub(super) fn timed_out(&mut self) {
-        if self.sid == Sid::NOBODY {
+        if self.sid == Sid::NONE {
             // The peer is a port probe or not an ADC client, so close without a message.
             self.close(Departure::Dropped {
                 reason: "said nothing".to_owned(),

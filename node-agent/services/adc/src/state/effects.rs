@@ -214,7 +214,7 @@ mod tests {
     fn long_texts_push_old_effects_out() {
         let (mut effects, changes) = (Effects::default(), Arc::<str>::from("x".repeat(1 << 20)));
         for _ in 0..40 {
-            let (sid, changes) = (Sid::NOBODY, changes.clone());
+            let (sid, changes) = (Sid::NONE, changes.clone());
             effects.push(Effect::Updated { sid, changes });
         }
         assert_eq!(effects.since(8).map(Iterator::count), Ok(32));

@@ -194,9 +194,7 @@ impl Grant {
     /// The owner of the sessions, requests and leases that the client may use.
     #[must_use]
     pub fn owner(&self) -> Owner {
-        self.granted
-            .as_ref()
-            .map_or(Owner::NOBODY, |granted| granted.owner)
+        self.granted.as_ref().map_or(Owner::NONE, |granted| granted.owner)
     }
 
     /// Whether the client has `level` on all names with this prefix.
@@ -519,8 +517,8 @@ mod tests {
         let app = owner("app", "app-0123456789abcdef");
         assert_eq!(owner("app", "renewed-0123456789abcdef"), app);
         assert_ne!(owner("ops", "app-0123456789abcdef"), app);
-        assert_ne!(app, Owner::NOBODY);
-        assert_eq!(Grant::EVERYTHING.owner(), Owner::NOBODY);
+        assert_ne!(app, Owner::NONE);
+        assert_eq!(Grant::EVERYTHING.owner(), Owner::NONE);
     }
 
     #[test]

@@ -270,7 +270,7 @@ mod tests {
         };
         let merge = PeerRequest::Merge {
             member: 5,
-            remembered: vec![(Owner::NOBODY, remembered)],
+            remembered: vec![(Owner::NONE, remembered)],
         };
         assert_eq!(&encode(&merge)[..], b"\x04\x05\x01\0\x01\0\0\x01k\0\x02\0\x03\0");
         let follow = |wanted| {

@@ -88,7 +88,7 @@ impl KvState {
             },
             Change::Cancel => Outcome::Cancelled,
             Change::Merge { member, remembered } => {
-                let unowned = remembered.into_iter().map(|write| (Owner::NOBODY, write));
+                let unowned = remembered.into_iter().map(|write| (Owner::NONE, write));
                 self.merge(at, member, unowned)
             }
             Change::MergeFor { member, remembered } => self.merge(at, member, remembered.into_iter()),

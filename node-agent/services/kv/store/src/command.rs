@@ -219,7 +219,7 @@ impl Change {
     /// owner.
     #[must_use]
     pub fn merge(member: NodeId, remembered: Vec<(Owner, OfflineWrite)>) -> Self {
-        if remembered.iter().any(|(owner, _)| *owner != Owner::NOBODY) {
+        if remembered.iter().any(|(owner, _)| *owner != Owner::NONE) {
             return Self::MergeFor { member, remembered };
         }
         let remembered = remembered.into_iter().map(|(_, one)| one).collect();

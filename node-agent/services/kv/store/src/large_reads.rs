@@ -85,7 +85,7 @@ impl Request {
             seq: self.seq,
             owner: match &self.change {
                 Change::By { caller, .. } => caller.owner,
-                _ => Owner::NOBODY,
+                _ => Owner::NONE,
             },
         }
     }

@@ -168,7 +168,7 @@ impl Leases {
         };
         self.due.insert((lease.ends_ms, Expiring::Lease(id)));
         self.open.insert(id, lease);
-        if owner != Owner::NOBODY {
+        if owner != Owner::NONE {
             self.owners.insert(id, owner);
         }
     }

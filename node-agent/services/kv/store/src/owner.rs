@@ -11,13 +11,15 @@ use sha2::{Digest as _, Sha256};
 use crate::{Change, Key, KvState};
 
 /// A caller's identity: a digest of its token's name. It survives a rotation of the token, so retries are still
-/// deduplicated. It is [`Owner::NOBODY`] if the store does not require tokens.
+/// deduplicated. It is [`Owner::NONE`] if the store does not require tokens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner(u64);
 
 impl Owner {
     /// The identity of the members themselves, and of all callers if the store does not require tokens.
-    pub const NOBODY: Self = Self(0);
+    pub const NONE: Self = Self(0);
+    #[doc(hidden)]
+    pub const NOBODY: Self = Self::NONE;
 
     /// Marks the offline writes that an edge cache accepted without a token. No token has the empty name.
     #[must_use]
@@ -25,11 +27,11 @@ impl Owner {
         Self::of("")
     }
 
-    /// Maps [`Owner::anonymous`], which must not enter the log, to [`Owner::NOBODY`]. Other owners are unchanged.
+    /// Maps [`Owner::anonymous`], which must not enter the log, to [`Owner::NONE`]. Other owners are unchanged.
     #[must_use]
     pub fn unmarked(self) -> Self {
         if self == Self::anonymous() {
-            Self::NOBODY
+            Self::NONE
         } else {
             self
         }
@@ -61,7 +63,7 @@ impl Change {
     /// The change as it enters the log: wrapped in [`Change::By`] if the caller has a token.
     #[must_use]
     pub fn asked_by(self, caller: Caller) -> Self {
-        if caller.owner == Owner::NOBODY {
+        if caller.owner == Owner::NONE {
             return self;
         }
         Self::By {
@@ -84,7 +86,7 @@ impl KvState {
     #[must_use]
     pub fn is_foreign_lease(&self, lease: u64, caller: Owner) -> bool {
         let owner = self.leases.owner(lease);
-        owner.is_some_and(|owner| owner != Owner::NOBODY && owner != caller)
+        owner.is_some_and(|owner| owner != Owner::NONE && owner != caller)
     }
 
     /// Whether a caller may use the leases that a change renews, attaches keys to or revokes. No lease may belong to

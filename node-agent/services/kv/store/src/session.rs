@@ -37,7 +37,7 @@ pub(crate) struct Sessions {
 #[derive(Debug)]
 struct Session {
     member: Option<NodeId>,
-    /// `NOBODY` for a member's session.
+    /// `NONE` for a member's session.
     owner: Owner,
     used_ms: u64,
     /// Requests with a lower sequence number are no longer applied.

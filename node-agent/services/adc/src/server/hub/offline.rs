@@ -34,7 +34,7 @@ pub(super) struct OfflineMessages {
 }
 
 /// Whether a message was kept.
-enum Kept {
+enum QueueResult {
     /// The message was queued, and is the sender's first for this recipient.
     First,
     Further,
@@ -42,15 +42,19 @@ enum Kept {
 }
 
 impl OfflineMessages {
-    fn keep(&mut self, reader: Cid, letter: QueuedMessage) -> Kept {
+    fn keep(&mut self, reader: Cid, letter: QueuedMessage) -> QueueResult {
         let count: usize = self.by_reader.values().map(Vec::len).sum();
         let letters = self.by_reader.entry(reader).or_default();
         if count >= MESSAGES_MAX || letters.len() >= MESSAGES_PER_USER_MAX {
-            return Kept::Not;
+            return QueueResult::Not;
         }
         let is_first = letters.iter().all(|other| other.from != letter.from);
         letters.push(letter);
-        if is_first { Kept::First } else { Kept::Further }
+        if is_first {
+            QueueResult::First
+        } else {
+            QueueResult::Further
+        }
     }
 }
 
@@ -106,12 +110,12 @@ impl Hub {
         let (nick, text) = (self.nick_of(from), text_of(&line));
         let letter = QueuedMessage { from, nick, line };
         match self.letters.keep(cid, letter) {
-            Kept::First if is_away => {
+            QueueResult::First if is_away => {
                 let text = format!("{reader} is away for a moment, and gets your message on coming back.");
                 self.say_to(from, &text);
             }
-            Kept::First | Kept::Further => {}
-            Kept::Not => {
+            QueueResult::First | QueueResult::Further => {}
+            QueueResult::Not => {
                 let text = format!("{reader} is away, and too many messages wait: this one is lost: {text}");
                 self.say_to(from, &text);
             }

@@ -316,7 +316,7 @@ impl Connection {
     fn real_sid(&self) -> Sid {
         match self.alias {
             Some((_, real)) => real,
-            None => self.session.sid().unwrap_or(Sid::NOBODY),
+            None => self.session.sid().unwrap_or(Sid::NONE),
         }
     }
 
@@ -336,7 +336,7 @@ impl Connection {
     }
 
     pub(super) fn admit(&mut self, admitted: Admitted, to_hub: &mut Vec<ToHub>) {
-        let given = self.session.sid().unwrap_or(Sid::NOBODY);
+        let given = self.session.sid().unwrap_or(Sid::NONE);
         self.alias = (given != admitted.sid).then_some((given, admitted.sid));
         self.set_features(&admitted.features);
         match admitted.packed {

@@ -170,7 +170,7 @@ impl Authenticator {
                 None => {}
                 // Older edge caches record no owner. They have already acknowledged these writes, most likely to a
                 // valid token.
-                Some(_) if *owner == Owner::NOBODY => unchecked += 1,
+                Some(_) if *owner == Owner::NONE => unchecked += 1,
                 Some(prefixes) if prefixes.iter().any(|prefix| write.key.starts_with(&**prefix)) => {}
                 Some(_) => {
                     write.void();

@@ -134,7 +134,7 @@ impl Batcher {
 
     /// Proposes a change of this member itself. It has no request ID, so it is applied each time it is committed.
     pub(crate) async fn propose_internal(&self, change: Change) -> Result<Outcome, NoOutcome> {
-        self.propose(Proposal::numbered((0, 0), None, Owner::NOBODY, change, false))
+        self.propose(Proposal::numbered((0, 0), None, Owner::NONE, change, false))
             .await
     }
 }

@@ -113,7 +113,7 @@ impl Drop for SequenceNumber {
 mod tests {
     use super::*;
 
-    const OWNER: Owner = Owner::NOBODY;
+    const OWNER: Owner = Owner::NONE;
 
     #[test]
     fn floor_is_the_lowest_unanswered_number() {

@@ -34,7 +34,7 @@ pub enum OutboxRecord {
 impl From<QueuedWrite> for OutboxRecord {
     fn from(entry: QueuedWrite) -> Self {
         match entry.owner {
-            Owner::NOBODY => Self::Write(entry.member, entry.write),
+            Owner::NONE => Self::Write(entry.member, entry.write),
             owner => Self::WriteFor(entry.member, entry.write, owner),
         }
     }
@@ -107,7 +107,7 @@ impl RecoveredOutbox {
     fn take(&mut self, record: OutboxRecord) {
         match record {
             OutboxRecord::Last(last) => self.last = self.last.max(last),
-            OutboxRecord::Write(member, write) => self.take_write(member, write, Owner::NOBODY),
+            OutboxRecord::Write(member, write) => self.take_write(member, write, Owner::NONE),
             OutboxRecord::WriteFor(member, write, owner) => self.take_write(member, write, owner),
         }
     }

@@ -23,7 +23,7 @@ pub(super) async fn guard<'a>(
     requester: Requester<'_>,
 ) -> Result<Cow<'a, Change>, RequestError> {
     let (owner, revokes) = (requester.owner(), matches!(change, Change::Revoke { .. }));
-    let is_exempt = owner == Owner::NOBODY
+    let is_exempt = owner == Owner::NONE
         || match revokes {
             true => requester.grant.is_administrator(),
             false => change.leases().is_empty(),

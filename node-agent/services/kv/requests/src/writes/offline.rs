@@ -130,9 +130,9 @@ impl OfflineWrites {
             value: write.value,
             request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
             owner: match (self.is_edge_cache(), requester.owner()) {
-                (false, _) => in_doubt.as_ref().map_or(Owner::NOBODY, WriteIdentity::owner),
+                (false, _) => in_doubt.as_ref().map_or(Owner::NONE, WriteIdentity::owner),
                 // The member that merges the write checks its owner's rights again.
-                (true, Owner::NOBODY) => Owner::anonymous(),
+                (true, Owner::NONE) => Owner::anonymous(),
                 (true, owner) => owner,
             },
             unix_ms: self.replica.unix_ms(),

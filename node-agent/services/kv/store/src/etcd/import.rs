@@ -32,7 +32,7 @@ impl KvState {
         };
         state.history.enable_mvcc(revision, HISTORY_BYTES_MAX);
         for (id, ttl_ms) in leases {
-            let reason = match state.leases.grant_as(id, Owner::NOBODY, ttl_ms, unix_ms) {
+            let reason = match state.leases.grant_as(id, Owner::NONE, ttl_ms, unix_ms) {
                 Some(true) => continue,
                 Some(false) => format!("two leases have the ID {id:x}"),
                 None => format!(

@@ -44,12 +44,12 @@ impl Sessions {
     pub(crate) fn stored(&self) -> (StoredSessions, OwnedSessions) {
         let (mut open, mut owned) = (BTreeMap::new(), OwnedSessions::default());
         for (id, session) in &self.open {
-            if session.owner != Owner::NOBODY {
+            if session.owner != Owner::NONE {
                 owned.sessions.insert(*id, session.owner);
             }
             let mut outcomes = BTreeMap::new();
             for ((seq, owner), outcome) in &session.outcomes {
-                if *owner == Owner::NOBODY {
+                if *owner == Owner::NONE {
                     outcomes.insert(*seq, outcome.clone());
                 } else {
                     owned.outcomes.push((*id, *seq, *owner, outcome.clone()));
@@ -80,7 +80,7 @@ impl Sessions {
                 used_ms: session.used_ms,
                 floor: session.floor,
                 outcomes: outcomes
-                    .map(|(seq, outcome)| ((seq, Owner::NOBODY), outcome))
+                    .map(|(seq, outcome)| ((seq, Owner::NONE), outcome))
                     .collect(),
             };
             (id, session)

@@ -36,7 +36,7 @@ fn with_session_of(owner: Owner) -> KvState {
 fn stranger_neither_learns_an_answer_nor_uses_a_number_up() {
     let mut state = with_session_of(app());
     let before = state.snapshot();
-    for stranger in [other(), Owner::NOBODY] {
+    for stranger in [other(), Owner::NONE] {
         assert_eq!(
             by(&mut state, stranger, (1, 1), set("k", "theirs")),
             Outcome::NoSession
@@ -52,7 +52,7 @@ fn stranger_neither_learns_an_answer_nor_uses_a_number_up() {
         if restored {
             state = KvState::restore(&state.snapshot()).unwrap();
         }
-        for stranger in [other(), Owner::NOBODY] {
+        for stranger in [other(), Owner::NONE] {
             assert_eq!(state.answer(stranger, 1, 1), Some(Outcome::NoSession));
             assert_eq!(
                 by(&mut state, stranger, (1, 1), set("k", "theirs")),
@@ -70,8 +70,8 @@ fn stranger_neither_learns_an_answer_nor_uses_a_number_up() {
 
 #[test]
 fn session_opened_without_a_token_has_no_owner() {
-    let mut state = with_session_of(Owner::NOBODY);
-    assert_eq!(by(&mut state, Owner::NOBODY, (1, 1), set("k", "v")), done(1));
+    let mut state = with_session_of(Owner::NONE);
+    assert_eq!(by(&mut state, Owner::NONE, (1, 1), set("k", "v")), done(1));
     assert_eq!(by(&mut state, app(), (1, 1), set("k", "w")), Outcome::NoSession);
     assert_eq!(state.answer(app(), 1, 1), Some(Outcome::NoSession));
     assert_eq!(value(&state, "k").unwrap(), "v");
@@ -100,7 +100,7 @@ fn in_a_members_session_each_settles_its_own_requests_only() {
         Outcome::Cancelled
     );
     assert_eq!(state.answer(app(), 1, 1), Some(done(1)));
-    assert_eq!(state.answer(Owner::NOBODY, 1, 1), None);
+    assert_eq!(state.answer(Owner::NONE, 1, 1), None);
     assert_eq!(value(&state, "k").unwrap(), "a");
 }
 
@@ -169,7 +169,7 @@ fn golden_bytes_of_owners() {
     let merge = Change::merge(5, vec![(app(), write.clone())]);
     let expected = [&b"\x11\x05\x01"[..], APP, b"\x01\0\0\x01k\x01\x01v\0\0\x0a\x02"].concat();
     assert_eq!(bytes(&merge), expected);
-    assert_eq!(bytes(&Change::merge(5, vec![(Owner::NOBODY, write)]))[0], 5);
+    assert_eq!(bytes(&Change::merge(5, vec![(Owner::NONE, write)]))[0], 5);
     let mut state = with_session_of(app());
     request(&mut state, 1, 3, cancel);
     let expected = [
@@ -187,13 +187,13 @@ fn golden_bytes_of_owners() {
 #[test]
 fn lease_is_its_tokens_also_after_a_snapshot() {
     let mut state = KvState::default();
-    by(&mut state, Owner::NOBODY, (0, 0), Change::Grant { ttl_ms: 7 });
+    by(&mut state, Owner::NONE, (0, 0), Change::Grant { ttl_ms: 7 });
     by(&mut state, app(), (0, 0), Change::Grant { ttl_ms: 7 });
     let bytes = state.snapshot();
     assert!(bytes.ends_with(b"\x07\x01\x02\xcb\x8e\x9d\xf2\xca\xdb\xb3\xb9\xa1\x01"));
     let mut state = KvState::restore(&bytes).unwrap();
     let owners = [1, 2, 3].map(|lease| state.lease_owner(lease));
-    assert_eq!(owners, [Some(Owner::NOBODY), Some(app()), None]);
+    assert_eq!(owners, [Some(Owner::NONE), Some(app()), None]);
     by(&mut state, app(), (0, 0), Change::Revoke { lease: 2 });
     assert_eq!(state.lease_owner(2), None);
     assert!(!state.snapshot().ends_with(b"\xa1\x01"));

@@ -10,11 +10,11 @@ use super::*;
 #[derive(Clone)]
 struct TestLink {
     net: Arc<Net>,
-    seen: Arc<Seen>,
+    seen: Arc<Observed>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct Observed {
     is_down: watch::Sender<bool>,
     /// Responses are cut off after this many messages; 0 for never.
     breaks_after: AtomicUsize,

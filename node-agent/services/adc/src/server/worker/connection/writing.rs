@@ -131,7 +131,7 @@ impl Connection {
                 .push_back(begun.slice(..end.map_or(begun.len(), |end| end + 1)));
         }
         self.queued_bytes = self.queue.iter().map(Bytes::len).sum();
-        let sid = self.session.sid().unwrap_or(Sid::NOBODY);
+        let sid = self.session.sid().unwrap_or(Sid::NONE);
         let quit = LineBuilder::new(&format!("IQUI {sid}"))
             .named("MS", text)
             .named("TL", SLOW_RETRY_S);

@@ -7,7 +7,7 @@ fn draft(key: &str, value: Option<&str>, policy: Policy) -> NewOfflineWrite {
         key: key.into(),
         value: value.map(Value::from),
         request: (0, 0),
-        owner: Owner::NOBODY,
+        owner: Owner::NONE,
         policy,
         unix_ms: 100,
     }

@@ -1,0 +1,75 @@
+//! Source, manual and chart use the glossary's terms (docs/concepts/glossary.md), and no paraphrases of them.
+
+use std::fs;
+use std::process::Command;
+
+use e2e::program::source_root;
+use regex_lite::Regex;
+
+/// Patterns that are unambiguous paraphrases, each with the term to write instead.
+const PARAPHRASES: [(&str, &str); 11] = [
+    ("found(s|ed|ing|er)", "bootstrap"),
+    ("address(es)? that follows? the leader", "virtual IP"),
+    ("hardware address(es)?", "MAC address"),
+    ("processors?", "CPU"),
+    ("st(ands?|ood) still", "stall, be paused"),
+    ("(goes|go|went|going) on", "continue, resume"),
+    ("anew", "again"),
+    ("remembered writes?", "queued offline write"),
+    ("begins? so", "have the prefix"),
+    ("mend(s|ed)?", "repair"),
+    (
+        "nobody|somebody|anybody|whoever",
+        "the actor: the client, the leader",
+    ),
+];
+
+/// Stored, transmitted and public names, which cannot change.
+const FIXED_NAMES: [&str; 9] = [
+    "founding.json",
+    "\"founding\"",
+    "\"processors\"",
+    "proto::Founding",
+    "proto::Founder",
+    "const NOBODY",
+    "-u nobody",
+    "--user nobody",
+    "--user=nobody",
+];
+
+/// The paraphrases in one line, each with the term to write instead.
+fn findings(patterns: &[(Regex, &str)], line: &str) -> Vec<String> {
+    let line = FIXED_NAMES
+        .iter()
+        .fold(line.to_owned(), |line, name| line.replace(name, ""));
+    let found = patterns.iter().filter_map(|(pattern, term)| {
+        let paraphrase = pattern.find(&line)?.as_str();
+        Some(format!("`{paraphrase}`: write {term}"))
+    });
+    found.collect()
+}
+
+#[test]
+fn texts_use_the_terms_of_the_glossary() {
+    let regex = |pattern: &str| Regex::new(&format!(r"(?i)\b({pattern})\b")).unwrap();
+    let patterns = PARAPHRASES.map(|(pattern, term)| (regex(pattern), term));
+    let listed = Command::new("git")
+        .args(["ls-files", "*.rs", "*.md", "*.toml", "charts", "crds"])
+        .args([":!*/proto/*", ":!e2e/tests/tree/words.rs"])
+        .current_dir(source_root())
+        .output()
+        .unwrap();
+    let paths = String::from_utf8(listed.stdout).unwrap();
+    assert!(paths.lines().count() > 100, "git lists too few files: {paths}");
+
+    let any = regex(&PARAPHRASES.map(|(pattern, _)| pattern).join("|"));
+    let mut found = Vec::new();
+    for path in paths.lines() {
+        let text = fs::read_to_string(source_root().join(path)).unwrap();
+        for (index, line) in text.lines().enumerate().filter(|(_, line)| any.is_match(line)) {
+            let findings = findings(&patterns, line).into_iter();
+            found.extend(findings.map(|finding| format!("{path}:{}: {finding}", index + 1)));
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
