@@ -1,8 +1,9 @@
 //! The crate `replication` keeps its layers (see its `lib.rs`): imports point down, and never form a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::ffi::OsStr;
 use std::path::Path;
+use std::{fs, io};
 
 use e2e::program::source_root;
 
@@ -27,22 +28,26 @@ type Module = Vec<String>;
 type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
 /// Reads the source of each module below `dir`, except the tests.
-fn read_modules(dir: &Path, parent: &[String], sources: &mut BTreeMap<Module, String>) {
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_stem().unwrap().to_str().unwrap();
+fn read_modules(dir: &Path, parent: &[String], sources: &mut BTreeMap<Module, String>) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let name = path.file_stem().and_then(OsStr::to_str).unwrap_or_default();
         let module = [parent, &[name.to_owned()]].concat();
         match name {
             "lib" | "tests" => {}
-            _ if path.is_dir() => read_modules(&path, &module, sources),
-            _ => drop(sources.insert(module, fs::read_to_string(&path).unwrap())),
+            _ if path.is_dir() => read_modules(&path, &module, sources)?,
+            _ => drop(sources.insert(module, fs::read_to_string(&path)?)),
         }
     }
+    Ok(())
 }
 
 /// All paths in a source file, outside comments and tests. `a::{b, c::d}` yields `a::b` and `a::c::d`.
 fn paths(source: &str) -> Vec<Vec<String>> {
-    let code = source.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
+    let code = source
+        .split("\n#[cfg(test)]\nmod tests {")
+        .next()
+        .unwrap_or(source);
     let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
     let code = lines.collect::<Vec<_>>().join("\n") + "\n";
     let mut paths = Vec::new();
@@ -142,7 +147,8 @@ fn replication_imports_point_down_and_form_no_cycle() {
         &source_root().join("node-agent/replication/src"),
         &[],
         &mut sources,
-    );
+    )
+    .unwrap();
     let count: usize = imports(&sources).values().map(BTreeSet::len).sum();
     assert!(count > 100, "only {count} imports were found");
     let found = violations(&sources);
