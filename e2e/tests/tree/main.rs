@@ -1,5 +1,6 @@
 //! Tests that need no group: the rules of the source tree, the Helm chart, and the test harness itself.
 
+mod architecture;
 mod chart;
 mod harness;
 mod images;
