@@ -52,7 +52,8 @@ pub struct Options {
     pub access: AccessFiles,
     /// The registered metrics, which the service updates.
     pub metrics: Metrics,
-    /// Filled when the service starts, for the status page and the metrics.
+    /// A handle that the service fills in at startup. The status page and the metrics read the service's state through
+    /// it.
     pub shown: StatusHandle,
     /// The link to the upstream group, if this process is an edge cache.
     pub cache: Option<KvCacheLink>,

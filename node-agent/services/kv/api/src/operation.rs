@@ -293,7 +293,8 @@ pub struct RequestOptions {
     pub request: Option<Ticket>,
     /// The lowest sequence number that the client is still waiting for. The store may drop the outcomes of lower ones.
     pub floor: u64,
-    /// This is the first attempt, so the member can report a definite timeout without consulting a quorum.
+    /// Whether this is the request's first attempt. No earlier attempt can then have been applied, so the member can
+    /// report a timeout without consulting a quorum.
     pub first: bool,
 }
 
@@ -309,7 +310,7 @@ impl RequestOptions {
             (None, None) if self.floor == 0 && !self.first => None,
             _ => {
                 return Err(Refusal::bad(
-                    "`session` and `seq` go together, and `floor` and `first` only with them",
+                    "`session` and `seq` must go together, and `floor` and `first` are allowed only with them",
                 ));
             }
         };
@@ -317,7 +318,7 @@ impl RequestOptions {
     }
 }
 
-/// When a key expires. A stored format: variants are only appended.
+/// When a key expires. This type is stored on disk, so only append variants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum Lifetime {

@@ -9,7 +9,7 @@ use crate::{Lifetime, Value};
 /// Maximum number of comparisons in a transaction, and of steps in each branch.
 pub const STEPS_MAX: usize = 128;
 
-/// A transaction. A stored format: variants and fields are only appended.
+/// A transaction. Stored on disk: variants and fields are only appended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Transaction {

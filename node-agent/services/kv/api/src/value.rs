@@ -105,7 +105,7 @@ pub(crate) fn in_json<S: Serializer>(value: &Value, serializer: S) -> Result<S::
     fields.end()
 }
 
-/// The inverse of [`in_json`].
+/// Deserializes a value from the JSON fields `value` and `encoding`, which [`in_json`] writes.
 pub(crate) fn of_json<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
     #[derive(serde::Deserialize)]
     struct Read {

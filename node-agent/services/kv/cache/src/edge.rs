@@ -76,7 +76,8 @@ impl Upstream for EdgeCache {
         mut writes: Vec<(Owner, OfflineWrite)>,
     ) -> BoxFuture<'_, Option<Outcome>> {
         if !self.tokens.is_upgraded() {
-            // An older member would take the marker for a token, and fail to deduplicate a retried request.
+            // Remove the marker for writes that were made without a token. An older member would mistake the marker for
+            // a token's identity, and would fail to deduplicate a retried request.
             writes.iter_mut().for_each(|(owner, _)| *owner = owner.unmarked());
         }
         self.cache.merge(member, writes).boxed()

@@ -20,14 +20,16 @@ use uuid::Uuid;
 use crate::sync::{CacheSync, SyncStep, SyncUpdate};
 use crate::tokens::CopiedTokens;
 
-/// The feed has its own connection, so that other requests never queue behind it.
+/// Index of the connection for the feed, the stream of keys and changes from the group. The feed has its own
+/// connection, so that other requests never queue behind it.
 const FEED_CONNECTION: usize = 0;
 const REQUEST_CONNECTION: usize = 1;
 /// Delay before a request without a response is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The link counts as up if a member has responded within this time.
 const LINK_UP_WITHIN: Duration = Duration::from_secs(1);
-/// Maximum size of a response that is buffered whole. The largest is the outcome of a merge.
+/// Maximum size of a member's response that is buffered whole. The largest such response is the outcome of merging
+/// offline writes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Which keys an edge cache holds, and its resource limits.
@@ -57,7 +59,8 @@ struct LinkState {
     at: Option<Instant>,
     /// Since when the feed has been failing, and why.
     trouble: Option<(Instant, String)>,
-    /// Whether the seeds lead to an unrelated group that the cache has not accepted yet.
+    /// Whether the seed addresses now lead to a different, unrelated group, which this edge cache has not accepted as
+    /// its upstream yet.
     doubts_group: bool,
 }
 
@@ -109,7 +112,7 @@ impl KvCacheLink {
     pub fn has_room(&self, replica: &Replica<KvState>) -> bool {
         replica.local(|state| {
             let extent = state.extent();
-            // This is unknown until the scan completes.
+            // Whether all keys fit is unknown until the scan of the group's keys completes.
             extent.is_none_or(|extent| extent.border.is_none() || extent.walk.is_some())
         })
     }
@@ -126,7 +129,8 @@ impl KvCacheLink {
     /// Keeps the cached keys in sync with the group. Never returns.
     pub(crate) async fn follow(&self, replica: &Replica<KvState>, tokens: &CopiedTokens) -> Infallible {
         let mut leadership = replica.leadership();
-        // The cache's own state is complete once this process leads its single-member group, shortly after startup.
+        // An edge cache is a Raft group of one member. Wait until this process leads that group, shortly after startup:
+        // only then is its stored state completely loaded.
         let leads = leadership.wait_for(|role| matches!(role, Leadership::Leader { .. }));
         if leads.await.is_err() {
             return std::future::pending().await;
@@ -134,13 +138,13 @@ impl KvCacheLink {
         let options = &self.0.options;
         let mut sync = CacheSync::new(self.id(), &options.prefixes, options.bytes_max);
         let mut failures = 0_u32;
-        // The group whose tokens were fetched since the last failure.
+        // The group whose tokens have been fetched since the feed last failed.
         let mut tokens_of = None;
         loop {
             let group = copied_group(replica);
             let listened = async {
-                // Tokens are fetched before keys, so that a token revoked during an outage cannot read what was written
-                // since.
+                // Fetch the tokens before the keys. Otherwise a token that was revoked during an outage could read keys
+                // that were written after the revocation.
                 if tokens_of != Some(group) {
                     tokens.refresh(group).await.map_err(|error| {
                         self.0.line.turn();
@@ -164,13 +168,14 @@ impl KvCacheLink {
         }
     }
 
-    /// Requests a feed, and applies its parts as they arrive. The error says why the feed failed.
+    /// Requests a feed (a stream of the group's keys or changes), and applies its parts as they arrive. The error says
+    /// why the feed failed.
     async fn listen(&self, replica: &Replica<KvState>, sync: &mut CacheSync) -> Result<(), String> {
         let request = match replica.local(|state| sync.step(state)) {
             SyncStep::Enter(part) => return apply_update(replica, part).await,
             SyncStep::Ask(request) => peer::encode(&PeerRequest::Follow(request)),
         };
-        // The lag is unknown until the whole feed has arrived, so 0 is reported.
+        // Report a lag of 0, because the real lag is unknown until the whole feed has arrived.
         let asked = self.0.line.ask(FEED_CONNECTION, request, Some(0)).await;
         let mut replies = asked.map_err(|error| describe_error(&error))?;
         let mut has_heard = false;
@@ -286,7 +291,8 @@ impl KvCacheLink {
         member: NodeId,
         remembered: Vec<(Owner, OfflineWrite)>,
     ) -> Option<Outcome> {
-        // The queued writes would make an unrelated, empty group look like one that is in use.
+        // Do not send queued writes to an unrelated group. They would make that empty group look as if it were in use,
+        // and this cache would then accept it as its upstream.
         let doubts_group = self.link_state().doubts_group;
         let reply = match doubts_group {
             true => None,

@@ -38,13 +38,14 @@ const REQUESTS_MAX: usize = 4096;
 const PARTS_MAX: usize = 1;
 /// Maximum size of a list of events or transaction results for an edge cache. Each list is copied as a whole.
 const PART_BYTES_MAX: usize = 16 << 20;
-/// Maximum duration of one feed. The edge cache then sends a new request, which renews its entry in the members' list.
+/// Maximum duration of one feed (a stream of keys or changes to an edge cache). The edge cache then sends a new
+/// request, which keeps it in the members' list of edge caches.
 const FEED_DURATION: Duration = Duration::from_secs(50);
-/// Delay before changes are sent, so that a burst of them shares one part.
+/// Delay before changes are sent to an edge cache, so that a burst of changes goes into one message.
 const BURST: Duration = Duration::from_millis(50);
 /// How often an idle feed checks that this member is still in contact with the leader.
 const LEADER_CHECK_EVERY: Duration = Duration::from_secs(5);
-/// The error of a member that is new, lagging or partitioned.
+/// The error that a member returns to an edge cache while the member is new, lagging or partitioned.
 const OUTDATED: &str = "the member is not up to date with a leader";
 /// From this log format on, members accept digests in place of tokens, and check the owners of offline writes.
 const DIGESTS_FORMAT: u32 = 3;
@@ -65,7 +66,7 @@ pub struct CacheOrigin {
 }
 
 impl CacheOrigin {
-    /// Call it on the service's runtime.
+    /// Creates the server for edge caches. Must be called on the service's Tokio runtime, where the requests will run.
     #[must_use]
     pub fn new(handles: Arc<Handles>, api: Arc<NativeApi>, until: Shutdown, tasks: TaskTracker) -> Self {
         Self {
@@ -137,8 +138,8 @@ impl CacheOrigin {
         .boxed()
     }
 
-    /// The group's tokens; `None` if their fingerprint is `known`. With `wait`, waits up to [`FEED_DURATION`] for a
-    /// change.
+    /// Returns the group's tokens, or `None` if the edge cache's copy, with the fingerprint `known`, is current. With
+    /// `wait`, waits up to [`FEED_DURATION`] for the tokens to change.
     async fn tokens(
         &self,
         group: u128,
@@ -153,9 +154,12 @@ impl CacheOrigin {
                 return Err(AskError(OUTDATED.to_owned()));
             }
             if group != 0 && group != self.replica.group() {
-                // The edge cache detects the different group when it requests keys.
+                // The edge cache has copied a different group, so it gets no tokens. It learns of the mismatch when it
+                // requests keys.
                 return match wait {
-                    true => Err(AskError("the member is in another group".to_owned())),
+                    true => Err(AskError(
+                        "the member is not in this edge cache's group".to_owned(),
+                    )),
                     false => Ok(None),
                 };
             }
@@ -175,8 +179,9 @@ impl CacheOrigin {
         }
     }
 
-    /// Sends a part once there is memory for its encoded copy. `reserved` is the reservation for the values in it.
-    /// Returns `false` if the edge cache has disconnected, or was evicted for being slow.
+    /// Sends one part of a streamed response, once there is memory for its encoded copy. `reserved` is the memory
+    /// reservation for the values in the part. Returns `false` if the edge cache has disconnected, or was evicted for
+    /// being slow.
     async fn send_part<T: Serialize + Sync>(&self, part: &T, reserved: Reserved, parts: &Parts) -> bool {
         let bytes = postcard::experimental::serialized_size(part).unwrap_or_default();
         let eviction = EvictionSignal::default();
@@ -235,7 +240,8 @@ impl CacheOrigin {
                 }
                 FeedStep::Wait => {}
             }
-            // A partitioned member would present stale data as current.
+            // End the feed if this member is not caught up with a leader: the edge cache would take stale data for
+            // current.
             if !self.replica.is_caught_up() {
                 refuse(OUTDATED).await;
                 return;

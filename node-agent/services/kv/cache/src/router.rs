@@ -66,7 +66,8 @@ impl CacheRouter {
         }
     }
 
-    /// Forwards an operation whose client's rights this edge cache does not know, so that a member checks them.
+    /// Forwards an operation to a member for authorization and execution, because this edge cache does not know the
+    /// client's rights.
     async fn serve_unverified(
         &self,
         operation: &Operation,
@@ -111,7 +112,8 @@ impl CacheRouter {
                 let has_all = |state: &KvState| holds_all(state, prefix);
                 let had_all = replica.local(has_all);
                 let answer = reads.list(prefix, after.as_deref(), *limit, requester).await;
-                // Checking before and after the read suffices: an evicted key takes at least two log entries to return.
+                // It is enough to check before and after the read that the cache covers the keys. A key that is evicted
+                // in between takes at least two log entries to return, so the second check notices the eviction.
                 if answer.timeout || (had_all && replica.local(has_all)) {
                     return Ok(NativeResponse::Answer(answer));
                 }
@@ -131,7 +133,8 @@ impl CacheRouter {
             }
             _ => {}
         }
-        // The edge cache's own tokens file may allow less than the member has checked.
+        // The member checks only the group's tokens. The edge cache's own tokens file may allow less, so filter the
+        // response here too.
         Ok(match (operation, self.forward(operation, requester).await?) {
             (Operation::Lease { .. }, NativeResponse::Answer(answer)) => {
                 NativeResponse::Answer(grant.hide_unreadable_keys(answer))
@@ -156,7 +159,8 @@ impl CacheRouter {
         if !terms.local {
             tokio::select! {
                 biased;
-                // Queued offline writes are merged first, so that this edge cache's clients see one order.
+                // Wait until the queued offline writes are merged, so that this write cannot overtake writes that the
+                // edge cache accepted earlier.
                 () = self.handles.writes.outbox().merged() => {}
                 () = reached(deadline.at) => if !in_doubt {
                     return Ok(NativeResponse::Answer(timeout()));
@@ -195,8 +199,8 @@ impl CacheRouter {
         }
     }
 
-    /// Sends one request. The outer error means that no response arrived, although a member may have received the
-    /// request. With `once`, at most one member has.
+    /// Sends one request to a member. The outer error means that no response arrived, although a member may have
+    /// received the request. With `once`, the request is not retried, so at most one member has received it.
     async fn send(
         &self,
         request: &PeerRequest,

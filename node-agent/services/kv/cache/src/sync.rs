@@ -9,9 +9,9 @@ use kv_requests::peer::{FeedPart, FeedRequest, FeedScope};
 use kv_store::{Copied, Extent, Item, Key, KvState, Merged, Mirrored, Walk, cost};
 use replication::NodeId;
 
-/// Keys that did not fit are requested again once the size limit divided by this has been freed.
+/// A full cache requests the keys that did not fit again once `1 / FREED_PART` of its size limit has been freed.
 const FREED_PART: u64 = 8;
-/// Maximum number of keys evicted by one log entry: a key may have 1 KiB, and an entry 8 MiB.
+/// Maximum number of keys that one log entry evicts. A key may be 1 KiB long, and the entry must stay below 8 MiB.
 const LEAVING_MAX: usize = 4096;
 
 /// The volatile state of an edge cache's synchronization. It is safe to lose in a restart.
@@ -22,7 +22,8 @@ pub struct CacheSync {
     bytes_max: u64,
     /// The cache's size when it last ran out of space.
     full_at: u64,
-    /// Set when a cached item did not have the revision that the group expected. The scan then fetches all values.
+    /// Whether the scan must fetch every value, even those that the cache should already have. Set when a cached item
+    /// did not have the revision that the group expected.
     distrusts: bool,
 }
 
@@ -154,7 +155,8 @@ impl CacheSync {
         }
     }
 
-    /// Starts a scan of all keys. The cache already has the keys before `known_to`, and serves those before `border`.
+    /// Starts a scan of all of the group's keys. The cache already has the keys that sort before `known_to`. During the
+    /// scan, it keeps serving the keys that sort before `border`.
     fn begin(&self, revision: u64, group: u128, border: Option<Key>, known_to: Option<Key>) -> Mirrored {
         let walk = Walk {
             known_to,
@@ -182,7 +184,7 @@ impl CacheSync {
                 let border = known.border;
                 ended(self.begin(state.revision(), known.group, border.clone(), border))
             }
-            // The feed timed out because the member lagged. The scan is still pending.
+            // The feed timed out because the member lagged, so the scan of all keys is still to be done.
             FeedPart::Changes { .. } if known.walk.is_some() => SyncUpdate {
                 part: None,
                 goes_on: false,
@@ -238,7 +240,7 @@ impl CacheSync {
         let is_whole = own.len() <= LEAVING_MAX;
         if !is_whole {
             next = own.pop();
-            // The remaining keys are requested again.
+            // Drop the remaining keys from this update; the next request fetches them again.
             keys.retain(|(key, _)| next.as_ref().is_some_and(|next| key < next));
         }
         let mut copies: BTreeMap<_, _> = own.into_iter().map(|key| (key, Copied::Removed(0))).collect();
@@ -285,7 +287,8 @@ impl CacheSync {
         }
     }
 
-    /// Adds evictions of the last keys to an update, until the rest fit. Also returns the resulting size.
+    /// Makes an update fit the size limit by adding evictions, starting with the key that sorts last. Also returns the
+    /// cache's resulting size.
     fn fitting(
         &mut self,
         state: &KvState,
@@ -342,7 +345,7 @@ impl CacheSync {
     }
 }
 
-/// An update that changes only the extent.
+/// Builds an update that carries no keys, and changes only the extent (the set of keys that the cache covers).
 fn unchanged(extent: Extent, revision: u64) -> Mirrored {
     Mirrored {
         extent,

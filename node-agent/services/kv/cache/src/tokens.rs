@@ -25,8 +25,9 @@ use crate::link::{KvCacheLink, copied_group};
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Polling interval for members that are too old to support a long poll.
 const POLL_EVERY: Duration = Duration::from_secs(5);
-/// A listed copy stays in effect for this many consecutive responses from old members, because during a rolling upgrade
-/// the next member may be a new one. The number exceeds a group's voters.
+/// How many consecutive responses from members too old to list their tokens are tolerated before the cached token list
+/// is dropped. During a rolling upgrade the next member may be a new one, so this number exceeds the number of voters
+/// in a group.
 const OLD_RESPONSES_MAX: u32 = 8;
 
 /// The copy of the group's tokens, and its synchronization. Clones share it.
@@ -89,7 +90,8 @@ impl CopiedTokens {
         self.0.changed.clone()
     }
 
-    /// See [`TokensCopy::is_upgraded`].
+    /// Whether all members accept token digests and check the owners of offline writes; see
+    /// [`TokensCopy::is_upgraded`].
     pub(crate) fn is_upgraded(&self) -> bool {
         self.get().is_some_and(|copy| copy.is_upgraded)
     }
@@ -117,7 +119,8 @@ impl CopiedTokens {
             let mut changes = self.0.changed.subscribe();
             let fetched = tokio::select! {
                 fetched = self.fetch(copied_group(replica), true) => fetched,
-                // The long poll refers to a copy that has been replaced, so restart it.
+                // The copy of the tokens was replaced while the long poll was waiting, so restart the poll with the new
+                // copy.
                 _ = changes.changed() => continue,
             };
             if self.activate(fetched).await.is_err() {
@@ -132,7 +135,8 @@ impl CopiedTokens {
         }
     }
 
-    /// Fetches the tokens now, if the members belong to the group with this UUID or it is 0.
+    /// Fetches the tokens now, provided that the members belong to the group with the UUID `group`. A `group` of 0
+    /// accepts any group.
     pub(crate) async fn refresh(&self, group: u128) -> Result<(), AskError> {
         self.activate(self.fetch(group, false).await).await
     }

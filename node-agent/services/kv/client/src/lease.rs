@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::requests::RETRY_DELAY;
 use crate::{CallOptions, Client, Error};
 
-/// A lease is renewed after its TTL divided by this number, so two renewals can fail before it expires.
+/// How many times a lease is renewed per TTL. With three, two renewals can fail before the lease expires.
 const RENEWED_AFTER: u32 = 3;
 /// Timeout for revoking a lease. It is long enough for a leader failover.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ pub struct KeptLease {
     pub(crate) client: Client,
     id: u64,
     ttl: Duration,
-    /// The channel closes when the lease has expired or may have.
+    /// This channel closes when the lease has expired, or may have expired because no renewal succeeded in time.
     renewed: watch::Receiver<()>,
     /// Holds the renewal task, which is aborted on drop.
     renewals: JoinSet<()>,
@@ -54,7 +54,8 @@ impl Client {
         })
     }
 
-    /// Renews a lease until it has expired or may have. It is known to be valid until `valid_until`.
+    /// Keeps renewing a lease, and returns once it has expired or may have expired. On entry, the lease is known to be
+    /// valid until `valid_until`.
     async fn renew(&self, id: u64, ttl: Duration, mut valid_until: Instant) {
         let pause = ttl / RENEWED_AFTER;
         loop {
@@ -62,7 +63,8 @@ impl Client {
             loop {
                 let sent_at = Instant::now();
                 let attempt_timeout = match valid_until.saturating_duration_since(sent_at) {
-                    // This process was paused past the deadline. If the group still has the lease, it never expired.
+                    // This process was paused until after the lease's deadline. Try one more renewal: if the group
+                    // still has the lease, the lease never expired.
                     Duration::ZERO => pause,
                     left => left.min(pause),
                 };

@@ -76,9 +76,11 @@ impl Contenders {
         }
     }
 
-    /// Whether this listing, taken after events were missed, preserves the order of `before` for the contender created
-    /// at `revision`. It does not if a key that was ahead has been written since: that key may have left and rejoined
-    /// at the end.
+    /// Whether the contender created at `revision` can trust its position after watch events were missed. `self` is the
+    /// new listing of the queue, and `before` the old one.
+    ///
+    /// Returns `false` if a key that was ahead has been written since, because that key may have left the queue and
+    /// rejoined at the end.
     fn continues(&self, before: &Self, revision: u64) -> bool {
         let came_before = |key| before.created.get(key).is_some_and(|created| *created < revision);
         before.seen >= revision
@@ -228,8 +230,8 @@ impl KeptLease {
                 ContenderState::Waiting => {}
                 ContenderState::Lost => return Err(key_removed()),
                 ContenderState::First => {
-                    // The revision that deleted the keys ahead may also have deleted this one, in an event that has not
-                    // arrived yet.
+                    // Check that this contender's key still exists. The revision that deleted the keys ahead may have
+                    // deleted it too, in an event that has not arrived yet.
                     if !self.client.get(&key, QUORUM_WAIT).await?.settled()?.valid {
                         return Err(key_removed());
                     }
@@ -332,7 +334,8 @@ impl HeldLock<'_> {
             };
             match looked {
                 Ok(()) | Err(Error::Unreachable(_)) => {}
-                // The watch has failed for good. The expiry of the lease is still detected.
+                // The watch has failed permanently, so a deletion of the key goes unnoticed. The expiry of the lease is
+                // still detected.
                 Err(_) => std::future::pending().await,
             }
         }

@@ -15,7 +15,8 @@ use crate::{CallOptions, Client, Error};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Default time that a local write waits for a quorum before the member queues it. It matches the store's default.
 const LOCAL_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long to wait for a member beyond the request's timeout. A member responds with `unknown` after 30 s.
+/// How long the client waits for a member's response beyond the request's timeout. This exceeds the 30 s after which a
+/// member reports the outcome as `unknown`.
 const GRACE: Duration = Duration::from_secs(40);
 /// How long to try to resolve the outcome of a request whose member did not respond.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -172,7 +173,8 @@ impl Client {
         }
     }
 
-    /// Resolves an unknown outcome by cancelling the request: either it will never be applied, or it already was.
+    /// Resolves an unknown outcome by cancelling the request. The response says either that the request was already
+    /// applied, or that it never will be.
     async fn settle(&self, ticket: Ticket) -> KvResponse {
         let terms = CallOptions::default().within(SETTLE_TIMEOUT);
         let cancelled = self.read(&Operation::Cancel { ticket }, terms).await;
@@ -244,7 +246,7 @@ impl Client {
 /// The request ID of a write, or the reason why it has none.
 enum RequestIdResult<'a> {
     By(InFlightRequest<'a>),
-    /// The write is local, and no session is open.
+    /// The write has `consistent=false` and no session is open, so it is sent without a request ID.
     Not,
     /// No quorum opened a session in time. Nothing was applied.
     TimedOut,

@@ -96,7 +96,7 @@ impl KvResponse {
     pub(crate) fn settled(self) -> Result<Self, Error> {
         match self {
             Self { unknown: true, .. } => Err(Error::InDoubt(
-                "the quorum was lost while it was in flight".to_owned(),
+                "the quorum was lost while the request was in flight".to_owned(),
             )),
             Self { timeout: true, .. } => Err(Error::Unreachable("the member has no quorum".to_owned())),
             answer => Ok(answer),

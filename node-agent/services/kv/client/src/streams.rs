@@ -60,7 +60,8 @@ pub struct Watch {
     exact: bool,
     /// The revision to resume from; `None` until a member has reported one.
     next: Option<u64>,
-    /// Number of changes of that revision that were already delivered. A reconnect sends them again.
+    /// How many changes of the revision `next` were already delivered. After a reconnect the member sends them again,
+    /// and they must be skipped.
     delivered: usize,
     /// Number of resent changes that remain to be skipped.
     to_skip: usize,
@@ -239,7 +240,7 @@ impl Watch {
                 self.next = Some(id + 1);
                 (self.delivered, self.to_skip) = (0, 0);
             }
-            // An event without an ID is followed by more changes of the same revision.
+            // Only the last event of a revision has an ID, so more changes of the same revision follow this one.
             None if is_change && !is_resent => self.delivered += 1,
             None => {}
         }

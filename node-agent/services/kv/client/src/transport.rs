@@ -59,7 +59,7 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    /// `own` is the client's certificate chain file and key file for mTLS.
+    /// Creates the transport. For mTLS, `own` has the paths of the client's certificate chain and private key.
     pub(crate) fn new(options: Options, own: Option<(&Path, &Path)>) -> Result<Self, Error> {
         let wrong = |reason: String| Error::Options(reason);
         if options.endpoints.is_empty() {
@@ -128,7 +128,7 @@ impl Transport {
 
     pub(crate) fn prefer_another(&self, than: usize) {
         let next = (than + 1) % self.endpoints.len();
-        // The exchange fails if a concurrent request has already switched members.
+        // The compare-and-exchange fails harmlessly if a concurrent request has already switched to another member.
         let _ = self
             .preferred
             .compare_exchange(than, next, Ordering::Relaxed, Ordering::Relaxed);

@@ -44,7 +44,7 @@ impl Cluster for EtcdService {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        // As in etcd, this needs no token: Patroni calls it before it authenticates.
+        // As in etcd, listing the members needs no token: Patroni lists them before it authenticates.
         let caller = self.anonymous(request.metadata())?;
         if request.into_inner().linearizable {
             let barrier = self.handles.reads.barrier();

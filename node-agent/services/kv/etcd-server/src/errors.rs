@@ -8,8 +8,8 @@ use kv_store::Outcome;
 use kv_store::etcd::Declined;
 use tonic::Status;
 
-/// After [`Error::NoLeader`] a write was not applied and never will be. After [`Error::TimeoutDueToLeaderFail`] its
-/// outcome is unknown.
+/// Converts an error of the request layer to etcd's gRPC status. [`Error::NoLeader`] tells the client that a write was
+/// not applied and never will be. [`Error::TimeoutDueToLeaderFail`] tells it that the outcome is unknown.
 pub(crate) fn status(error: RequestError) -> Status {
     let known = match error {
         RequestError::Denied(refusal) => return refused(refusal),
@@ -61,7 +61,8 @@ pub(crate) const fn declined(why: Declined) -> Error {
     }
 }
 
-/// The status for an outcome that the submitted change cannot have. This is a bug.
+/// The gRPC status for an outcome that does not match the kind of change that was submitted. Such an outcome indicates
+/// a bug.
 pub(crate) fn unexpected(outcome: &Outcome) -> Status {
     Status::internal(format!("internal error: unexpected outcome {outcome:?}"))
 }

@@ -248,7 +248,7 @@ fn refused(status: &Status) -> HttpResponse {
 /// The health endpoints. A member without a leader is not healthy, but it is live, because it still serves local reads.
 fn health(service: &EtcdService, uri: &Uri) -> HttpResponse {
     let (path, mut query) = (uri.path(), uri.query().unwrap_or_default().split('&'));
-    // Liveness probes from before `/livez` use `/health?serializable=true`.
+    // Liveness probes that were written before etcd had `/livez` use `/health?serializable=true` instead.
     let asks_for_life =
         path == "/livez" || path == "/health" && query.any(|pair| pair == "serializable=true");
     let replica = service.replica();

@@ -19,9 +19,10 @@ use crate::errors::{refused, status, unexpected};
 use crate::service::{EtcdCaller, EtcdService, reported};
 use crate::{large, messages, requests};
 
-/// Request metadata: with the value `false`, a put is queued if no quorum commits it quickly.
+/// Name of a request metadata key. If its value is `false`, a put that no quorum commits quickly is queued as an
+/// offline write.
 const CONSISTENT: &str = "quorate-consistent";
-/// Response metadata that marks a put as queued in the member's outbox.
+/// Name of the response metadata key that tells the client that its put was queued as an offline write.
 pub(crate) const QUEUED: &str = "quorate-remembered";
 
 #[tonic::async_trait]
@@ -138,7 +139,7 @@ impl Kv for EtcdService {
             revision: requests::natural(request.get_ref().revision),
         };
         let revision = if request.get_ref().revision == 0 {
-            // Nothing precedes revision 0, so no log entry is needed.
+            // Compacting to revision 0 removes nothing, so it needs no log entry.
             caller.grant.check_change(&compact).map_err(refused)?;
             let read = |state: &KvState| (state.compacted(), state.revision());
             match self
@@ -205,7 +206,8 @@ async fn put_or_queue(
     let (revision, is_queued) = match written.await.map_err(status)? {
         OfflineOutcome::Committed(Outcome::Done { revision }) => (revision, false),
         OfflineOutcome::Queued => (service.replica().local(KvState::revision), true),
-        // Only a blocking request waits for the merge, and etcd's API has none.
+        // The other outcomes occur only for blocking requests, which wait until a queued write is merged. etcd's API
+        // has no blocking requests.
         _ => return Err(Error::TimeoutDueToLeaderFail.into()),
     };
     let mut response = Response::new(PutResponse {
@@ -220,7 +222,8 @@ async fn put_or_queue(
     Ok(response)
 }
 
-/// The change for a put. A plain put uses the same, shorter log entry as the native API.
+/// Converts a put to the change that enters the Raft log. A put without options becomes the native API's `Set`, whose
+/// log entry is shorter.
 fn put_change(put: Put) -> Change {
     let (Some(value), Some(lease), false, Some(key)) = (&put.value, put.lease, put.previous, put.key.text())
     else {

@@ -139,8 +139,8 @@ struct EventRef<'a> {
 const EVENTS: u32 = 11;
 
 impl<'a> EventRef<'a> {
-    /// Returns `None` for an event from before the MVCC history was enabled. Events from the revision `previous_from`
-    /// on include the previous value.
+    /// Borrows a store event for encoding. Returns `None` for an event from before the MVCC history was enabled. Events
+    /// from the revision `previous_from` on include the previous value.
     fn of(event: &'a Event, previous_from: u64) -> Option<Self> {
         let trace = event.trace.as_deref()?;
         let before = trace.before.as_ref().filter(|_| event.revision >= previous_from);

@@ -82,8 +82,8 @@ impl Lease for EtcdService {
             let (until, mut requests) = open?;
             tokio::select! {
                 asked = requests.message() => Some((Ok(asked.ok()??.id), Some((until, requests)))),
-                // After this error etcd's client fails over to another member; after `NoLeader` it may abandon its
-                // leases.
+                // This member is stopping. Send an error that makes etcd's client fail over to another member.
+                // `NoLeader` would not do, because the client may then abandon its leases.
                 () = until.requested() => Some((Err(Status::from(Error::Stopped)), None)),
             }
         });

@@ -29,8 +29,8 @@ use crate::errors::{declined, status};
 use crate::service::{EtcdCaller, EtcdService, reported};
 use crate::{COMMON_VERSION, VERSION, messages, requests};
 
-/// The store counts as full when less than the quota divided by this is free. Writes that do not fit are refused, so
-/// the quota is rarely reached exactly.
+/// The store counts as full when less than `1 / FULL_PART` of its quota is free. A margin is needed because writes that
+/// do not fit are refused, so the quota is rarely reached exactly.
 const FULL_PART: u64 = 1000;
 
 #[tonic::async_trait]
@@ -72,7 +72,7 @@ impl Maintenance for EtcdService {
         Ok(Response::new(StatusResponse {
             header: Some(self.header_now()),
             version: VERSION.to_owned(),
-            // Never 0, because clients divide by it.
+            // Report a size of at least 1, because clients divide by the database size.
             db_size: messages::signed((used + past).max(1)),
             leader: leader.unwrap_or_default(),
             raft_index: applied,
@@ -148,7 +148,7 @@ impl Maintenance for EtcdService {
             leases,
             mut pairs,
         } = all;
-        // Sorted here, outside the state's lock.
+        // Sort the keys here, after the state's lock has been released, so that writes are not blocked.
         pairs.sort_by_key(|pair| pair.record.modified);
         let pairs: Arc<[Pair]> = pairs.into();
         let keys = (0..pairs.len()).map(move |place| key_value(&pairs[place]));
@@ -255,8 +255,8 @@ fn snapshot_contents(state: &KvState, now_ms: u64) -> SnapshotContents {
     }
 }
 
-/// Rounds a TTL up to whole seconds, as etcd requires, and by up to 0.2 % more. Keys then share leases, which matters
-/// because a store holds far more keys than leases.
+/// Rounds a key's remaining TTL up to whole seconds, as etcd requires, and then by up to 0.2 % more. Keys with similar
+/// TTLs can then share one lease. That matters because a store can hold far more keys than leases.
 fn rounded_ms(left_ms: u64) -> u64 {
     let seconds = left_ms.div_ceil(1000).max(1);
     seconds.next_multiple_of((seconds / 1000).next_power_of_two()) * 1000

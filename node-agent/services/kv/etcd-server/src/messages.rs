@@ -50,8 +50,8 @@ pub(crate) fn txn(done: TxnDone, header: ResponseHeader) -> TxnResponse {
     }
 }
 
-/// The header for one step. As in etcd, it has the revision that the step saw: the one before the transaction, or
-/// `after` from the first write on.
+/// The response header for one step of a transaction. As in etcd, it has the revision that the step saw. That is the
+/// revision before the transaction until the first write, and `after` from that write on.
 pub(crate) fn step_header(step: &StepDone, revision: &mut i64, after: i64) -> ResponseHeader {
     if matches!(step, StepDone::Put { .. } | StepDone::Delete { deleted: 1.., .. }) {
         *revision = after;

@@ -157,7 +157,8 @@ fn compare(message: &messages::Compare) -> Result<Compare, Error> {
     };
     let number = |target: fn(u64) -> Target, number: i64| match (u64::try_from(number), relation) {
         (Ok(number), _) => (relation, target(number)),
-        // The store has no negative numbers, so the comparison is always true or always false.
+        // The operand is negative, and the store has no negative numbers. So the comparison is always true or always
+        // false.
         (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, target(u64::MAX)),
         (Err(_), Relation::Equal | Relation::Less) => (Relation::Less, target(0)),
     };

@@ -29,8 +29,8 @@ use crate::messages::signed;
 
 /// Default and maximum timeout of a request, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(7);
-/// Part of the client's timeout that is left for sending the response, up to a tenth of it. A client that has timed out
-/// would not see the error.
+/// How much earlier than the client's timeout a request gives up, so that the error still reaches the client. The
+/// margin is capped at a tenth of the timeout.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
 /// Bytes that a request may have in addition to its values.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
@@ -93,7 +93,8 @@ impl EtcdService {
             Err(error) => Err(Refusal::new(StatusCode::UNAUTHORIZED, error.text())),
         };
         let body = incoming.body(self.request_bytes_max(), admit).await;
-        // A campaign may wait indefinitely. Its path is capitalized in gRPC, and lowercase in the gateway.
+        // An election's `Campaign` call may wait indefinitely, so its body's memory must be reclaimable. The method
+        // name is capitalized in gRPC paths, and lowercase in the JSON gateway.
         if matches!(
             incoming.request.uri().path().rsplit('/').next(),
             Some("Campaign" | "campaign")
@@ -121,7 +122,8 @@ impl EtcdService {
         })
     }
 
-    /// The client of a call that needs no token. It has all rights, so the call must not touch keys.
+    /// Builds the caller for a call that needs no token. This caller has all rights, so such a call must not touch
+    /// keys.
     pub(crate) fn anonymous(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
         if self.handles.cluster.is_edge_cache() {
             return Err(Status::unimplemented(
@@ -240,7 +242,7 @@ impl EtcdService {
         message.holding(reserved.map(|reserved| self.eviction.hold(reserved)))
     }
 
-    /// A response that is encoded while it is sent, and holds its reservation until then.
+    /// Builds a response that is encoded while it is sent. It holds its memory reservation until it has been sent.
     pub(crate) fn streamed<M: Default>(&self, message: Outgoing, reserved: Reserved) -> Response<M> {
         streamed(self.holding(message, reserved))
     }

@@ -19,7 +19,8 @@ use tonic::{Extensions, Status};
 
 use crate::service::EtcdService;
 
-/// Serves the call; `None` leaves the request unchanged for the generated server.
+/// Serves a `KV` call on the fast path. Returns `None`, with the request unchanged, if the generated gRPC server must
+/// serve it instead.
 pub(crate) async fn answer(service: &EtcdService, request: &mut Request<Bytes>) -> Option<Response<Body>> {
     Some(match request.uri().path().strip_prefix("/etcdserverpb.KV/")? {
         "Range" => encode(service.range(decode(request)?).await),
@@ -64,7 +65,8 @@ fn whole(message: &impl Message) -> Body {
         const { HeaderName::from_static("grpc-status") },
         HeaderValue::from_static("0"),
     );
-    // `map_frame` hides the body's length, because gRPC responses have no `content-length`.
+    // `map_frame` hides the body's length from hyper, which would otherwise add a `content-length` header. gRPC
+    // responses have none.
     let body = Full::<Bytes>::from(body).map_frame(|frame| frame);
     Body::new(body.with_trailers(ready(Some(Ok(trailers)))))
 }

@@ -39,10 +39,11 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 const NO_WATCH: i64 = -1;
 /// Request metadata with which a client asks for the stream to end when the member has no leader.
 const NEEDS_LEADER: &str = "hasleader";
-/// How often such a stream checks for a leader.
+/// How often a watch stream that requires a leader checks that this member has one.
 const LEADER_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The stream ends after this many consecutive checks without a leader. A single check may fall into an election, and a
-/// Kubernetes API server lists all its objects again when its watches end.
+/// A watch stream that requires a leader ends after this many consecutive checks find none. One check is not enough,
+/// because it may fall into a brief election. Ending a stream is costly: a Kubernetes API server then lists all its
+/// objects again.
 const LEADERLESS_CHECKS_MAX: u32 = 2;
 
 // Reasons for refusing a watch, in etcd's wording.
@@ -91,8 +92,8 @@ impl Watch for EtcdService {
         let responses = stream::unfold(receiver, |mut receiver| async move {
             receiver.recv().await.map(|response| (response, receiver))
         });
-        // Removing the token ends the stream. If the token only loses a prefix, the driver cancels the watches under
-        // it.
+        // If the client's token is removed, the whole stream ends. If the token only loses access to a prefix,
+        // `StreamDriver` cancels just the watches under that prefix.
         Ok(streamed_all(self.while_allowed(
             caller.grant,
             |_| true,
@@ -114,7 +115,7 @@ struct StreamDriver {
     /// Whether a progress request waits for all watches to catch up.
     wants_progress: bool,
     responses: mpsc::Sender<Result<Outgoing, Status>>,
-    /// Tracks how fast the client takes large revisions.
+    /// Tracks how fast the client receives large revisions, so that a slow client can be evicted when memory is short.
     transfer: Arc<MeteredTransfer>,
 }
 
@@ -144,8 +145,8 @@ impl StreamDriver {
                 .min();
             let step = tokio::select! {
                 biased;
-                // After this error etcd's client fails over to another member; after `NoLeader` it would end its
-                // watches.
+                // This member is stopping. Send an error that makes etcd's client fail over to another member.
+                // `NoLeader` would not do, because the client would then end its watches.
                 () = until.requested() => return self.end(Error::Stopped).await,
                 Ok(()) = self.tokens.changed() => self.cancel_forbidden().await,
                 request = requests.message(), if has_requests => match request {
@@ -329,7 +330,8 @@ impl StreamDriver {
     /// Sends events until all watches have reached the store's revision.
     async fn catch_up(&mut self) -> Result<(), StreamClosed> {
         loop {
-            // A slow client can keep this loop running for as long as there are writes, so it checks the tokens itself.
+            // With a slow client, this loop can run for as long as there are writes. So the loop must check for token
+            // changes itself.
             while self.have_tokens_changed() {
                 self.cancel_forbidden().await?;
             }
@@ -373,7 +375,7 @@ impl StreamDriver {
         }
     }
 
-    /// Sends one watch its events of a batch. `revision` and `previous_from` are as in
+    /// Sends the events of a batch that one watch wants. `revision` and `previous_from` are as in
     /// [`kv_requests::watches::WatchScan`].
     async fn send_events(
         &mut self,

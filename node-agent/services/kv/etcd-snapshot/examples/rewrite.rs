@@ -1,4 +1,5 @@
-//! Reads a snapshot file and writes what it holds into a new one. `tests/etcd/restore` gives that to etcd.
+//! Reads an etcd snapshot file, and writes its contents into a new one. The script `tests/etcd/restore` uses this to
+//! check that etcd can restore the files that this crate writes.
 //!
 //! ```text
 //! cargo run -p etcd-snapshot --example rewrite OLD NEW

@@ -34,8 +34,8 @@ pub(crate) const LEAF: u16 = 2;
 pub(crate) const META: u16 = 4;
 /// Marks a leaf element as a bucket.
 pub(crate) const BUCKET: u32 = 1;
-/// Maximum size of a page with its overflow pages. It holds up to four large values, and etcd warns about requests
-/// above 10 MiB.
+/// Maximum accepted size of a page with its overflow pages. A page holds up to four large values, and values rarely
+/// exceed 10 MiB, above which etcd warns about the request size.
 pub(crate) const PAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Fills the buffer from an offset of the file.
@@ -55,12 +55,13 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
-    /// The newer one of the valid meta pages.
+    /// Reads both meta pages, and returns the newer of those that are valid.
     pub(crate) fn find(file: &mut (impl Read + Seek)) -> Result<Self, Error> {
         let first = Self::read(file, 0)?;
         let second = match &first {
             Some(first) => Self::read(file, first.page_bytes.into())?,
-            // Without a valid first meta page the page size is unknown, so try each.
+            // Without a valid first meta page the page size is unknown, so look for the second meta page at each
+            // possible page size.
             None => {
                 let mut found = None;
                 for size in PAGE_SIZES.map(|power| 1 << power) {
@@ -90,7 +91,7 @@ impl Meta {
         let (_free, pages, transaction) = (meta.get_u64_le(), meta.get_u64_le(), meta.get_u64_le());
         let is_size = page_bytes.is_power_of_two() && PAGE_SIZES.contains(&page_bytes.ilog2());
         let is_valid = magic == MAGIC && version == VERSION && meta.get_u64_le() == sum && is_size;
-        // No file is longer than 2^63 bytes.
+        // Reject a page count that implies more than 2^63 bytes, because no file is that long.
         (is_valid && pages < (1 << 63) / u64::from(page_bytes)).then_some(Self {
             page_bytes,
             root,
@@ -124,7 +125,7 @@ pub(crate) struct Database<R> {
 }
 
 impl<R: Read + Seek> Database<R> {
-    /// The file must be at least as long as `meta` says.
+    /// Wraps a database file, which must be at least as long as `meta` says.
     pub(crate) const fn new(file: R, meta: Meta) -> Self {
         Self { file, meta }
     }
@@ -166,7 +167,7 @@ impl<R: Read + Seek> Database<R> {
         root: u64,
         mut visit: impl FnMut(Entry) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        // A tree contains each page at most once, so a cycle exhausts this count.
+        // Count the visited pages to detect a cycle in a corrupt file: a valid tree contains each page at most once.
         let mut unseen = self.meta.pages;
         let (mut ahead, mut last) = (vec![root], Bytes::new());
         while let Some(id) = ahead.pop() {

@@ -70,6 +70,6 @@ pub enum WriteError {
         reason: &'static str,
     },
     /// The iterator yielded different keys on its second pass.
-    #[error("the keys changed while they were written")]
+    #[error("cannot write the snapshot file: the keys changed between the two passes over them")]
     ChangedKeys,
 }

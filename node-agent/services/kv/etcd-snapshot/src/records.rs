@@ -124,8 +124,8 @@ pub(crate) fn deleted(record: Bytes, offset: u64) -> Result<Bytes, Error> {
 }
 
 impl KeyValue {
-    /// Returns `None` if the record has no key. `etcdutl snapshot restore --bump-revision` writes such a record just to
-    /// carry the revision.
+    /// Decodes a key's record. Returns `None` if the record has no key: `etcdutl snapshot restore --bump-revision`
+    /// writes such a record only to raise the revision.
     pub(crate) fn decode(record: Bytes, offset: u64) -> Result<Option<Self>, Error> {
         let message: KeyValueMessage = message(record, offset)?;
         if message.key.is_empty() {
@@ -142,7 +142,8 @@ impl KeyValue {
         }))
     }
 
-    /// The inverse of [`KeyValue::decode`]; `None` if a number is too large for etcd.
+    /// Converts the key to etcd's protobuf message, the inverse of [`KeyValue::decode`]. Returns `None` if a number is
+    /// too large for etcd.
     pub(crate) fn message(self) -> Option<KeyValueMessage> {
         Some(KeyValueMessage {
             key: self.key,

@@ -17,7 +17,8 @@ use crate::records::{KeyValueMessage, REVISION_BYTES_MAX};
 
 /// The page size of most machines. bbolt accepts any size that the file declares.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// Maximum number of children of a branch. Their first keys fit into one page, because none is longer than a revision.
+/// Maximum number of children of a branch page. The first keys of that many children fit into one page, because no key
+/// is longer than an encoded revision.
 const CHILDREN_MAX: usize = (PAGE_BYTES - HEADER_BYTES) / (ELEMENT_BYTES + REVISION_BYTES_MAX);
 /// The free-list page ID that means "no free list". etcd does not write one either.
 const NO_FREE_LIST: u64 = u64::MAX;
@@ -86,7 +87,8 @@ pub(crate) struct Tree<I: Iterator> {
 }
 
 impl<I: Iterator<Item = Result<Entry, WriteError>>> Tree<I> {
-    /// The entries' keys must be ascending and no longer than a revision. `first` is the ID of the first page.
+    /// Starts a tree whose first page has the ID `first`. The keys of `entries` must be ascending, and no longer than
+    /// an encoded revision.
     pub(crate) fn new(first: u64, entries: I) -> Self {
         Self {
             entries: entries.peekable(),
@@ -253,7 +255,8 @@ fn put_leaf(id: u64, overflow: usize, entries: &[Entry], to: &mut Vec<u8>) {
         to.put_uint_le(position as u64, 4);
         to.put_uint_le(entry.key.len() as u64, 4);
         to.put_uint_le(entry.value.bytes() as u64, 4);
-        // A position is relative to its own element, so it shrinks by the size of an element each time.
+        // bbolt stores the position of an entry's data relative to that entry's element header. The next header is
+        // one element further on, so subtract that distance.
         position = position + entry.bytes() - 2 * ELEMENT_BYTES;
     }
     for entry in entries {

@@ -19,7 +19,7 @@ use crate::{CHUNK_BYTES, KeyValue, Lease, SUM_BYTES, WriteError};
 const FIRST_PAGE: u64 = 2;
 /// Maximum size of a record, so that [`Snapshot::read`](crate::Snapshot::read) accepts its page.
 const RECORD_BYTES_MAX: usize = PAGE_BYTES_MAX / 2;
-/// `etcdutl snapshot status` prints it.
+/// The storage version that is recorded in the file. `etcdutl snapshot status` prints it.
 const STORAGE_VERSION: &[u8] = b"3.6.0";
 
 /// A snapshot file as `etcdctl snapshot save` writes it, produced as a sequence of chunks. `etcdutl snapshot restore`
@@ -204,8 +204,9 @@ impl<I: Iterator<Item = KeyValue>> Iterator for Records<I> {
         if let Some(key) = self.keys.next() {
             return Some(self.record(key));
         }
-        // The latest change may have been a delete. etcd's tools take the store's revision from the last record, so
-        // append a tombstone at that revision. It is for the empty key, which no store contains.
+        // etcd's tools take the store's revision from the last record. If the latest change was a delete, no key has
+        // that revision, so append a tombstone that has it. The tombstone is for the empty key, which no store
+        // contains.
         (is_compacted(self.revision) && self.last.main < self.revision).then(|| {
             self.last = Revision {
                 main: self.revision,

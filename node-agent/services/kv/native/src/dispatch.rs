@@ -53,7 +53,7 @@ pub struct NativeApi {
 }
 
 impl NativeApi {
-    /// Only an edge cache has an `edge` router.
+    /// Creates the API. `edge` is the router of an edge cache, and `None` on a member.
     #[must_use]
     pub fn new(handles: Arc<Handles>, edge: Option<Box<dyn EdgeRouter>>) -> Self {
         Self { handles, edge }
@@ -73,8 +73,9 @@ impl NativeApi {
         })
     }
 
-    /// Like [`NativeApi::execute`], and reserves memory for the response. A read that finds none is repeated once there
-    /// is some. A write waits for memory before it is proposed, so a refusal means that nothing was changed.
+    /// Executes an operation like [`NativeApi::execute`], and reserves memory for the response. If no memory is
+    /// available, a read waits for it and is then repeated. A write waits for memory before it is proposed, so a
+    /// refusal means that nothing was changed.
     ///
     /// # Errors
     /// When the operation is refused.
@@ -132,7 +133,8 @@ impl NativeApi {
                         .revoked(grant, |grant| grant.check(Level::Read, name))
                         .await
                 }
-                // A write may already be in the log, so a refusal could be wrong.
+                // Do not abort a write when its token is revoked. The write may already be in the Raft log, so a
+                // refusal could be wrong.
                 None => std::future::pending().await,
             }
         };

@@ -405,7 +405,8 @@ impl Kv for GrpcService {
     }
 }
 
-/// Clears the request ID in the options of a lookup or cancellation. The message itself names the request.
+/// Removes the session and sequence number from the options of an outcome lookup or a cancellation. There they would be
+/// redundant, because the message itself names the earlier request.
 fn without_number(terms: Option<Terms>) -> Option<Terms> {
     terms.map(|terms| Terms {
         session: 0,

@@ -124,7 +124,7 @@ pub(crate) fn failed(error: RequestError) -> Result<ApiResponse, Refusal> {
             StatusCode::NOT_FOUND,
             "; grant one with POST /v1/leases?ttlSeconds=N",
         ),
-        // The message names neither the lease's owner nor its keys.
+        // The error message reveals neither the lease's owner nor its keys, because they belong to another client.
         RequestError::Declined(Declined::ForeignLease) => advise(
             StatusCode::FORBIDDEN,
             ": grant one of your own with POST /v1/leases",

@@ -36,8 +36,8 @@ pub enum Level {
     Read,
     /// Read and write.
     Write,
-    /// Also list the outbox, which holds writes of all clients, and inspect or revoke any lease. This needs the empty
-    /// prefix; with any other prefix, the level is equivalent to `write`.
+    /// Read and write, and also list the queued offline writes of all clients, and inspect or revoke any lease. These
+    /// extra rights need the empty prefix; with any other prefix, this level is equivalent to `write`.
     Admin,
 }
 
@@ -128,7 +128,8 @@ impl Grant {
         authorization: None,
     };
 
-    /// All rights, until the store starts to require tokens.
+    /// Grants all rights while the store requires no tokens. The credential is kept, so that it can be checked if the
+    /// store starts to require them.
     pub(crate) fn unrestricted(credential: Option<&Credential>) -> Self {
         Self {
             credential: credential.cloned(),
@@ -150,7 +151,7 @@ impl Grant {
         self.is_unverified
     }
 
-    /// The intersection of two grants, under the name of this one.
+    /// The rights that both grants allow. The result keeps the token name of `self`.
     pub(crate) fn within(mut self, other: Self) -> Self {
         match (&mut self.granted, other.granted) {
             (Some(granted), Some(other)) => {
@@ -158,7 +159,8 @@ impl Grant {
                 for (level, prefix) in &granted.rules {
                     for (other_level, other_prefix) in &other.rules {
                         if prefix.starts_with(&**other_prefix) || other_prefix.starts_with(&**prefix) {
-                            // The intersection is the longer prefix, which sorts last.
+                            // If one prefix extends the other, both rules cover only the longer prefix, which sorts
+                            // last.
                             common.insert((*level.min(other_level), prefix.max(other_prefix).clone()));
                         }
                     }
@@ -275,7 +277,8 @@ impl Grant {
     pub fn check_span(&self, level: Level, span: &Span) -> Result<(), Refusal> {
         match self.allows_span(level, span) {
             true => Ok(()),
-            // A rule with the empty prefix would cover the span, so this check fails and builds the refusal.
+            // No rule covers the span, so the client has no rule for the empty prefix either. Checking the empty prefix
+            // therefore fails, and builds the refusal.
             false => self.check(level, ""),
         }
     }
@@ -304,7 +307,7 @@ impl Grant {
                 false => self.check(Level::Write, ""),
             },
             Change::Compact { .. } => self.check(Level::Write, ""),
-            // Only members propose these; no front end builds them.
+            // Only members propose these changes; no client API builds them.
             Change::Open { .. }
             | Change::Cancel
             | Change::Merge { .. }

@@ -27,11 +27,13 @@ const BODIES_BYTES: usize = 48 << 20;
 /// Base size of the budget for responses. Values shared with the store count too, because a response keeps them alive
 /// after the store has dropped them.
 const RESPONSES_BYTES: usize = 72 << 20;
-/// A body up to this size needs no reservation: the connection's buffers are as large.
+/// A request body up to this size needs no memory reservation, because the connection's own buffers are already this
+/// large.
 pub const FREE_BODY_BYTES: usize = 64 << 10;
-/// A response up to this size needs no reservation: its request's headers may be as large.
+/// A response up to this size needs no memory reservation, because the headers of a request may already be this large.
 pub(crate) const FREE_RESPONSE_BYTES: usize = 16 << 10;
-/// Each budget is its base size times the quota divided by this, at least once and at most [`SCALE_MAX`] times.
+/// The budgets grow with the storage quota: each is its base size times `quota / QUOTA_BYTES_PER_SCALE`. That factor is
+/// at least 1 and at most [`SCALE_MAX`].
 const QUOTA_BYTES_PER_SCALE: u64 = 512 << 20;
 const SCALE_MAX: u64 = 8;
 /// The largest reservation in the pool for small transfers. A value of the default `valueBytesMax` fits.
@@ -237,7 +239,8 @@ impl Pool {
             let (bytes, sender) = first.remove();
             granted.push((sender, self.take(&mut ledger, bytes)));
         }
-        // If a request has stopped waiting, `send` drops its reservation, which locks the ledger.
+        // Unlock the ledger before sending. If the request has stopped waiting, `send` drops the reservation, and that
+        // drop locks the ledger again.
         drop(ledger);
         for (sender, reserved) in granted {
             sender.send(reserved).ok();

@@ -27,7 +27,8 @@ use local::{LocalBus, PendingReply, Subscription};
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Timeout for another member to confirm a delivery.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a delivery for another member waits for memory. It is well below [`PEER_TIMEOUT`].
+/// How long a message from another member waits for memory before its delivery fails. This is well below
+/// [`PEER_TIMEOUT`], so the sender learns of the failure in time.
 const MEMORY_WAIT: Duration = Duration::from_millis(500);
 /// Delay before a sender searches for subscribers again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -147,7 +148,8 @@ impl Bus {
         }
     }
 
-    /// Retries until a subscriber has received the message, or may have.
+    /// Delivers a message to one subscriber. Retries until a subscriber has received the message or may have received
+    /// it.
     async fn deliver(&self, address: &Arc<str>, message: &Value, wait: &PendingReply) {
         let own = self.replica.id();
         loop {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 pub struct Deadline {
     /// When the request is withdrawn or cancelled; `None` for no timeout.
     pub at: Option<Instant>,
-    /// When the client of a request that is still in doubt gets the response `unknown`.
+    /// When to stop waiting for a write whose outcome is still undecided, and respond with `unknown`.
     pub unknown_at: Option<Instant>,
 }
 
@@ -20,7 +20,8 @@ impl Deadline {
         unknown_at: None,
     };
 
-    /// Times out after `timeout`. If the request is in doubt by then, the client waits `doubt` longer.
+    /// A deadline that is `timeout` from now. If the outcome of a write is still undecided by then, the client waits
+    /// for an additional `doubt`.
     pub fn new(timeout: Duration, doubt: Duration) -> Self {
         let at = now() + timeout;
         Self {

@@ -1,4 +1,4 @@
-//! Why a request failed. Each front end maps these errors to its own status codes.
+//! Why a request failed. Each API server (native and etcd) maps these errors to its own status codes.
 
 use kv_api::{Refusal, Ticket};
 use kv_store::etcd::Declined;

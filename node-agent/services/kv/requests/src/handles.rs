@@ -1,4 +1,4 @@
-//! Creates the components and connects them.
+//! Creates the components of the request layer (reads, writes, watches, leases and others), and wires them together.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub struct RequestSettings {
     pub value_bytes_max: usize,
     /// Storage quota, in bytes.
     pub quota_bytes: u64,
-    /// See [`RequestLimits::doubt`].
+    /// How long past its timeout a client waits for an undecided write; see [`RequestLimits::doubt`].
     pub doubt: Duration,
     /// How much MVCC history the group keeps if no client compacts it.
     pub retention: Retention,
@@ -56,7 +56,7 @@ pub struct RequestSettings {
     pub status: StatusHandle,
 }
 
-/// Limits that front ends need while they read requests and write responses.
+/// Limits that the API servers (native and etcd) need while they read requests and write responses.
 #[derive(Clone)]
 pub struct RequestLimits {
     /// Maximum size of a value, in bytes.
@@ -71,7 +71,8 @@ pub struct RequestLimits {
     pub responses: Budget,
 }
 
-/// The components that a front end calls. It has no behaviour of its own, and no component refers to it.
+/// The request layer's components, bundled for the API servers (native and etcd). The bundle has no behaviour of its
+/// own, and no component refers to it.
 #[expect(missing_docs, reason = "each field's type is documented")]
 pub struct Handles {
     pub writes: Arc<Writes>,

@@ -19,7 +19,7 @@ use crate::deadline::{Deadline, now, reached};
 use crate::peer::{self, PeerRequest};
 use crate::reads::ReadBarrier;
 
-/// The history may use the quota divided by this, in addition to the quota.
+/// The MVCC history may use `1 / QUOTA_PART` of the storage quota, in addition to the quota itself.
 const QUOTA_PART: u64 = 4;
 /// Minimum size limit of the history, for stores with a small quota.
 const BYTES_MIN: u64 = 1 << 20;
@@ -136,8 +136,9 @@ impl MvccHistory {
         Ok(())
     }
 
-    /// Whether a quorum reports that it supports the history. A member that does not is an error. An unreachable member
-    /// is not: it is expected to return with the version that the others run.
+    /// Whether a quorum of members reports support for the MVCC history. Fails if any member reports that it lacks
+    /// support. An unreachable member causes no error, because it is expected to return with the version that the
+    /// others run.
     async fn quorum_supports_it(&self) -> Result<bool, HistoryError> {
         let asked = self.replica.peers().into_iter().map(|peer| async move {
             let request = peer::encode(&PeerRequest::About);

@@ -92,7 +92,7 @@ impl Drop for QueueGuard<'_> {
                 deadline: Deadline::new(CLEANUP_TIMEOUT, locks.limits.doubt),
                 awaits_apply: false,
             };
-            // If this fails, the key is removed when its lease expires.
+            // If the resignation fails, the contender's key is removed when its lease expires.
             locks.resign(&contender, member).await.ok();
         };
         self.locks.tasks.spawn_on(cleanup, &self.locks.runtime);
@@ -148,7 +148,8 @@ impl Locks {
         let mut revoked = pin!(self.authenticator.revoked(requester.grant, may_write));
         let mut applied = self.replica.applied();
         applied.mark_changed();
-        // Every waiter wakes on every change of the store, so it searches the queue only when its predecessor is gone.
+        // Every waiter wakes on every change of the store. To keep that cheap, a waiter searches the queue again only
+        // when the contender directly ahead of it is gone.
         let mut predecessor: Option<Pair> = None;
         let acquired = loop {
             tokio::select! {
@@ -168,7 +169,7 @@ impl Locks {
                     predecessor = state.find(&earlier).unwrap_or_default().pairs.pop();
                 }
                 if state.revision() < contender.created {
-                    // This member has not applied the join yet.
+                    // This member has not yet applied the write that created the contender's key.
                     None
                 } else if exists(&contender.key, contender.created) {
                     predecessor.is_none().then(|| Ok(state.revision()))

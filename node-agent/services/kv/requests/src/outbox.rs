@@ -30,8 +30,8 @@ use queue::{NewOfflineWrite, OutboxQueue, PendingItem, QueuedWrite};
 const QUEUE_MAX: usize = 4096;
 /// Delay before a merge is retried. A leadership change ends the wait.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// How long to wait for a committed merge to be applied here before sending it again. The retry is a no-op, unless an
-/// edge cache's group was restored from an older backup.
+/// How long to wait for this member to apply a committed merge of offline writes, before the merge is sent again.
+/// Resending has no effect, unless an edge cache's group has since been restored from an older backup.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where queued writes are sent to be merged.
@@ -72,8 +72,9 @@ struct OutboxState {
     writes: OutboxQueue,
     /// All writes up to this sequence number are on disk.
     synced: u64,
-    /// The IDs of original requests that the leader may have logged, by the write's sequence number. They stay pending
-    /// until the write is merged, so that the group can deduplicate them.
+    /// Request IDs of queued writes that were first sent to the leader, and so may already be in the Raft log. Each is
+    /// paired with the write's outbox sequence number. An ID stays pending until its write is merged, so that the group
+    /// can deduplicate the write.
     numbers: Vec<(u64, SequenceNumber)>,
     /// The permanent failure, if any, that makes the outbox refuse all writes.
     failed: Option<String>,
@@ -211,7 +212,8 @@ impl Outbox {
         }
     }
 
-    /// A key's item with the queued writes applied, if there are any, and its item in the replicated state.
+    /// Returns two views of a key: its item with the queued offline writes applied (`None` if none is queued), and its
+    /// item in the replicated state.
     pub(crate) fn shows(&self, key: &str) -> (Option<PendingItem>, Option<Item>) {
         self.replica.local(|state| {
             let present = state.get(key);
@@ -281,7 +283,7 @@ impl Outbox {
             if let Some(is_empty) = is_empty_now {
                 self.shared.changed.send_replace(());
                 if is_empty {
-                    // If the queue is full, the file is truncated next time.
+                    // If the file writer's queue is full, skip the truncation; a later one will do it.
                     self.writer.try_send(FileJob::Clear).ok();
                 }
             }
@@ -394,8 +396,8 @@ async fn write(
             None => Err(shared.locked().failed.clone().unwrap_or_default()),
             Some(mut taken) => {
                 let rewrite_records = match shared.rewrite_records(clears, taken.wants_rewrite()) {
-                    // The new file omits the merged writes. After a restart without a quorum, this member shows them
-                    // only if its log records them as committed, so the log is synced first.
+                    // Sync the Raft log before the outbox file is rewritten without the merged writes. After a restart
+                    // without a quorum, this member can serve those writes only if its log records them as committed.
                     Some(all) if replica.keep_applied().await.is_ok() => Some(all),
                     _ => None,
                 };
@@ -430,7 +432,7 @@ async fn write(
 }
 
 impl OutboxShared {
-    /// If the file is due for a rewrite, the records of the new file: all queued writes.
+    /// The records for a rewritten outbox file, that is, all queued writes; `None` if no rewrite is due.
     fn rewrite_records(&self, clears: bool, wants_rewrite: bool) -> Option<Vec<OutboxRecord>> {
         let locked = self.locked();
         let is_due = wants_rewrite || (clears && locked.writes.is_empty());
@@ -445,7 +447,7 @@ impl OutboxShared {
     /// Refuses all further writes until this member is restarted. Returns the reason.
     fn fail(&self, reason: &str) -> String {
         let failed = format!("cannot queue offline writes until this member is restarted: {reason}");
-        error!(failed, "the outbox failed");
+        error!(failed, "cannot write the outbox file: offline writes are refused");
         self.locked().failed = Some(failed.clone());
         failed
     }

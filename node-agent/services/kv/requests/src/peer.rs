@@ -47,10 +47,10 @@ pub enum PeerRequest {
     /// Requests the member's client endpoint. Members without support for the MVCC history cannot decode this request.
     About,
     /// Requests the group's tokens, without their secrets. The response is one `Option<TokensCopy>`, which is `None` if
-    /// the edge cache's copy is current. Members before log format 3 cannot decode this request.
+    /// the edge cache's copy is current. Members that do not support log format 3 cannot decode this request.
     Tokens {
-        /// UUID of the group whose keys the edge cache holds; 0 for none. The tokens of another group must not unlock
-        /// them.
+        /// UUID of the group whose keys the edge cache holds; 0 for none. Only that group may respond with tokens,
+        /// because another group's tokens must not give access to these keys.
         group: u128,
         /// Fingerprint of the copy that the edge cache has.
         known: Option<[u8; 32]>,
@@ -59,10 +59,10 @@ pub enum PeerRequest {
     },
 }
 
-/// Index of the first variant of [`PeerRequest`] with a streamed response.
+/// Index of the first [`PeerRequest`] variant whose response is streamed.
 const IN_PARTS: u8 = 5;
-/// Appended to a [`PeerRequest::Order`] whose sender collects large outcomes itself. Older leaders ignore trailing
-/// bytes.
+/// A flag byte that is appended to an encoded [`PeerRequest::Order`]. It tells the leader that the sender takes large
+/// outcomes from its own state machine. Older leaders ignore trailing bytes.
 const GATHERS_READS: u8 = 1;
 
 /// A client's request that an edge cache forwards to a member, in its HTTP form.

@@ -54,7 +54,8 @@ impl Reads {
         }
     }
 
-    /// The barrier, for reads that have no method here. It checks no rights.
+    /// The read barrier, for callers that need a kind of read that this type does not offer. The barrier checks no
+    /// access rights.
     #[must_use]
     pub fn barrier(&self) -> &ReadBarrier {
         &self.barrier
@@ -206,7 +207,7 @@ impl Reads {
         let read = |state: &KvState| (state.everything(at), state.revision(), state.compacted());
         let (all, revision, compacted) = self.replica.local(read);
         blocking(move || {
-            // The work continues if the client disconnects, so it owns the permit.
+            // The hashing thread continues even if the client disconnects, so the thread must own the permit.
             let _permit = permit;
             all.map(|all| StoreHash {
                 hash: all.hash(),

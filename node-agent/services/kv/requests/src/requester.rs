@@ -15,8 +15,8 @@ pub struct Requester<'a> {
     pub grant: &'a Grant,
     /// When the client stops waiting.
     pub deadline: Deadline,
-    /// Whether the response to a write waits until this member has applied it. etcd's clients expect the member that
-    /// acknowledged a write to show it to a serializable read, and not to send it to a new watch.
+    /// Whether the response to a write waits until this member has applied the write. etcd's clients rely on that: a
+    /// later serializable read on this member must see the write, and a new watch must not report it.
     pub awaits_apply: bool,
 }
 

@@ -31,7 +31,7 @@ impl StatusHandle {
         self.0.set((outbox, authenticator)).ok();
     }
 
-    /// See [`Outbox::summary`].
+    /// The number and total size of the queued offline writes, and any alarm about them; see [`Outbox::summary`].
     pub(crate) fn outbox(&self) -> (usize, usize, Option<String>) {
         self.0
             .get()

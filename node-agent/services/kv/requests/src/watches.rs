@@ -28,8 +28,9 @@ pub use batch::{Changes, EventBatch};
 use set::ScanPolicy;
 pub use set::{WatchCursor, WatchScan, WatchSet};
 
-/// How long a stream may be idle before it reports its position. The heartbeat lets both ends detect a dead peer, and
-/// keeps a client whose keys never change from resuming at a compacted revision.
+/// How long a watch stream may be idle before it sends its current revision as a heartbeat. The heartbeat lets both
+/// ends detect a dead connection. It also advances the client's resume point, which would otherwise be compacted if the
+/// watched keys never change.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Streams of the native API need only the events.
@@ -149,7 +150,7 @@ fn compacted(from: u64, oldest: u64) -> Refusal {
 
 /// The state of one stream of [`Watches::stream`].
 struct SingleWatch {
-    /// Has one cursor, and none once the stream has ended.
+    /// Holds the watch's single cursor; empty once the stream has ended.
     set: WatchSet<()>,
     span: Span,
     until: Shutdown,

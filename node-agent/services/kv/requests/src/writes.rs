@@ -1,5 +1,5 @@
-//! Client writes. Every front end calls [`Writes::submit`], so a write passes the same checks whichever protocol
-//! carried it.
+//! Client writes. Both API servers (native and etcd) call [`Writes::submit`], so a write passes the same checks
+//! whichever protocol carried it.
 
 mod lease_guard;
 pub(crate) mod offline;
@@ -87,8 +87,8 @@ impl Writes {
         let change = write.change();
         self.check(&change, requester.grant)?;
         let deadline = || offline::quorum_deadline(requester, self.limits.doubt);
-        // A retry may have been applied already, and then gets its response even over the quota. An edge cache leaves
-        // the quota to its group.
+        // Do not refuse a retry for the quota here: an earlier attempt may have been applied, and the client must then
+        // get that outcome. An edge cache does not check the quota, because its group does.
         let is_edge_cache = self.offline.is_edge_cache();
         if !requester.may_be_retry()
             && !is_edge_cache
@@ -98,8 +98,8 @@ impl Writes {
         }
         match self.offline.reserve(&write) {
             Ok(slot) => self.offline.write(write, slot, requester, deadline()).await,
-            // Only a quorum can take the write now. An edge cache does not try: its outbox fills only while the WAN
-            // link is down.
+            // The write cannot be queued, so a member tries to commit it through a quorum instead. An edge cache does
+            // not try, because its queue fills up only while the WAN link is down.
             Err(RequestError::Outbox { reason, .. }) if !is_edge_cache => {
                 let deadline = deadline();
                 match self
@@ -216,7 +216,8 @@ impl Writes {
     async fn exceeds_quota(&self, change: &Change, deadline: Deadline) -> Option<String> {
         let excess = |state: &KvState| quota::excess(state, change, self.limits.quota_bytes);
         let local = self.replica.local(excess)?;
-        // This member may lag behind a deletion, so a linearizable read decides.
+        // This member may not have applied a deletion that freed space yet, so check the quota again with a
+        // linearizable read.
         self.barrier
             .linearizable(deadline, excess)
             .await

@@ -28,9 +28,11 @@ const DRIBBLE: Duration = Duration::from_millis(10);
 const STREAMS_MAX: u32 = 2048;
 /// The flow-control window of one stream, in bytes: the default of RFC 9113 §6.9.2.
 const STREAM_WINDOW: u32 = 65_535;
-/// The flow-control window of a connection. h2 charges up to 255 bytes for each small unread DATA frame, and sends
-/// GOAWAY once these reach half of this window. At 512 stream windows, flow control stops a stream before that, even if
-/// each of its frames has one byte. Seven streams full of lease renewals fit.
+/// The flow-control window of a connection. It is large to avoid a GOAWAY from the `h2` crate, which charges up to 255
+/// bytes for each small unread DATA frame and closes the connection once these charges reach half of this window.
+///
+/// At 512 times the stream window, flow control stops a stream before that point, even if each of its frames has one
+/// byte. Seven streams full of lease renewals also fit.
 const CONNECTION_WINDOW: u32 = 512 * STREAM_WINDOW;
 /// Maximum bytes of one response that the connection buffers. The rest is not encoded yet.
 const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -64,9 +66,11 @@ pub(super) async fn serve(
     let service = service_fn(move |mut request| {
         let client = client.clone();
         client.identify(&mut request);
-        // Each branch is boxed separately: a combined future would be as large as the largest, and is copied several
-        // times on its way into a task. Over the connection limit, gRPC clients get the HTTP refusal too; they
-        // understand its status code.
+        // Box each branch's future separately. A combined future would be as large as the largest branch, and would be
+        // copied several times on its way into a task.
+        //
+        // Over the connection limit, gRPC clients get the plain HTTP refusal too, because they understand its status
+        // code.
         let as_grpc = |answer: Response<_>| Ok::<_, Infallible>(answer.map(Either::Right));
         if !is_grpc(&request) || client.is_full {
             async move { Ok(client.serve_http(request).await.map(Either::Left)) }.boxed()

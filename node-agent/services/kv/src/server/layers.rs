@@ -16,7 +16,8 @@ pub(super) struct Layers {
     pub(super) native: Arc<NativeApi>,
     background: MemberTasks,
     edge: Option<Arc<EdgeCache>>,
-    /// The replica holds only a weak reference, so dropping this stops serving peers.
+    /// Keeps the handlers for peer requests alive. The replica holds only a weak reference to them, so dropping this
+    /// field stops serving peers.
     _peer_handlers: Arc<(Arc<CacheOrigin>, PeerServer)>,
 }
 

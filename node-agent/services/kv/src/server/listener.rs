@@ -38,7 +38,7 @@ const BUFFER_BYTES_MAX: usize = 16 << 10;
 /// How long idle connections stay open at shutdown. A request that arrives meanwhile is still served, with
 /// `Connection: close`.
 pub(super) const IDLE_LINGER: Duration = Duration::from_secs(1);
-/// How long responses that are still in flight after that may take.
+/// At shutdown, how long in-flight responses may still take after `IDLE_LINGER` has passed.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of one client connection.
@@ -54,7 +54,7 @@ pub(super) struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// The template from which each accepted connection is cloned.
+    /// Creates the initial connection state, which is cloned for each accepted connection.
     pub(super) fn new(layers: &Layers, until: Shutdown) -> Self {
         Self {
             handles: layers.handles.clone(),

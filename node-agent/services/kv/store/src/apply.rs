@@ -93,7 +93,7 @@ impl KvState {
             }
             Change::MergeFor { member, remembered } => self.merge(at, member, remembered.into_iter()),
             Change::Mirror(update) => self.apply_mirrored(update),
-            // Only a change that is wrapped twice gets here, and members never propose one.
+            // Only a `Change::By` inside another `Change::By` gets here, and members never propose such a change.
             Change::By { caller, change } => self.apply_change(at, caller.owner, *change),
             Change::Guarded { writable, change } => match self.may_use_leases(owner, &writable, &change) {
                 true => self.apply_change(at, owner, *change),

@@ -1,4 +1,4 @@
-//! The commands in the Raft log, and their outcomes. A stored format: variants and fields are only appended.
+//! The commands in the Raft log, and their outcomes. Stored on disk: variants and fields are only appended.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub struct Request {
     pub session: u64,
     /// The request's sequence number in its session.
     pub seq: u64,
-    /// The client has the responses to all lower sequence numbers and will not retry them, so their outcomes can be
-    /// dropped.
+    /// The lowest sequence number that the client still waits for. The client will not retry lower ones, so their
+    /// outcomes can be dropped.
     pub floor: u64,
     /// The change to apply.
     pub change: Change,
@@ -112,8 +112,8 @@ pub enum Change {
         /// ID of the lease.
         lease: u64,
     },
-    /// Expires the keys and leases that are due. Every command does that first; the leader proposes this one when there
-    /// is no other.
+    /// Expires the keys and leases that are due. Every command does that first, so the leader proposes `Expire` only
+    /// when it has no other command.
     Expire,
     /// Appends an entry to a journal.
     Append {
@@ -304,8 +304,9 @@ pub enum Outcome {
     },
     /// The request was rejected, and nothing changed.
     Declined(Declined),
-    /// The request read more than a session can keep. The member whose client is waiting takes the full outcome from
-    /// its own state machine. This variant is never stored, and is sent only to members that advertise support for it.
+    /// A placeholder for an outcome with more data than a session can keep for retries. The member whose client is
+    /// waiting takes the full outcome from its own state machine. This variant is never stored, and is sent only to
+    /// members that advertise support for it.
     Withheld {
         /// Index of the log entry that produced the outcome.
         index: u64,
@@ -315,7 +316,7 @@ pub enum Outcome {
     },
 }
 
-/// Why the store rejected a request. A stored format.
+/// Why the store rejected a request. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Declined {
     /// The lease does not exist.

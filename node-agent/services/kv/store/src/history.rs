@@ -28,8 +28,8 @@ pub struct Event {
     pub key: Key,
     /// The new value; `None` if the key was deleted.
     pub value: Option<Value>,
-    /// `None` if the event predates MVCC history. Edge caches do not receive it, and snapshots store it in a separate
-    /// section.
+    /// The event's MVCC metadata; `None` if the event predates MVCC history. Edge caches do not receive this field, and
+    /// snapshots store it in a separate section.
     #[serde(skip)]
     pub trace: Option<Arc<Trace>>,
 }
@@ -65,7 +65,7 @@ pub(crate) struct History {
     mvcc: Option<MvccWindow>,
 }
 
-/// The bounds of the MVCC history. A stored format.
+/// The bounds of the MVCC history. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MvccWindow {
     /// Size limit of the history in bytes.
@@ -98,7 +98,7 @@ impl History {
         };
     }
 
-    /// Recomputes the fields that snapshots do not hold.
+    /// Recomputes the derived fields, which snapshots do not store, after the history was loaded from one.
     pub(crate) fn index(&mut self) {
         self.bytes = self.events.iter().map(Event::cost).sum();
     }
@@ -118,7 +118,7 @@ impl History {
         self.mvcc.is_some()
     }
 
-    /// `None` until MVCC history is enabled.
+    /// The bounds of the MVCC history; `None` until MVCC history is enabled.
     pub(crate) const fn mvcc(&self) -> Option<&MvccWindow> {
         self.mvcc.as_ref()
     }
@@ -179,7 +179,7 @@ impl History {
         while self.events.front().is_some_and(|event| event.revision < revision) {
             self.drop_oldest();
         }
-        // The unused capacity for hundreds of thousands of events would take tens of megabytes.
+        // Release unused capacity: after hundreds of thousands of events it would take tens of megabytes.
         self.events.shrink_to(2 * self.events.len());
         self.compacted = self.compacted.max(revision.saturating_sub(1));
         true
@@ -230,7 +230,8 @@ impl History {
             if let Some(trace) = &event.trace
                 && span.has(&event.key)
             {
-                // A key's first event after the revision replaced its record at the revision.
+                // The first event of a key after `revision` holds, as its replaced record, what the key was at
+                // `revision`.
                 replaced.entry(&event.key).or_insert(trace.before.as_ref());
             }
         }

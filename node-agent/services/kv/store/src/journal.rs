@@ -14,8 +14,9 @@ pub(crate) const JOURNALS_MAX: usize = 1024;
 const ENTRIES_MAX: usize = 10_000;
 /// Maximum total size of a journal's entries.
 const BYTES_MAX: usize = 4 << 20;
-/// Revisions from here on mean that the group was restored from a backup. Its revisions continue from the time of the
-/// restore in microseconds since the Unix epoch, which passed this value in 2005.
+/// A revision at or above this value shows that the group was restored from a backup. A restored group continues its
+/// revisions from the time of the restore in microseconds since the Unix epoch, and that time passed this value in
+/// 2005.
 const RESTORED_REVISION_MIN: u64 = 1 << 50;
 
 /// An entry of a journal.
@@ -45,7 +46,7 @@ struct Journal {
     /// The number of the oldest retained entry, minus one.
     dropped: u64,
     entries: VecDeque<Entry>,
-    /// Snapshots store the gaps in a separate section.
+    /// Jumps in the entry numbers, caused by restores from backups. Snapshots store them in a separate section.
     #[serde(skip)]
     gaps: Gaps,
     #[serde(skip)]
@@ -53,7 +54,7 @@ struct Journal {
 }
 
 impl Journals {
-    /// Recomputes the fields that snapshots do not hold.
+    /// Recomputes the derived fields, which snapshots do not store, after the journals were loaded from one.
     pub(crate) fn index(&mut self) {
         for journal in self.journals.values_mut() {
             journal.bytes = journal.entries.iter().map(Entry::bytes).sum();
@@ -137,7 +138,7 @@ impl Journals {
         true
     }
 
-    /// See [`KvState::journal`].
+    /// A journal's entries with their numbers; see [`KvState::journal`].
     pub(crate) fn read(
         &self,
         name: &str,
@@ -254,7 +255,8 @@ impl KvState {
             unix_ms: at.unix_ms,
             value,
         };
-        // After a restore, the old group may have had a journal of this name. Counting from the revision avoids its numbers.
+        // In a restored group, number a new journal's entries from the store's revision. The original group may have
+        // had a journal of the same name, and its entry numbers must not be reused.
         let is_restored = self.revision >= RESTORED_REVISION_MIN;
         let start = if is_restored { self.revision } else { 0 };
         self.journals.append(journal, entry, start)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Key, KvState, Span, Value};
 
-/// A stored value with its metadata. A stored format.
+/// A stored value with its metadata. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     /// The stored bytes.
@@ -24,8 +24,8 @@ pub struct Item {
     pub member: NodeId,
     /// For an offline write, its sequence number on that member; otherwise 0.
     pub number: u64,
-    /// Tracked only while MVCC history is enabled. Edge caches do not receive it, and snapshots store it in a separate
-    /// section.
+    /// The key's creation revision and version, tracked only while MVCC history is enabled. Edge caches do not receive
+    /// this field, and snapshots store it in a separate section.
     #[serde(skip)]
     pub lineage: Lineage,
 }
@@ -152,7 +152,7 @@ impl Keyspace {
         Some((key, item))
     }
 
-    /// Restores the lineages of all items from a snapshot, which lists them in key order.
+    /// Restores the creation revision and version of every item from a snapshot, which lists them in key order.
     pub(crate) fn set_lineages(&mut self, lineages: Vec<Lineage>) {
         for (item, lineage) in self.items.values_mut().zip(lineages) {
             item.lineage = lineage;

@@ -34,7 +34,8 @@ pub trait OutcomeSink: Debug + Send + Sync {
     fn deliver(&self, request: RequestId, index: u64, outcome: &Outcome);
 }
 
-/// The only part of the state that differs between members. It is not included in snapshots.
+/// Delivers large outcomes to this member's waiting clients. This is the only part of the state that differs between
+/// members, and snapshots do not include it.
 #[derive(Debug, Default)]
 pub(crate) struct LargeReads {
     sink: OnceLock<Arc<dyn OutcomeSink>>,
@@ -43,7 +44,8 @@ pub(crate) struct LargeReads {
 }
 
 impl KvState {
-    /// Installs the sink, unless the state already has one. A state that was read from a snapshot has none.
+    /// Installs the receiver of large outcomes, unless the state already has one. A state that was read from a snapshot
+    /// has none.
     pub fn attach<A: OutcomeSink + 'static>(&self, sink: &Arc<A>) {
         self.large_reads.sink.get_or_init(|| sink.clone());
     }

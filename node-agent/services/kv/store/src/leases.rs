@@ -55,7 +55,7 @@ impl Leases {
         self.last == 0 && self.keys.is_empty() && self.open.is_empty()
     }
 
-    /// Recomputes the fields that snapshots do not hold.
+    /// Recomputes the derived fields, which snapshots do not store, after the leases were loaded from one.
     pub(crate) fn index(&mut self) {
         let leases = self
             .open

@@ -144,7 +144,8 @@ impl State for KvState {
 
     fn count_from(&mut self, number: u64) {
         self.revision = self.revision.max(number);
-        // A watcher that resumes from a revision of the old group gets a compaction error and reads the keys again.
+        // Drop the history, so that a watcher that resumes from a revision of the group before the restore gets a
+        // compaction error and reads the keys again.
         self.history.restart_after(self.revision);
         self.sessions.count_from(number);
         self.leases.count_from(number);

@@ -20,10 +20,10 @@ pub(crate) const SERVERS_MAX: usize = 4096;
 const GENERATIONS_MAX: usize = 4;
 /// Number of leading lines kept to identify a log file.
 const HEAD_LINES_MAX: usize = 32;
-/// Number of lines before the mark that are kept to align a copy whose start was truncated.
+/// How many of the last extracted lines are kept, to find the new lines in a copy of the log whose start was truncated.
 const TAIL_LINES_MAX: usize = 256;
-/// A copy that ends shortly before the mark counts as stale if at least this many lines match. Fewer suffice if the
-/// copy or the kept lines are shorter.
+/// A copy of a log that ends shortly before the last extracted line counts as stale if at least this many of its lines
+/// match. Fewer suffice if the copy or the list of kept lines is shorter.
 const EVIDENCE_LINES: usize = 8;
 
 /// The extraction progress of each server.
@@ -41,13 +41,13 @@ struct LogMark {
 /// One log file of a server, from the first line that was seen until its rotation.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct LogFile {
-    /// The mark: the number of lines extracted from this file.
+    /// The number of lines extracted from this file so far.
     position: u64,
-    /// Hash of all lines before the mark, in their order.
+    /// Hash of all lines extracted from this file, in their order.
     chain: u64,
     /// Digests of the first lines, at most [`HEAD_LINES_MAX`].
     head: Vec<u64>,
-    /// Digests of the last lines before the mark, at most [`TAIL_LINES_MAX`].
+    /// Digests of the last extracted lines, at most [`TAIL_LINES_MAX`].
     tail: Vec<u64>,
 }
 
@@ -120,7 +120,7 @@ impl LogFile {
         if let Some(before) = lines.get(..position) {
             return (chain(0, before) == self.chain).then_some(position);
         }
-        // The copy ends before the mark. Where it overlaps `tail`, the lines must match.
+        // The copy ends before the last extracted line. Where the copy overlaps `tail`, the lines must match.
         let first = position - self.tail.len();
         let seen = lines.get(first..).unwrap_or_default();
         (seen == &self.tail[..seen.len()]).then_some(lines.len())
@@ -149,7 +149,7 @@ impl LogFile {
         best.map(|(_, start)| start)
     }
 
-    /// Advances the mark past newly extracted lines.
+    /// Records `lines` as extracted from this file.
     fn take(&mut self, lines: &[u64]) {
         self.position += lines.len() as u64;
         self.chain = chain(self.chain, lines);

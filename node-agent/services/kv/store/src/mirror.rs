@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::History;
 use crate::{Event, Item, Key, KvState, Outcome};
 
-/// One update of an edge cache's mirror. A stored format.
+/// One update of an edge cache's mirror. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirrored {
     /// The keys that the mirror covers after this update.
@@ -21,7 +21,8 @@ pub struct Mirrored {
     pub merged: Option<Merged>,
 }
 
-/// The keys of the upstream group that an edge cache's mirror covers. A stored format.
+/// The keys of the upstream group that an edge cache's mirror covers. Stored on disk, so its encoding must stay
+/// compatible.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     /// UUID of the upstream group.
@@ -43,12 +44,12 @@ pub struct Walk {
     pub begun: u64,
     /// The key at which the scan continues.
     pub next: Key,
-    /// The mirror's [`Extent::border`] at the start of the scan: it already had the keys before this one, or all if
-    /// `None`.
+    /// Which keys the mirror already had when the scan started: those before this key, or all if `None`. This is the
+    /// [`Extent::border`] of that time.
     pub known_to: Option<Key>,
 }
 
-/// The upstream state of one key. A stored and wire format: variants are only appended.
+/// The upstream state of one key. Stored on disk and sent to peers: variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Copied {
     /// The key has this item.
@@ -59,7 +60,8 @@ pub enum Copied {
     Known(u64),
 }
 
-/// Which offline writes of an edge cache the upstream group has merged. A stored and wire format.
+/// Which offline writes of an edge cache the upstream group has merged. Stored on disk and sent to peers, so its
+/// encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merged {
     /// The node ID under which the cache numbers its writes.
@@ -143,7 +145,8 @@ impl KvState {
             }
         }
         self.revision = revision;
-        // Watchers have missed the changes from the scan, or would miss those of evicted keys. Make them read again.
+        // Restart the history, which makes watchers read the keys again. They have missed the changes that the full
+        // scan brought in, or would miss future changes of evicted keys.
         if shrinks || (walks && extent.walk.is_none() && revision != before) {
             self.history = History::after(revision);
         }

@@ -14,7 +14,7 @@ use crate::transaction::{Compare, Delete, EngineTxn, Op, PutOp, Relation, StepDo
 use crate::write::WriteOrigin;
 use crate::{Comparison, Condition, Item, KvState, Lifetime, Outcome, Range, Span, Step, Transaction, Value};
 
-/// The result of one step of a native transaction. A stored format.
+/// The result of one step of a native transaction. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepResult {
     /// The key was set or deleted.
@@ -31,7 +31,8 @@ pub enum StepResult {
         /// The revision at which the value was written; 0 if the key does not exist.
         revision: u64,
     },
-    /// A `Get` read a value that was too large for the session to keep. Only the response to a retry has this.
+    /// A `Get` read a value that was too large for the session to keep. This result appears only in the response to a
+    /// retry.
     Forgotten,
 }
 

@@ -15,7 +15,7 @@ use crate::{Item, KvState, Lifetime, Merged, Outcome, Owner, Value};
 /// For each member, how many dropped writes are tracked by sequence number. Older ones are only counted.
 const DROPPED_MAX: usize = 1024;
 
-/// A write that a member accepted and queued without a quorum. A stored format.
+/// A write that a member accepted and queued without a quorum. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfflineWrite {
     /// Sequence number of the write on its member. Each number is merged once.
@@ -39,8 +39,8 @@ pub struct OfflineWrite {
 }
 
 impl OfflineWrite {
-    /// Neutralizes the write. No key has its new base revision, so members of every version count it as dropped when they
-    /// merge it.
+    /// Makes the write a no-op by giving it a base revision that no key has. Members of every version then treat it as
+    /// having lost a conflict, and drop it.
     pub fn void(&mut self) {
         (self.policy, self.base, self.after, self.value) = (Policy::Base, u64::MAX, 0, None);
     }

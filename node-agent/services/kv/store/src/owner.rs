@@ -21,7 +21,8 @@ impl Owner {
     #[doc(hidden)]
     pub const NOBODY: Self = Self::NONE;
 
-    /// Marks the offline writes that an edge cache accepted without a token. No token has the empty name.
+    /// The owner of offline writes that an edge cache accepted without a token. It is derived from the empty name,
+    /// which no token can have.
     #[must_use]
     pub fn anonymous() -> Self {
         Self::of("")

@@ -15,7 +15,7 @@ use crate::{Declined, End, Item, Key, KvState, Record, Span, Value};
 /// A sorted range with a limit buffers at least this many keys beyond the limit before it sorts and truncates.
 const SORTED_SURPLUS_MIN: usize = 1024;
 
-/// A range request. A stored format.
+/// A range request. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// The keys to read.
@@ -36,7 +36,7 @@ pub struct Range {
     pub created: (u64, u64),
 }
 
-/// The sort order of a [`Range`]. A stored format.
+/// The sort order of a [`Range`]. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     /// The field to sort by.
@@ -45,22 +45,22 @@ pub struct Order {
     pub falls: bool,
 }
 
-/// A field of a [`Pair`] to sort by. A stored format.
+/// A field of a [`Pair`] to sort by. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Field {
     /// The key itself.
     Key,
-    /// See [`Record::version`].
+    /// The number of writes since the key was created ([`Record::version`]).
     Version,
-    /// See [`Record::created`].
+    /// The revision at which the key was created ([`Record::created`]).
     Created,
-    /// See [`Record::modified`].
+    /// The revision at which the value was written ([`Record::modified`]).
     Modified,
-    /// See [`Record::value`].
+    /// The stored bytes ([`Record::value`]).
     Value,
 }
 
-/// The result of a [`Range`]. A stored format.
+/// The result of a [`Range`]. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// The matching keys, in the requested order.
@@ -71,7 +71,7 @@ pub struct Found {
     pub count: u64,
 }
 
-/// A key with its record. A stored format.
+/// A key with its record. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pair {
     /// The key.
@@ -211,7 +211,7 @@ impl<'a> Iterator for Scan<'a> {
             }
             self.current.next_if(|(other, _)| *other == key);
             self.replaced.next();
-            // A key without a record was created after the revision.
+            // A key without a record was created after the revision that is being read, so it is skipped.
             if let Some(record) = record {
                 let version = KeyVersion::Replaced(record);
                 return Some(PairRef { key, version });
@@ -220,7 +220,7 @@ impl<'a> Iterator for Scan<'a> {
         self.current.next().map(current)
     }
 
-    /// Takes time linear in the number of remaining keys.
+    /// Counts the remaining keys, in time linear in their number.
     fn count(mut self) -> usize {
         let mut count = 0;
         while self.replaced.peek().is_some() {
@@ -290,7 +290,8 @@ impl Range {
         }
     }
 
-    /// Executes the request on `pairs` instead of the store. They must be the keys of its span, in key order.
+    /// Executes the range request on `pairs` instead of the store. `pairs` must be the keys of the request's span, in
+    /// key order.
     #[must_use]
     pub fn of(&self, mut pairs: Vec<Pair>) -> Found {
         let count = pairs.len() as u64;

@@ -21,7 +21,8 @@ impl ReadBudget {
     pub(crate) fn new(bytes: usize, pairs_max: usize) -> Self {
         Self {
             bytes,
-            // Any larger number of pairs must exceed `bytes`, so a read can stop there.
+            // All but a few pairs take at least one byte, so more pairs than this must exceed `bytes`, and a read can
+            // stop there.
             pairs: bytes.saturating_add(STEPS_MAX).min(pairs_max),
             is_exceeded: false,
         }

@@ -18,7 +18,7 @@ const CLIENT_SESSIONS_MAX: usize = 4096;
 /// Maximum number of member sessions; a member opens one each time it starts. At the limit, a new one evicts the least
 /// recently used.
 const MEMBER_SESSIONS_MAX: usize = 1024;
-/// A client session expires after this much idle time, measured in log time.
+/// A client session expires after this much idle time, measured by the timestamps of the Raft log entries.
 const IDLE_MS_MAX: u64 = 24 * 3600 * 1000;
 /// Number of outcomes that a client session keeps. Older ones are evicted.
 const CLIENT_OUTCOMES_MAX: usize = 1024;
@@ -37,7 +37,7 @@ pub(crate) struct Sessions {
 #[derive(Debug)]
 struct Session {
     member: Option<NodeId>,
-    /// `NONE` for a member's session.
+    /// The identity of the token that opened the session; `NONE` for a member's session.
     owner: Owner,
     used_ms: u64,
     /// Requests with a lower sequence number are no longer applied.
@@ -129,8 +129,8 @@ impl Sessions {
             return Admission::Settled(Outcome::NoSession);
         };
         session.used_ms = now_ms;
-        // In a member session, only that member may raise the floor or start requests. A client that presents a ticket
-        // for one of its requests may only fetch the outcome or cancel it.
+        // In a member's session, only that member may start requests or discard old outcomes by raising `floor`. A
+        // client that presents the ID of one of these requests may only fetch its outcome or cancel it.
         let is_ticket_holder = attempt.caller.has_numbered && session.member.is_some();
         if !is_ticket_holder {
             session.forget_below(attempt.floor.min(seq));
@@ -166,10 +166,12 @@ impl Sessions {
                 made: native::without_large_values(made, VALUE_BYTES_KEPT_MAX),
                 revision: *revision,
             },
-            // A transaction that changed nothing can be executed again on a retry.
+            // Do not record the large result of a transaction that changed nothing: a retry can safely execute the
+            // transaction again.
             Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX && !done.changes() => return,
             Outcome::Txn { done, .. } if done.bytes() > VALUE_BYTES_KEPT_MAX => Outcome::Forgotten,
-            // The same two cases, on a member that did not collect the reads.
+            // Treat a withheld outcome like the full one. It appears on a member that did not collect what the request
+            // read.
             Outcome::Withheld { fallback, .. } if **fallback == Outcome::Cancelled => return,
             Outcome::Withheld { .. } => Outcome::Forgotten,
             other => other.clone(),

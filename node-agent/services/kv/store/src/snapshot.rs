@@ -43,8 +43,8 @@ const OWNED_SESSIONS: u8 = 6;
 const OWNED_LEASES: u8 = 7;
 const EXTENT: u8 = 8;
 const MVCC: u8 = 9;
-/// Older versions cannot read this section. That is safe: it exists only in groups that were restored by a version that
-/// can.
+/// Tag of the section with the jumps in journal numbering. Older versions cannot read this section. That is safe,
+/// because it exists only in groups that were restored by a version that can read it.
 const JOURNAL_GAPS: u8 = 10;
 
 /// A point-in-time copy of the state. It shares keys and values with the live state, which can continue to change.

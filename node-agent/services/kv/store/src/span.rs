@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Key;
 
-/// A single key or a half-open range of keys. A stored format.
+/// A single key or a half-open range of keys. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     /// The first key, inclusive.
@@ -15,7 +15,7 @@ pub struct Span {
     pub end: End,
 }
 
-/// The end of a [`Span`]. A stored format.
+/// The end of a [`Span`]. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End {
     /// The span contains only its first key.
@@ -68,7 +68,7 @@ impl Span {
         }
     }
 
-    /// Whether every key of the span has a prefix.
+    /// Whether every key of the span starts with `prefix`.
     #[must_use]
     pub fn is_within(&self, prefix: &[u8]) -> bool {
         self.key.starts_with(prefix)

@@ -37,7 +37,7 @@ pub(crate) struct PutOp {
     pub(crate) previous: bool,
 }
 
-/// Deletes a span of keys. A stored format.
+/// Deletes a span of keys. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {
     /// The keys to delete.
@@ -46,7 +46,7 @@ pub struct Delete {
     pub previous: bool,
 }
 
-/// A condition that must hold for every key of a span. A stored format.
+/// A condition that must hold for every key of a span. Stored on disk, so its encoding must stay compatible.
 ///
 /// As in etcd, an empty span is compared as one record of zeros, except that a comparison of values never holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub struct Compare {
     pub target: Target,
 }
 
-/// The operator of a [`Compare`]. A stored format.
+/// The operator of a [`Compare`]. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relation {
     /// The stored field equals the operand.
@@ -72,22 +72,22 @@ pub enum Relation {
     NotEqual,
 }
 
-/// The field that a [`Compare`] looks at, with its operand. A stored format.
+/// The field that a [`Compare`] looks at, with its operand. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// See [`Record::version`].
+    /// Compares the number of writes since the key was created ([`Record::version`]).
     Version(u64),
-    /// See [`Record::created`].
+    /// Compares the revision at which the key was created ([`Record::created`]).
     Created(u64),
-    /// See [`Record::modified`].
+    /// Compares the revision at which the value was written ([`Record::modified`]).
     Modified(u64),
-    /// See [`Record::value`].
+    /// Compares the stored bytes ([`Record::value`]).
     Value(Value),
-    /// See [`Record::lease`].
+    /// Compares the ID of the key's lease ([`Record::lease`]).
     Lease(u64),
 }
 
-/// The result of a transaction. A stored format.
+/// The result of a transaction. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnDone {
     /// Whether all comparisons held.
@@ -96,7 +96,7 @@ pub struct TxnDone {
     pub steps: Vec<StepDone>,
 }
 
-/// The result of one step of a transaction. A stored format.
+/// The result of one step of a transaction. Stored on disk, so its encoding must stay compatible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepDone {
     /// The keys that were read.
@@ -194,7 +194,8 @@ impl KvState {
     }
 
     fn execute(&mut self, at: LogTime, plan: TxnPlan, budget: &mut ReadBudget) -> TxnDone {
-        // Not `collect`, which could reuse the larger allocation of `ops` for a result that sessions retain.
+        // Avoid `collect` here: it could reuse the larger allocation of `ops`, and sessions keep this result for a long
+        // time.
         let mut steps = Vec::with_capacity(plan.ops.len());
         steps.extend(plan.ops.into_iter().map(|op| match op {
             PlannedOp::Range(range) => StepDone::Range(budget.read(self, &range)),

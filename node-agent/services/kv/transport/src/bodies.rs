@@ -35,7 +35,8 @@ pub struct IncomingRequest<'a> {
     pub request: Request<Incoming>,
     budget: &'a Budget,
     reserved: Reserved,
-    /// While a large body arrives: the hold that tracks its throughput, and the signal that evicts it.
+    /// Set while a large body arrives: its memory reservation, which tracks the client's throughput, and the signal
+    /// that evicts a slow client.
     paced: Option<(ReservationHold, EvictionSignal)>,
 }
 
@@ -59,7 +60,8 @@ impl<'a> IncomingRequest<'a> {
     ) -> Result<Bytes, Refusal> {
         let headers = self.request.headers();
         let announced = headers.get(CONTENT_LENGTH);
-        // In HTTP/2 a body needs neither header (RFC 9113 §8.1.1); a request without a body ends its stream at once.
+        // In HTTP/2 a body needs neither `Content-Length` nor `Transfer-Encoding` (RFC 9113 §8.1.1). A request without
+        // a body ends its stream at once.
         let is_absent = announced.is_none()
             && !headers.contains_key(TRANSFER_ENCODING)
             && self.request.body().is_end_stream();

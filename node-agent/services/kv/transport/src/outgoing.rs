@@ -20,9 +20,11 @@ use kv_requests::budget::ReservationHold;
 
 /// Size of the chunks that are passed to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
-/// A smaller value is copied into the current chunk, which is cheaper than a chunk of its own.
+/// Minimum size of a value that is sent as its own chunk, without a copy. For a smaller value, copying it into the
+/// current chunk is cheaper.
 const SHARED_BYTES_MIN: usize = 8 << 10;
-/// A smaller value is encoded at once, because deferring it would take as much memory.
+/// Minimum size of a value whose encoding is deferred until it is sent. For a smaller value, deferring would take as
+/// much memory as encoding it at once.
 const DEFERRED_BYTES_MIN: usize = 128;
 
 /// A message that is encoded lazily, chunk by chunk.

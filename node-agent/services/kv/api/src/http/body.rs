@@ -132,7 +132,7 @@ fn swap_values(body: &[u8]) -> Result<(Value, Value), Refusal> {
     ))
 }
 
-/// Decodes the JSON field `name` into a value.
+/// Decodes the text of a JSON field into a value. `name` is the field's name, for the error message.
 fn decoded(name: &str, text: &str, encoding: Option<Encoding>) -> Result<Value, Refusal> {
     match encoding {
         None => Ok(Value::from(text)),

@@ -90,8 +90,12 @@ pub(super) fn read(method: &Method, path: &str) -> Result<Operation, Refusal> {
         "/v1/outcome" => only(Method::GET, Operation::Outcome { ticket }),
         "/v1/cancel" => only(Method::POST, Operation::Cancel { ticket }),
         "/v1/outbox" => only(Method::GET, Operation::Outbox),
-        // The server handles GET of this path before it parses operations, because it needs no token.
-        "/v1/openapi.json" => Err(not_allowed("/v1/openapi.json takes GET", "GET, HEAD")),
+        // The server handles `GET /v1/openapi.json` before it parses operations, because that request needs no token.
+        // Only other methods get here.
+        "/v1/openapi.json" => Err(not_allowed(
+            "method not allowed: /v1/openapi.json takes GET",
+            "GET, HEAD",
+        )),
         _ => Err(no_such_path()),
     }
 }
@@ -118,7 +122,10 @@ fn of_range(method: &Method) -> Result<Operation, Refusal> {
             limit: LIMIT,
         }),
         Method::DELETE => Ok(Operation::DeleteRange { prefix }),
-        _ => Err(not_allowed("/v1/kv takes GET and DELETE", "GET, HEAD, DELETE")),
+        _ => Err(not_allowed(
+            "method not allowed: /v1/kv takes GET and DELETE",
+            "GET, HEAD, DELETE",
+        )),
     }
 }
 
@@ -144,7 +151,7 @@ fn of_key(method: &Method, rest: &str) -> Result<Operation, Refusal> {
         }),
         Method::DELETE => Ok(Operation::Delete { key }),
         _ => Err(not_allowed(
-            "a key takes GET, PUT, DELETE, and POST at /swap",
+            "method not allowed: a key takes GET, PUT, DELETE, and POST at /swap",
             match swap {
                 Some(_) => "GET, HEAD, PUT, DELETE, POST",
                 None => "GET, HEAD, PUT, DELETE",
@@ -192,7 +199,7 @@ fn of_journal(method: &Method, name: &str) -> Result<Operation, Refusal> {
         }),
         Method::DELETE => Ok(Operation::RemoveJournal { journal }),
         _ => Err(not_allowed(
-            "a journal takes GET, POST and DELETE",
+            "method not allowed: a journal takes GET, POST and DELETE",
             "GET, HEAD, POST, DELETE",
         )),
     }
@@ -213,7 +220,7 @@ fn of_lease(method: &Method, path: &str, rest: &str) -> Result<Operation, Refusa
         Method::GET => Ok(Operation::Lease { lease }),
         Method::DELETE => Ok(Operation::Revoke { lease }),
         _ => Err(not_allowed(
-            "a lease takes GET, DELETE, and POST at /keepalive",
+            "method not allowed: a lease takes GET, DELETE, and POST at /keepalive",
             "GET, HEAD, DELETE",
         )),
     }

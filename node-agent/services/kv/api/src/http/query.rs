@@ -137,7 +137,8 @@ impl Query {
         terms.numbered(self.session, self.seq)
     }
 
-    /// Moves the parameters that the operation accepts into it, and rejects all others. Returns the value of `raw`.
+    /// Copies the query parameters that an operation accepts into that operation, and rejects all others. Returns the
+    /// value of the parameter `raw`.
     pub(super) fn complete(
         &mut self,
         operation: &mut Operation,
@@ -171,7 +172,11 @@ impl Query {
             }
             Operation::Outcome { ticket } | Operation::Cancel { ticket } => {
                 let request = terms.request.take();
-                *ticket = request.ok_or_else(|| Refusal::bad("name the request: `session` and `seq`"))?;
+                *ticket = request.ok_or_else(|| {
+                    Refusal::bad(
+                        "`session` and `seq` are required: they name the request to look up or cancel",
+                    )
+                })?;
             }
             Operation::Reply { token, .. } => {
                 let given = self.token.take();

@@ -33,8 +33,8 @@ pub(super) fn escaped(text: &str) -> PercentEncode<'_> {
 
 /// Percent-decodes a path segment or query value. `what` names it in the error message.
 pub(super) fn unescaped(encoded: &str, what: impl Display) -> Result<Cow<'_, str>, Refusal> {
-    // The decoder passes a `%` without two hex digits through. Reject it, or the key would differ from what the client
-    // meant.
+    // The decoder would accept a `%` that is not followed by two hex digits. Reject such a `%`, or the key would differ
+    // from what the client meant.
     let is_escape = |rest: &str| {
         let digits = rest.as_bytes().get(..2);
         digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))

@@ -25,7 +25,7 @@ pub struct Writer {
 #[derive(Debug)]
 struct Object {
     fields: &'static [Field],
-    /// [`Writer::left`] at the end of the object.
+    /// The value that [`Writer::left`] will have when this object ends.
     end: usize,
     last: Option<&'static Field>,
 }

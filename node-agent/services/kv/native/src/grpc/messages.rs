@@ -71,9 +71,9 @@ pub(super) fn terms(terms: Option<proto::Terms>) -> Result<kv_api::RequestOption
 /// The ID of the earlier request that a message refers to.
 pub(super) fn ticket(message: &TicketRequest) -> Result<Ticket, Refusal> {
     let named = kv_api::RequestOptions::default().numbered(given(message.session), given(message.seq))?;
-    named
-        .request
-        .ok_or_else(|| Refusal::bad("name the request: `session` and `seq`"))
+    named.request.ok_or_else(|| {
+        Refusal::bad("`session` and `seq` are required: they name the request to look up or cancel")
+    })
 }
 
 impl From<kv_api::ApiResponse> for Answer {

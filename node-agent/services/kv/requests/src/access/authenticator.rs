@@ -49,7 +49,7 @@ pub struct AccessFiles {
 pub struct Authenticator {
     tokens: Option<Reloadable<Tokens>>,
     certificate: Option<Certificate>,
-    /// Only an edge cache has an upstream group, whose tokens apply too.
+    /// On an edge cache, the upstream group, whose tokens apply too; `None` on a member.
     upstream: Option<Arc<dyn Upstream>>,
     /// Prefix of the internal `Authorization` header that carries the name from a client's certificate. It is random
     /// and never leaves this process, so no client can forge that header.
@@ -269,7 +269,8 @@ impl Authenticator {
         let tokens = match copy.as_ref().map(|copy| copy.as_ref().map(|copy| &copy.tokens)) {
             None | Some(Some(GroupTokens::Open)) => own,
             Some(Some(GroupTokens::Listed(table))) => Some(table.count()),
-            // A count of 0 still marks the store as protected; `None` would make the status page show journal entries.
+            // Report a count of 0, not `None`. `None` means that the store needs no tokens, and the status page would
+            // then show journal entries.
             Some(Some(GroupTokens::Unlisted) | None) => own.or(Some(0)),
         };
         serde_json::json!({

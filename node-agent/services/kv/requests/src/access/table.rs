@@ -19,7 +19,8 @@ pub struct TokenDigest(pub(super) [u8; 32]);
 
 impl TokenDigest {
     pub(super) fn of(token: &[u8]) -> Self {
-        // The prefix is for domain separation: other software may hash the same secret.
+        // The fixed prefix keeps this digest distinct from hashes that other software computes of the same secret
+        // (domain separation).
         let hash = Sha256::new().chain_update("quorate kv token\0");
         Self(hash.chain_update(token).finalize().into())
     }

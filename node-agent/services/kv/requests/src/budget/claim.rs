@@ -33,8 +33,8 @@ impl Budget {
 }
 
 impl ResponseClaim<'_> {
-    /// Whether the claim covers a response of this size, reserving more if that needs no wait. If not, drop the
-    /// response and call [`ResponseClaim::wait`].
+    /// Returns `true` if enough memory is reserved for a response of this size. Reserves more if that is possible
+    /// without waiting. On `false`, drop the response and call [`ResponseClaim::wait`].
     pub fn covers(&self, bytes: usize) -> bool {
         let mut state = self.state();
         if bytes <= self.budget.free_bytes {
@@ -47,7 +47,8 @@ impl ResponseClaim<'_> {
         let had_waited = state.reserved.take().is_some();
         state.bytes = bytes;
         state.reserved = match had_waited {
-            // The result grew during the wait. Under steady writes, a request that queued again would starve.
+            // The response grew while the request waited for memory. Exceed the budget instead of waiting again,
+            // because under steady writes the request would otherwise starve.
             true => self.budget.overdraw(bytes),
             false => self.budget.try_take(bytes).unwrap_or_default(),
         };

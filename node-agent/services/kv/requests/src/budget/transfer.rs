@@ -16,8 +16,8 @@ pub(super) const STALL_MAX: Duration = Duration::from_secs(3);
 /// The minimum throughput of a transfer while other requests wait for memory.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
-/// The signal to evict a slow client. For a response, that closes the connection: hyper does not poll a body that the
-/// client does not read, so nothing else would free it.
+/// Signals that a slow client must be evicted to free its memory. For a response, eviction closes the connection.
+/// Nothing else would free the memory, because hyper does not poll a body that the client does not read.
 #[derive(Clone, Default)]
 pub struct EvictionSignal(Arc<CancellationToken>);
 
@@ -34,7 +34,7 @@ struct Pace {
     is_evicted: bool,
 }
 
-/// Ties a reservation to a transfer, which can then be evicted to free it.
+/// Ties a memory reservation to a transfer, so that evicting a slow transfer frees the memory.
 pub struct ReservationHold {
     reserved: Arc<Reservation>,
     transfer: Arc<MeteredTransfer>,
@@ -60,7 +60,8 @@ impl EvictionSignal {
 }
 
 impl MeteredTransfer {
-    /// `end` is called at most once, on eviction. It must cause all holds of the transfer to be dropped.
+    /// Creates a transfer. `end` is called at most once, on eviction, and must cause all of the transfer's reservations
+    /// to be dropped.
     pub(super) fn new(end: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         let pace = Pace {
             holds: 0,
@@ -94,8 +95,9 @@ impl MeteredTransfer {
         }
     }
 
-    /// Records progress. The credit is capped at [`STALL_MAX`], because the kernel's buffers accept the first megabytes
-    /// at once.
+    /// Records that `bytes` were transferred, which postpones the time at which the transfer counts as too slow. That
+    /// time is at most [`STALL_MAX`] ahead, because the kernel's buffers accept the first megabytes at once even from a
+    /// slow client.
     pub(super) fn moved(&self, bytes: usize) {
         let earned = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
         let mut pace = self.pace();

@@ -33,8 +33,8 @@ pub(crate) struct Proposal {
     floor: Option<u64>,
     owner: Owner,
     change: Change,
-    /// Whether a quorum must confirm the leader before the request is sent. A lost quorum then gives a timeout instead
-    /// of an unknown outcome.
+    /// Whether a quorum must confirm the leader before the request is sent. If the quorum is lost, the request is then
+    /// never sent, and the client gets a definite timeout instead of an unknown outcome.
     confirmed: bool,
     is_taken: Arc<AtomicBool>,
     outcome: oneshot::Sender<Result<Outcome, NoOutcome>>,
@@ -119,7 +119,7 @@ impl Batcher {
 
     /// Queues a proposal; waits while the queue is full.
     pub(crate) async fn enqueue(&self, proposal: Proposal) {
-        // This fails only at shutdown. The caller then gets no outcome.
+        // Sending fails only at shutdown. The caller then gets no outcome.
         self.0.send(proposal).await.ok();
     }
 
@@ -196,7 +196,8 @@ impl ProposalQueue {
 #[derive(Default)]
 struct ProposalBatch {
     requests: Vec<Request>,
-    /// For each request, whether it is in this member's own session. `send` sets the floor of those.
+    /// For each request, whether it is in this member's own session. For those requests, `send` fills in `floor`, the
+    /// lowest sequence number that is still pending.
     own: Vec<bool>,
     outcomes: Vec<oneshot::Sender<Result<Outcome, NoOutcome>>>,
     bytes: usize,
@@ -295,7 +296,7 @@ fn size(change: &Change) -> usize {
         | Change::KeepPast { .. }
         | Change::GrantAs { .. }
         | Change::Compact { .. }
-        // An edge cache proposes these directly, without the batcher.
+        // An edge cache proposes `Mirror` changes directly, so they never pass through the batcher.
         | Change::Mirror(_) => 0,
         Change::Merge { remembered, .. } => remembered.iter().map(size_of_one).sum(),
         Change::MergeFor { remembered, .. } => remembered.iter().map(|(_, one)| size_of_one(one)).sum(),

@@ -15,13 +15,13 @@ use super::outcomes::OutcomeCollector;
 use crate::deadline::{now, reached};
 use crate::peer::{self, NotOrdered, PeerRequest, PeerResponse};
 
-/// Maximum age of a quorum's confirmation of the leader when a `confirmed` request is sent. If the quorum is lost
-/// within this window, the request's outcome is still unknown.
+/// How recently a quorum must have confirmed the leader for a `confirmed` request to be sent. If the quorum is lost
+/// within this window, the request is sent anyway, and its outcome may be unknown.
 pub(crate) const CONFIRMED_AGE_MAX: Duration = Duration::from_millis(5);
 /// Timeout for a quorum's confirmation. It is longer than a TCP retransmission and than most process pauses.
 const CONFIRM_WAIT: Duration = Duration::from_millis(200);
-/// How long `Change::Expire` waits for a new leader to renew the leases. This suffices after all but the longest
-/// outages.
+/// How long a `Change::Expire` proposal waits for a new leader to finish renewing all leases. The renewal takes longer
+/// only after a very long outage.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// Maximum size of a peer's response.
 const REPLY_BYTES_MAX: usize = 256 << 20;
@@ -50,8 +50,8 @@ pub(crate) struct LeaderClient {
     pub(crate) peers: Peers<KvState>,
     /// The last leader that a quorum confirmed, and when that confirmation was requested.
     confirmed: watch::Sender<Option<(NodeId, Instant)>>,
-    /// While leases exist: the latest timestamp that an entry proposed here may have, in milliseconds since the Unix
-    /// epoch.
+    /// The latest timestamp that this member may give a log entry while leases exist, in milliseconds since the Unix
+    /// epoch. The limit keeps leases from expiring before a new leader has renewed them.
     latest_ms: watch::Sender<u64>,
 
     pub(crate) outcomes: Arc<OutcomeCollector>,
@@ -148,7 +148,8 @@ impl LeaderClient {
         })
     }
 
-    /// While leases exist, lets the log's time advance to `latest_ms` and no further. `leases/expiry.rs` explains why.
+    /// Limits the timestamps of new log entries to `latest_ms` while leases exist. Leases expire by these timestamps,
+    /// so the limit keeps them alive until a new leader has renewed them (see `leases/expiry.rs`).
     pub(crate) fn let_time_pass_until(&self, latest_ms: u64) {
         self.latest_ms.send_replace(latest_ms);
     }
@@ -167,8 +168,8 @@ impl LeaderClient {
         }
     }
 
-    /// Waits up to [`CATCH_UP_WAIT`] for the log's time to catch up with the clock. Until then, items that expired
-    /// during an outage still exist.
+    /// Waits up to [`CATCH_UP_WAIT`] until the timestamps of new log entries have caught up with the wall clock. Until
+    /// then, keys and leases that became due during an outage still exist.
     async fn wait_for_log_time(&self) {
         let mut latest = self.latest_ms.subscribe();
         let caught_up = latest.wait_for(|latest| self.with_leases_until(*latest) > self.replica.unix_ms());

@@ -17,7 +17,8 @@ const APPLY_WAIT_MIN: Duration = Duration::from_secs(1);
 /// The requests whose outcomes this member waits for.
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeCollector {
-    /// The counter in the key distinguishes concurrent attempts of the same request.
+    /// One slot per awaited outcome, keyed by request ID and a counter. The counter distinguishes concurrent attempts
+    /// of the same request.
     slots: Mutex<BTreeMap<(RequestId, u64), OutcomeSlot>>,
     next: AtomicU64,
 }
@@ -89,8 +90,8 @@ impl ExpectedOutcome<'_> {
     pub(crate) fn take(&self, index: u64) -> Option<Outcome> {
         let mut slots = self.outcomes.slots();
         let outcome = &mut slots.get_mut(&self.key)?.outcome;
-        // Sessions do not record attempts that changed nothing, so an earlier attempt's outcome may differ from this
-        // one's.
+        // Accept only the outcome from the log entry at `index`. An earlier attempt of the request may have a different
+        // outcome, because an attempt that changed nothing is not recorded and is executed again.
         let (_, outcome) = outcome.take_if(|(at, _)| *at >= index)?;
         Some(outcome)
     }

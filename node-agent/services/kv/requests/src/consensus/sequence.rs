@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kv_store::Owner;
 
-/// Maximum number of requests with an `unknown` response whose outcome the group keeps until the client looks it up. At
-/// the limit, the oldest is released.
+/// Maximum number of requests whose client was told `unknown` and has not looked the outcome up yet. The group keeps
+/// the outcomes of these requests. At the limit, the oldest one is released.
 const UNKNOWN_MAX: usize = 1024;
 
 /// Assigns and tracks the sequence numbers of this member's requests.
@@ -74,7 +74,8 @@ impl SequenceTracker {
         (state.session, lowest)
     }
 
-    /// Releases a request with an `unknown` response, because its owner has now learned the outcome.
+    /// Lets the group drop the outcome of a request whose client was told `unknown`, because the client has now learned
+    /// that outcome.
     pub(crate) fn settle(&self, owner: Owner, session: u64, seq: u64) {
         let mut state = self.state();
         if state.session == session && state.unknown.contains(&(seq, owner)) {

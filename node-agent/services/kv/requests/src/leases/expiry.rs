@@ -1,7 +1,7 @@
 //! The leader's task that expires leases and keys with a TTL.
 //!
-//! Clients cannot renew leases while the group has no leader. So, as in etcd, a new leader renews every lease for its
-//! full TTL before it lets the log's time advance.
+//! Expiry follows the timestamps of the Raft log entries. Clients cannot renew leases while the group has no leader.
+//! So, as in etcd, a new leader renews every lease for its full TTL before it lets those timestamps advance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use replication::{Leadership, Replica};
 use crate::consensus::batcher::Batcher;
 use crate::consensus::leader::{LeaderClient, NoOutcome};
 
-/// How often the leader checks for expired items. A key written in between may expire before all others, but not before
-/// the next check: the shortest TTL is one second.
+/// How often the leader checks for expired keys and leases. A key that is written between two checks cannot become due
+/// before the next check, because the shortest TTL is one second.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// How far the log's time may advance between two checks. A leader that checks later than that was paused or had no
-/// quorum, and renews all leases first.
+/// How far the timestamps of log entries may advance between two expiry checks. If a check comes later than that, the
+/// leader was paused or had no quorum, and it renews all leases first.
 const LOOK_AHEAD_MS: u64 = 2000;
 /// Number of leases renewed by one log entry.
 const RENEWED_AT_ONCE: usize = 1024;
-/// Maximum number of log entries that a new leader spends on renewals. All leases are renewed each time the shortest
-/// one would have expired. If an outage was so long that this takes more entries, leases shorter than its remainder
-/// expire.
+/// Maximum number of log entries that a new leader spends on renewing leases after an outage. The leader replays the
+/// outage in steps, and renews all leases each time the shortest one would expire. If the entries run out first, leases
+/// that are shorter than the rest of the outage expire.
 const RENEWALS_MAX: usize = 1000;
 
 /// Expires leases and keys while this member is the leader.
@@ -41,7 +41,7 @@ impl Expiry {
         }
     }
 
-    /// Never returns.
+    /// Runs the expiry checks whenever this member is the leader. Never returns.
     pub(crate) async fn run(&self) {
         let replica = &self.replica;
         let mut leadership = replica.leadership();
@@ -91,8 +91,8 @@ impl Expiry {
         }
     }
 
-    /// Renews every lease for its full TTL while the log's time catches up with the clock. The time advances in steps,
-    /// so that no lease expires in between.
+    /// Renews every lease for its full TTL, repeatedly, until the timestamps of the log entries have caught up with the
+    /// wall clock. The timestamps advance in steps, so that no lease expires in between.
     async fn renew_leases(&self) -> Result<(), NoOutcome> {
         let replica = &self.replica;
         let mut entries = 0;

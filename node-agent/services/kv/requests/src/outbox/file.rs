@@ -11,7 +11,7 @@ use tracing::error;
 use super::log::{self, OutboxRecord, RecoveredOutbox};
 use super::queue;
 
-/// A larger file is rewritten with only the writes that are still queued.
+/// An outbox file that grows beyond this size is rewritten with only the writes that are still queued.
 const FILE_BYTES_MAX: u64 = 3 * queue::BYTES_MAX as u64;
 
 /// The outbox file, open for appending.
@@ -58,8 +58,8 @@ impl OutboxFile {
             let aside = path.with_extension("damaged");
             error!(aside = %aside.display(), "the outbox file is damaged: recovered the readable writes, and kept a copy of the file");
             match fs::write(&aside, &bytes) {
-                // A hard link needs no space. It stays intact, because a damaged file is only ever replaced by a
-                // rename.
+                // The disk is too full for a copy, so keep the damaged file as a hard link, which needs no space. The
+                // linked contents stay intact, because a damaged file is only ever replaced by a rename.
                 Err(error) if is_disk_full(&error) => {
                     fs::remove_file(&aside).ok();
                     fs::hard_link(path, &aside).ok();

@@ -1,4 +1,4 @@
-//! The bytes of the outbox's file.
+//! The format of the outbox file, in which a member queues offline writes.
 //!
 //! ```text
 //!  8 bytes      4 bytes  4 bytes
@@ -6,8 +6,8 @@
 //!                                 |<--- the crc covers this -->|
 //! ```
 //!
-//! A record that cannot be read is a torn tail when nothing readable follows: it was never acknowledged. Else
-//! it is damage, and what could be read is used.
+//! An unreadable record at the end of the file is a torn write, which was never acknowledged. An unreadable record that
+//! is followed by a readable one means that the file is damaged. The readable records are used in both cases.
 
 use kv_store::{OfflineWrite, Owner};
 use replication::NodeId;
@@ -20,7 +20,7 @@ const HEAD_BYTES: usize = 8;
 /// Maximum size of a record: enough for the largest key and value.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
-/// One record of the outbox file. A stored format: only append variants and fields.
+/// One record of the outbox file. Stored on disk: only append variants and fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OutboxRecord {
     /// The last sequence number that was used before this file was created.

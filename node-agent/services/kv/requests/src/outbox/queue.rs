@@ -26,8 +26,8 @@ pub struct QueuedWrite {
     pub member: NodeId,
     /// The write, as it will be merged.
     pub write: OfflineWrite,
-    /// Owner of the original request. Always set at an edge cache; on a member, only if the leader may have logged the
-    /// request.
+    /// The identity of the token that sent the write. An edge cache always records it. A member records it only if the
+    /// original request may already be in the Raft log.
     pub owner: Owner,
 }
 
@@ -129,8 +129,8 @@ impl OutboxQueue {
         self.promised_bytes -= bytes;
     }
 
-    /// Assigns a sequence number to a write. `present` is the key's item in this member's state, and `merged` is this
-    /// member's last sequence number that the group has merged.
+    /// Assigns a sequence number to a new offline write. `present` is the key's item in this member's state. `merged`
+    /// is the sequence number of this member's last write that the group has merged.
     pub fn draw_up(&mut self, draft: NewOfflineWrite, present: Option<&Item>, merged: u64) -> QueuedWrite {
         self.last = self.last.max(merged) + 1;
         // A later write gets a later time, even if the clock went back.
@@ -221,9 +221,9 @@ impl OutboxQueue {
         (!batch.is_empty()).then_some((member, batch))
     }
 
-    /// The item that a key will have after the merge if no other write intervenes. `present` is its item in the
-    /// replicated state. Returns `None` if no write up to sequence number `upto` is queued for the key, or all of them
-    /// would lose their conflict.
+    /// Predicts a key's item after the queued writes up to sequence number `upto` are merged, assuming that no other
+    /// write intervenes. `present` is the key's item in the replicated state. Returns `None` if no such write is queued
+    /// for the key, or all of them would lose their conflict.
     #[must_use]
     pub fn shows(&self, key: &str, present: Option<&Item>, upto: u64) -> Option<PendingItem> {
         let chain = self.chains.get(key)?;

@@ -29,7 +29,7 @@ pub struct FeedRequest {
     pub seen: u64,
     /// The ID under which the edge cache numbers its offline writes.
     pub member: NodeId,
-    /// The last of those writes that the edge cache knows to be merged.
+    /// Sequence number of the last offline write that the edge cache knows to be merged.
     pub merged: u64,
     /// Whether to send changes or all keys.
     pub wanted: FeedScope,
@@ -116,7 +116,7 @@ impl FeedRequest {
         }
     }
 
-    /// The last part of a feed that timed out without further changes.
+    /// Builds the final part of a feed that has reached its time limit with no further changes to send.
     #[must_use]
     pub const fn nothing_more(&self) -> FeedPart {
         FeedPart::Changes {
@@ -152,7 +152,7 @@ impl FeedRequest {
             keys.push((event.key.clone(), copied));
         }
         let merged = if is_cut {
-            // The merged writes may be among the changes that are not sent yet.
+            // Do not report merged offline writes yet: their changes may be among those that are still to be sent.
             None
         } else {
             self.seen = state.revision();

@@ -1,7 +1,7 @@
 //! Waits until this member's state is fresh enough for a read.
 //!
-//! For linearizable reads, one read-index request to the leader serves all readers that wait. A local read returns what
-//! this member has applied, and never less after a restart.
+//! For linearizable reads, one read-index request to the leader serves all waiting readers. A local read returns what
+//! this member has applied. Even after a restart, it never returns older data than an earlier local read did.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +37,7 @@ pub struct Fetched<T> {
 }
 
 impl<T, E> Fetched<Result<T, E>> {
-    /// Moves the read's error to the outside.
+    /// Turns a `Fetched` that holds a `Result` into a `Result` that holds a `Fetched`.
     pub(crate) fn transpose(self) -> Result<Fetched<T>, E> {
         let Self {
             value,
@@ -119,8 +119,9 @@ impl ReadBarrier {
         }
     }
 
-    /// A linearizable read that returns nothing expired. `read` also returns the earliest expiry of what it read. If
-    /// that has passed by this member's clock, the leader expires what is due and the read is repeated.
+    /// A linearizable read that never returns expired keys or leases. The closure `read` returns its result and the
+    /// earliest expiry time in it. If that time has passed by this member's clock, the leader is asked to expire what
+    /// is due, and the read is repeated.
     pub(crate) async fn unexpired<T>(
         &self,
         deadline: Deadline,
@@ -138,7 +139,7 @@ impl ReadBarrier {
         self.linearizable(deadline, &read).await.map(|(value, _)| value)
     }
 
-    /// A linearizable read of a store in which nothing is due to expire.
+    /// A linearizable read that first has all overdue keys and leases expired.
     ///
     /// # Errors
     /// When no quorum responds in time.
@@ -202,8 +203,9 @@ impl ReadBarrier {
         }
     }
 
-    /// Waits until a local read at `revision` may be returned. After a restart without a quorum, a member shows what
-    /// its disk records as committed, and that must not be older. Syncs the disk only if the store has changed.
+    /// Makes `revision` durable before a local read returns it, so that local reads never go backwards. After a restart
+    /// without a quorum, a member serves only what its disk records as committed. The disk is synced only if the store
+    /// has changed.
     pub(crate) async fn make_durable(&self, revision: u64) {
         if revision <= self.durable.load(Ordering::Relaxed) {
             return;

@@ -175,7 +175,7 @@ impl Changes {
         })
     }
 
-    /// See [`EventBatch::reserved`].
+    /// The memory reservation for these events; see [`EventBatch::reserved`].
     pub fn reserved(&self) -> Reserved {
         self.batch.reserved()
     }

@@ -34,8 +34,9 @@ impl WatchCursor {
         event.revision >= self.next && !is_skipped && self.span.has(&event.key)
     }
 
-    /// Whether `revision` may be reported as the watch's progress; the client resumes at the next one. A member that
-    /// lags behind the client's previous member must report nothing, or the client would get events twice.
+    /// Whether `revision` may be reported to the client as this watch's progress. The client would resume at the
+    /// revision after it. So a member that lags behind the client's previous member must report nothing, or the client
+    /// would get events twice.
     #[must_use]
     pub const fn is_at(&self, revision: u64) -> bool {
         self.next == revision + 1
@@ -47,11 +48,12 @@ impl WatchCursor {
 pub(super) struct ScanPolicy {
     /// Returns the oldest revision that can be watched.
     pub(super) oldest: fn(&KvState) -> u64,
-    /// Limit on events times cursors in one scan, which holds the state's lock.
+    /// Limit on the number of events multiplied by the number of watches in one scan. It bounds how long the scan holds
+    /// the state's lock.
     pub(super) comparisons_max: usize,
 }
 
-/// The watches of one stream by ID, each with data `T` of the front end.
+/// The watches of one stream by ID. Each carries data `T` that belongs to the API server (native or etcd).
 pub struct WatchSet<T> {
     source: Arc<EventSource>,
     policy: ScanPolicy,
@@ -136,7 +138,7 @@ impl<T> WatchSet<T> {
             .map(|(id, (cursor, data))| (*id, cursor, data))
     }
 
-    /// Like [`WatchSet::iter`], for changing the front end's data.
+    /// Like [`WatchSet::iter`], with mutable access to each watch's data `T`.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (i64, &WatchCursor, &mut T)> {
         self.watches
             .iter_mut()
@@ -158,7 +160,7 @@ impl<T> WatchSet<T> {
                 scan.batch = (!events.is_empty()).then(|| EventBatch::new(events, None));
                 scan.next = next;
             }
-            // Cancellations do not wait for memory: the next scan loads the revision.
+            // Report the compacted watches first, without waiting for memory. The next scan loads the large revision.
             Some(SearchResult::Large(_)) if !scan.compacted.is_empty() => scan.next = 0,
             Some(SearchResult::Large(revision)) => {
                 scan.batch = Box::pin(self.source.large_revision(revision)).await;
@@ -177,8 +179,9 @@ impl<T> WatchSet<T> {
         scan.next > scan.revision
     }
 
-    /// For a cursor at the first readable revision, which a scan would treat as compacted: the events of that revision,
-    /// and the store's revision. Patroni watches from the revision that it has just read.
+    /// Serves a watch that starts at the very first revision of the MVCC history, which a normal scan would treat as
+    /// compacted. Returns the events of that revision, and the store's revision. Patroni needs this, because it watches
+    /// from the revision that it has just read.
     #[must_use]
     pub fn initial_events(&self, cursor: &WatchCursor) -> Option<(EventBatch, u64)> {
         let read = |state: &KvState| Some((state.beginning(cursor.next, &cursor.span)?, state.revision()));

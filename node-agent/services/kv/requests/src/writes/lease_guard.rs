@@ -41,7 +41,7 @@ pub(super) async fn guard<'a>(
         return Ok(Cow::Owned(Change::Guarded { writable, change }));
     }
     let check = |state: &KvState| state.may_use_leases(owner, &writable, change);
-    // This member may lag, and know neither a lease nor its keys.
+    // This member may lag behind the leader, and so may not know the lease or all of its keys yet.
     let check_locally = |state: &KvState| {
         let is_known = |lease: &u64| state.lease_owner(*lease).is_some();
         (!revokes && change.leases().iter().all(is_known)).then(|| check(state))
@@ -53,7 +53,8 @@ pub(super) async fn guard<'a>(
     match is_allowed {
         Some(true) => Ok(Cow::Borrowed(change)),
         Some(false) => Err(RequestError::Declined(Declined::ForeignLease)),
-        // A timeout would promise that no earlier attempt was applied either.
+        // Do not report a timeout for a retry: a timeout promises that the request was not applied, but an earlier
+        // attempt may have been.
         None if requester.may_be_retry() => Err(RequestError::LeaseOwnerUnknown),
         None => Err(RequestError::Timeout),
     }

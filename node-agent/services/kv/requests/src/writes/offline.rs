@@ -46,7 +46,8 @@ impl KeyWrite {
     }
 }
 
-/// Decides between a quorum and the outbox.
+/// Serves writes with `consistent=false`: commits each through a quorum if one responds in time, and queues it in the
+/// outbox otherwise.
 pub(crate) struct OfflineWrites {
     replica: Replica<KvState>,
     proposer: Arc<Proposer>,
@@ -107,8 +108,9 @@ impl OfflineWrites {
         requester: Requester<'_>,
         deadline: Deadline,
     ) -> Result<OfflineOutcome, RequestError> {
-        // A write goes behind those that are already queued, so that the order here is the order of the merge. An edge
-        // cache queues every write at once: a round trip over the WAN link is too slow for a local response.
+        // If writes are already queued, queue this one behind them, so that the group merges the writes in the order in
+        // which they were accepted. An edge cache queues every write at once, because a round trip over the WAN link is
+        // too slow for a local response.
         let in_doubt = if !self.is_edge_cache() && self.outbox.is_empty() {
             match self.proposer.attempt(write.change(), requester, deadline).await {
                 Ok((outcome, identity)) => {
@@ -131,7 +133,8 @@ impl OfflineWrites {
             request: in_doubt.as_ref().map_or((0, 0), WriteIdentity::ids),
             owner: match (self.is_edge_cache(), requester.owner()) {
                 (false, _) => in_doubt.as_ref().map_or(Owner::NONE, WriteIdentity::owner),
-                // The member that merges the write checks its owner's rights again.
+                // Mark the write as made without a token. The member that merges an edge cache's write checks the
+                // owner's rights again.
                 (true, Owner::NONE) => Owner::anonymous(),
                 (true, owner) => owner,
             },
@@ -170,9 +173,9 @@ impl OfflineWrites {
             .unwrap_or_default()
     }
 
-    /// Waits until this member shows a committed write, and would still show it after a restart without a quorum.
-    /// Returns `false` if the deadline passes first. The write is then queued too, because a member must show what it
-    /// has accepted.
+    /// Waits until local reads on this member see a committed write, and would still see it after a restart without a
+    /// quorum. Returns `false` if the deadline passes first. The caller then also queues the write, because local reads
+    /// must see every write that this member has acknowledged.
     async fn is_durable_here(&self, outcome: &Outcome, key: &str, deadline: Deadline) -> bool {
         let is_shown = |state: &KvState| match outcome {
             Outcome::Done { revision } => state.revision() >= *revision,

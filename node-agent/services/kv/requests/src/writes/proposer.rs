@@ -53,7 +53,8 @@ impl Proposer {
         let deadline = requester.deadline;
         tokio::select! {
             biased;
-            // Queued offline writes are merged first, so that this member's clients see one order.
+            // Wait until the queued offline writes are merged, so that this write cannot overtake writes that this
+            // member accepted earlier.
             () = self.outbox.merged() => {}
             // A retry may have been applied through another member. `commit_as` then cancels it or reports `Unknown`.
             () = reached(deadline.at) => if !requester.may_be_retry() {
@@ -88,8 +89,9 @@ impl Proposer {
             } else {
                 change.clone()
             };
-            // With `confirmed`, a quorum confirms the leader first, so that a lost quorum gives a clean timeout. A
-            // request that is already in doubt can only be settled through the log.
+            // With `confirmed`, a quorum confirms the leader before the request is sent, so that a lost quorum gives a
+            // definite timeout. That does not help a request that may already be in the Raft log: only another log
+            // entry can settle its outcome.
             let confirmed = deadline.at.is_some() && !in_doubt;
             let (proposal, mut pending) = identity.proposal(change, confirmed);
             // The likeliest branch comes first: if it is ready at once, no timer is created.
@@ -108,8 +110,9 @@ impl Proposer {
             };
             match outcome {
                 Ok(Outcome::Cancelled) => return Err(RequestError::Timeout),
-                // The group no longer has a record of this member's request, so its outcome is unknown. If the client
-                // assigned the ID, the next arm reports what has expired.
+                // The group no longer has a record of a request whose ID this member assigned, so the outcome is
+                // unknown. For an ID that the client assigned, the next match arm tells the client that its session or
+                // outcome has expired.
                 Ok(Outcome::NoSession | Outcome::Forgotten)
                     if in_doubt && matches!(identity, WriteIdentity::Own(_)) =>
                 {
@@ -154,8 +157,8 @@ impl Proposer {
         }
     }
 
-    /// Proposes a change once. Without an outcome by the deadline, the error has the ID under which the change may
-    /// still be committed, if there is one.
+    /// Proposes a change once, without retries. If there is no outcome by the deadline, the error holds the request ID
+    /// under which the change may still be committed, if any.
     pub(super) async fn attempt(
         &self,
         change: Change,

@@ -8,7 +8,8 @@ use kv_api::{Refusal, Value};
 /// Maximum number of lines in a copy of a log.
 pub(crate) const LINES_MAX: usize = 131_072;
 
-/// The part of a copy to extract from. If `whole` is set, an unterminated last line is left out.
+/// The part of a caller's copy of a log from which lines are extracted. If `whole` is set, an unterminated last line is
+/// left out.
 #[must_use]
 pub fn considered(copy: &[u8], whole: bool) -> &[u8] {
     let end = match copy.iter().rposition(|byte| *byte == b'\n') {
@@ -42,7 +43,7 @@ pub fn digests(copy: &[u8]) -> Result<Value, Refusal> {
     Ok(Value::from(&digests[..]))
 }
 
-/// A copy without its first `lines` lines.
+/// The rest of a copy of a log after its first `lines` lines.
 #[must_use]
 pub fn suffix(copy: &[u8], lines: u64) -> &[u8] {
     let lines = usize::try_from(lines).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! The snapshot section with the MVCC metadata. A stored format.
+//! The snapshot section with the MVCC metadata. Stored on disk, so its encoding must stay compatible.
 //!
 //! The replaced version is stored only for a key's first event. For later events it is rebuilt from the preceding one.
 
@@ -13,9 +13,9 @@ use crate::{Event, Item, Key, KvState, Lineage, Trace};
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredMvcc {
     mvcc: MvccWindow,
-    /// The lineage of every item, in key order.
+    /// The creation revision and version of every item, in key order.
     lineages: Vec<Lineage>,
-    /// The traces of the newest events, in event order. Older events have none.
+    /// The MVCC metadata of the newest events, in event order. Older events have none.
     traces: Vec<StoredTrace>,
 }
 

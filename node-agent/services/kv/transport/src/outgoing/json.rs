@@ -6,7 +6,8 @@ use kv_api::{ApiResponse, Row, Value};
 
 use super::{Outgoing, ValueEncoding};
 
-/// The placeholder for a value. These bytes occur nowhere else, because quotes within strings are escaped.
+/// The JSON of an empty value, which serves as the placeholder for a real one. This text cannot occur inside a JSON
+/// string, because quotes are escaped there.
 const EMPTY: &str = r#""value":"""#;
 
 /// Encodes a response to the same bytes as [`ApiResponse::to_json`].

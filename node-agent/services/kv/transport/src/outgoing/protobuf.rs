@@ -18,7 +18,8 @@ use tonic::{Extensions, Status};
 
 use super::{Outgoing, chunks};
 
-/// The real body of a response, stored in its extensions, which must be `Clone` and `Sync`.
+/// The real body of a response, stored in the response's extensions. The `Arc` and `Mutex` are there because extensions
+/// must be `Clone` and `Sync`.
 #[derive(Clone)]
 struct Streamed(Arc<Mutex<Body>>);
 
