@@ -27,8 +27,8 @@ pub enum Fsync {
     No,
     /// Fsync, and report every failure.
     Yes,
-    /// Fsync, but accept a directory that does not allow it. This is for paths that users choose: some network and FUSE
-    /// file systems cannot fsync a directory, and a write-only directory cannot be opened.
+    /// Fsync, but ignore the error if the directory cannot be fsynced. This is for paths that users choose: some
+    /// network and FUSE file systems cannot fsync a directory, and a write-only directory cannot be opened.
     IfSupported,
 }
 
@@ -95,7 +95,7 @@ impl StagedFile {
     /// When the rename or the fsync of the directory fails.
     pub fn commit(mut self, target: &Path, fsync: Fsync) -> io::Result<()> {
         fs::rename(&self.path, target)?;
-        // From now on another writer may use the temporary name.
+        // Do not remove the temporary path on drop: after the rename, another writer may reuse that name.
         self.is_committed = true;
         sync_parent(target, fsync)
     }

@@ -39,7 +39,8 @@ fn overwrite(path: &Path, bytes: &[u8], fsync: Fsync) -> io::Result<()> {
     // In a shared directory, another user may have put a link or a named pipe at this path.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let mut file = OpenOptions::new().write(true).custom_flags(flags).open(path)?;
-    // Grows the file first: if that needs another block and fails, the old content is put back whole.
+    // Grow the file first. If growing needs another disk block and fails, the old content can still be restored
+    // completely.
     let length = file.metadata()?.len();
     let (head, tail) =
         bytes.split_at(usize::try_from(length).map_or(bytes.len(), |length| length.min(bytes.len())));

@@ -41,7 +41,8 @@ pub fn strip_bom(mut bytes: Vec<u8>) -> Vec<u8> {
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        // The line and paragraph separators, and the directional formatting characters of Unicode Standard Annex 9, 2.
+        // Also escape the line and paragraph separators, and the characters that change text direction (Unicode
+        // Standard Annex #9, section 2).
         let is_layout = matches!(
             character,
             '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'

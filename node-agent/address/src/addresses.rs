@@ -25,7 +25,7 @@ pub enum InvalidAddresses {
     #[error("{0} addresses are too many: a group has at most {ADDRESSES_MAX}")]
     TooMany(usize),
     /// The same address is listed twice, possibly with different prefix lengths.
-    #[error("{0} is given twice")]
+    #[error("the virtual IP {0} is given twice")]
     Twice(IpAddr),
     /// An unspecified, loopback, multicast or broadcast address.
     #[error("{0} cannot be a virtual IP: it is not a unicast address of a network")]
@@ -66,8 +66,8 @@ impl Addresses {
         })
     }
 
-    /// With `own`, each IPv4 virtual IP gets a virtual MAC address that moves with it. Some clients ignore ARP updates
-    /// during a download. Many wireless networks and hypervisors block such MAC addresses.
+    /// Sets whether each IPv4 virtual IP gets a virtual MAC address that moves with it. That helps clients that ignore
+    /// ARP updates during a download. However, many wireless networks and hypervisors block such MAC addresses.
     #[must_use]
     pub fn with_own_hardware(self, own: bool) -> Self {
         Self {

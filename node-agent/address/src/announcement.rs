@@ -15,8 +15,8 @@ const ARP_PAUSES: [Duration; 4] = [
 /// Delays between the first IPv6 neighbour advertisements: at most three, a second apart (RFC 4861 §7.2.6, §10).
 const ADVERTISEMENT_PAUSES: [Duration; 2] = [Duration::from_secs(1); 2];
 
-/// Interval of all later announcements. A paused machine that resumes may respond for the virtual IP until it learns of
-/// the new leader, so its neighbours need correcting.
+/// Interval at which the leader keeps announcing a virtual IP after the first few times. A paused former leader that
+/// resumes may briefly claim the address, and the announcements correct the neighbours' caches.
 const LATER: Duration = Duration::from_secs(10);
 
 /// Announcement schedule of one virtual IP.

@@ -12,13 +12,14 @@ use crate::announcement::arp;
 /// A MAC address.
 pub(crate) type Mac = [u8; 6];
 
-/// Time until the first probe. The machine of a stalled leader has lost the address by then.
+/// Delay before a new leader first probes for a duplicate of its virtual IP. By then the address has expired on the
+/// machine of a stalled former leader.
 const FIRST_PROBE: Duration = Duration::from_secs(3);
 
 /// How long responses to a probe are collected.
 const LISTEN: Duration = Duration::from_secs(1);
 
-/// Pause between probes while no duplicate is known. They are as rare as announcements.
+/// Pause between probes while no duplicate is known. With the listening time, this gives one probe every 10 s.
 const PAUSE: Duration = Duration::from_secs(9);
 
 /// A duplicate counts as gone after this many probes in a row without its response: one may get lost.
@@ -34,7 +35,7 @@ pub(crate) struct Probing {
     silent: u8,
 }
 
-/// What the driver has to do.
+/// The next action in probing for a duplicate address.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Send a probe, and collect the responses.
@@ -90,8 +91,9 @@ pub(crate) fn arp_probe(address: Ipv4Addr, mac: Mac) -> [u8; 42] {
     frame
 }
 
-/// A neighbour solicitation (RFC 4861 §4.3), and the solicited-node multicast address that it goes to (RFC 4291
-/// §2.7.1). It has a source address: the response to duplicate address detection would redirect all clients.
+/// Builds a neighbour solicitation (RFC 4861 §4.3), and the solicited-node multicast address that it goes to (RFC 4291
+/// §2.7.1). Unlike standard duplicate address detection, it is sent with a source address. Without one, the response
+/// would be multicast and redirect all clients.
 ///
 /// ```text
 /// 0          1        2            4          8         24         25                   26
@@ -110,8 +112,8 @@ pub(crate) fn solicitation(address: Ipv6Addr, mac: Mac) -> ([u8; 32], Ipv6Addr) 
     )
 }
 
-/// The machine that claims `address` in a packet: an ARP frame with that sender (RFC 5227 §2.4), or a neighbour
-/// advertisement with that target. `announcement.rs` draws both.
+/// The MAC address of the machine that claims `address` in a packet. A claim is an ARP frame with that sender (RFC 5227
+/// §2.4), or a neighbour advertisement with that target. `announcement.rs` shows both layouts.
 pub(crate) fn claimant(address: IpAddr, packet: &[u8]) -> Option<Mac> {
     let mac = match address {
         IpAddr::V4(address) => {

@@ -18,8 +18,8 @@ use crate::kernel::{self, Kernel, Probe};
 use crate::plan::{Interface, Machine, Obstacle, left_over, plan};
 use crate::virtual_mac::MacvlanInterface;
 
-/// Time between two renewals. Linux removes an address 0.98 s after the last one at the earliest
-/// (`ADDRCONF_TIMER_FUZZ_MINUS`), so the thread may be 0.7 s late.
+/// Interval between renewals of a virtual IP's one-second TTL. Linux removes the address no earlier than 0.98 s after a
+/// renewal (`ADDRCONF_TIMER_FUZZ_MINUS`), so this thread may be up to 0.7 s late.
 const RENEWAL: Duration = Duration::from_millis(250);
 
 /// If reading the machine's state took this long, the kernel may have expired an address meanwhile, so the state is
@@ -136,7 +136,8 @@ impl<MayHold: Fn() -> bool> Holder<MayHold> {
         self.is_released = false;
         let term = *self.leads.borrow();
         if std::mem::replace(&mut self.term, term) != term {
-            // Another member may have led in between and announced the addresses.
+            // The Raft term has changed, so announce the addresses again: another member may have led and announced
+            // them in between.
             self.virtual_ips.iter_mut().for_each(|ip| ip.held = None);
         }
         let mut obstacles = Vec::new();
@@ -216,8 +217,8 @@ impl VirtualIp {
             _ => plan.interface.clone(),
         };
         kernel.put(self.network, &interface, &plan)?;
-        // Add the rule on every renewal, because network managers remove foreign rules. A failure is harmless to normal
-        // service.
+        // Add the routing rule on every renewal, because network managers remove rules that they did not create. Ignore
+        // errors: the rule matters only after this process is killed.
         kernel.suppress_port_unreachable(self.network.addr()).ok();
         let address = self.network;
         if let Some(held) = before {
@@ -256,7 +257,7 @@ impl VirtualIp {
     fn probe(&mut self) {
         let Some(held) = &mut self.held else { return };
         match held.probing.step(now()) {
-            // Whatever prevents a probe also prevents announcements, and is logged for those.
+            // Ignore a failure to send the probe. The same cause also prevents announcements, and is logged there.
             Some(Step::Send) => held.probe = Probe::send(self.network.addr(), &held.interface).ok(),
             Some(Step::Collect) => {
                 let claimant = held.probe.take().and_then(Probe::other_claimant);
@@ -291,7 +292,7 @@ fn remove(addresses: &[IpNet]) -> Result<(), Obstacle> {
         .map(|present| kernel.remove(present));
     let removed = removed.fold(Ok(()), Result::and);
     for address in addresses {
-        // A rule that stays behind without its address is harmless.
+        // Ignore errors: the routing rule that suppresses ICMP errors is harmless once its address is gone.
         kernel.allow_port_unreachable(address.addr()).ok();
     }
     removed

@@ -92,7 +92,9 @@ impl Kernel {
             let whole = self.ask(libc::RTM_GETADDR, NLM_F_DUMP, vec![0; 8], |message| {
                 found.extend(decode(message.payload()));
                 if found.len() > PRESENT_MAX {
-                    return Err(io::Error::other(format!("there are more than {PRESENT_MAX}")));
+                    return Err(io::Error::other(format!(
+                        "the machine has more than {PRESENT_MAX} addresses"
+                    )));
                 }
                 Ok(())
             })?;
@@ -101,7 +103,7 @@ impl Kernel {
             }
         }
         Err(io::Error::other(
-            "the list changed during every attempt to read it",
+            "the address list changed during every attempt to read it",
         ))
     }
 
@@ -135,7 +137,7 @@ impl Kernel {
     ) -> Result<(), Obstacle> {
         let mut flags = 0;
         if plan.own.is_some() {
-            // The route to the subnet belongs to the parent interface.
+            // Add no route for the macvlan interface: the route to the subnet belongs to its parent interface.
             flags |= libc::IFA_F_NOPREFIXROUTE;
         }
         if network.addr().is_ipv6() {
@@ -157,7 +159,8 @@ impl Kernel {
                 lifetime.iter().flat_map(|word| word.to_ne_bytes()).collect(),
             ),
         ];
-        // Replace only an address that was seen before: an administrator may have configured it in the meantime.
+        // Replace the address only if it was already there as a virtual IP. Otherwise fail if it exists, because an
+        // administrator may have just configured it.
         let existing = if plan.is_there { NLM_F_REPLACE } else { NLM_F_EXCL };
         self.change(
             libc::RTM_NEWADDR,
@@ -188,7 +191,8 @@ impl Kernel {
     /// Checks whether this process may change addresses. Only the kernel can tell: a process in a container can have
     /// the capability, but not for this network namespace.
     pub(crate) fn may_change(&mut self, network: IpNet) -> Result<(), Obstacle> {
-        // No interface has index 0, and Linux checks the permission before it looks the interface up.
+        // Test the permission with a request for interface 0, which never exists. Linux checks the permission before it
+        // looks the interface up.
         let nowhere = Present {
             interface: Interface {
                 index: 0,

@@ -100,7 +100,7 @@ pub struct Reports {
     pub alarm: watch::Sender<Option<String>>,
 }
 
-/// As [`follow`], and also reports what needs the administrator.
+/// Holds the virtual IPs like [`follow`], and also publishes an alarm when clients may not reach the leader at them.
 pub async fn follow_reporting(
     addresses: Addresses,
     mut leads: watch::Receiver<Option<u64>>,

@@ -29,7 +29,7 @@ pub(crate) struct Present {
 }
 
 impl Present {
-    /// Whether this is a virtual IP. No other address has such a short TTL: those from DHCP and IPv6 routers last for
+    /// Whether this address is a virtual IP, judged by its short TTL. Addresses from DHCP and IPv6 routers last for
     /// minutes.
     fn follows(&self) -> bool {
         self.seconds.is_some_and(|seconds| seconds <= TTL_SECONDS)
@@ -84,7 +84,7 @@ pub enum Obstacle {
         networks: String,
     },
     /// Several interfaces have addresses in the virtual IP's subnet.
-    #[error("{interfaces} are in the network of {address}: name one of them")]
+    #[error("several interfaces ({interfaces}) are in the network of {address}: name one of them")]
     SeveralInterfaces {
         /// The virtual IP.
         address: IpNet,
@@ -315,7 +315,7 @@ mod tests {
         let mut both = machine(&["eth0 10.0.0.1/24", "eth0 10.0.0.2/24", "eth1 10.0.0.3/24"]);
         assert_eq!(
             text("10.0.0.100/24", &both),
-            "eth0, eth1 are in the network of 10.0.0.100/24: name one of them"
+            "several interfaces (eth0, eth1) are in the network of 10.0.0.100/24: name one of them"
         );
         both.named = Some(interface("eth1"));
         let plan = plan("10.0.0.100/24".parse().unwrap(), &both, false).unwrap();

@@ -33,7 +33,7 @@ pub fn drop_root(user: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns only if it fails.
+/// Re-executes this binary as `user`, keeping the needed capabilities. Returns only on failure.
 fn start_as(user: Uid) -> io::Result<Infallible> {
     let program = std::env::current_exe()?;
     let permitted = capabilities(None)?.permitted;

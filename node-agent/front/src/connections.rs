@@ -21,7 +21,7 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Implements a service's protocol. It is cloned for each connection.
 pub trait Serve: Clone + Send + Sync + 'static {
     /// Serves one connection until it ends. If `is_full` is set, the connection limit is reached: respond to any
-    /// request with an error. That future is dropped after two seconds.
+    /// request with an error. In that case the returned future is dropped after two seconds.
     fn serve(self, stream: TcpStream, is_full: bool) -> impl Future<Output = ()> + Send;
 }
 
@@ -42,8 +42,8 @@ impl<P: Serve> Connections<P> {
         }
     }
 
-    /// Accepts connections from one listener. Never returns. It accepts even beyond the limit: if a client timed out in
-    /// the listen backlog, its request would still be executed later.
+    /// Accepts connections from one listener. Never returns. Connections beyond the limit are accepted and rejected,
+    /// not left in the listen backlog. There a client could time out, and its request would still be executed later.
     pub async fn accept(&self, listener: &Listener) {
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         loop {
@@ -88,7 +88,8 @@ impl<P: Serve> Connections<P> {
         }
     }
 
-    /// Accepts connections that no leader accepts in time. Never returns.
+    /// On a follower, accepts the connections that have waited too long for a leader on the shared socket `passed`.
+    /// Never returns.
     async fn accept_waiting(&self, passed: Option<&std::net::TcpListener>) {
         match passed.map(Listener::for_the_waiting) {
             None => {}

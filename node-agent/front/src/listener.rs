@@ -15,8 +15,9 @@ use tracing::warn;
 const BACKLOG: i32 = 4096;
 /// How long to wait after a failed accept.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// How often followers check the backlog for connections that no leader accepts. They accept when it was non-empty
-/// twice in a row. A connection thus waits longer than most elections take, but much less than client timeouts.
+/// How often followers check the shared listen backlog for connections that no leader accepts. A follower accepts them
+/// if the backlog was non-empty at two checks in a row. A connection thus waits longer than most elections take, but
+/// much less than client timeouts.
 const LEADER_WAIT: Duration = Duration::from_millis(200);
 
 /// A listening TCP socket. Other members may accept from the same one.
@@ -28,14 +29,14 @@ enum Kind {
     Prompt(TcpListener),
     Waiting {
         socket: std::net::TcpListener,
-        /// Whether the connections in the backlog have waited long enough.
+        /// Whether the connections in the backlog have waited for a leader so long that this follower accepts them.
         is_due: AtomicBool,
     },
 }
 
 impl Listener {
-    /// Accepts from `passed`, a socket that a parent process holds so that the port is never closed between
-    /// two leaders. Without one, binds `address`.
+    /// Creates a listener from the inherited socket `passed`, or binds `address` if there is none. A parent process
+    /// keeps that socket open, so that the port stays open during a change of leader.
     ///
     /// # Errors
     /// When the address cannot be bound.
@@ -128,7 +129,7 @@ async fn accept_waiting(
             }
         }
         tokio::time::sleep(LEADER_WAIT).await;
-        // While a leader is accepting, the backlog is almost always empty.
+        // A leader keeps the backlog almost always empty, so waiting connections suggest that there is no leader.
         let has_some = is_ready(socket, PollFlags::IN);
         is_due.store(had_some && has_some, Ordering::Relaxed);
         had_some = has_some;

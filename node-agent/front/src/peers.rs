@@ -59,8 +59,8 @@ impl<S: State> Peers<S> {
         self.answer_in_parts_for(service, |_, _| None, answer);
     }
 
-    /// Like [`Peers::answer_for`], for a service that streams some responses. `parts` returns the stream for such a
-    /// request, and `None` for those that `answer` handles.
+    /// Handles the requests of other members like [`Peers::answer_for`], but can stream responses. `parts` sees each
+    /// request first, and returns either a response stream, or `None` to leave the request to `answer`.
     pub fn answer_in_parts_for<T, F>(
         &self,
         service: &Arc<T>,

@@ -9,7 +9,7 @@ use replication::{Health, Leadership, Lease, NodeId, Replica, State};
 use tokio::sync::watch;
 use tracing::info;
 
-/// Name of the leader's port in a member's health.
+/// The key under which the member's health report lists a failure to open the leader's port.
 const LEADER_PORT: &str = "client port";
 /// How long a member that cannot open a port waits before it tries again.
 const OPEN_RETRY: Duration = Duration::from_millis(200);
@@ -62,7 +62,7 @@ impl Port {
                 self.health.well(self.name);
                 Some(socket)
             }
-            // Another member on the same machine may have the port, or had it a moment ago.
+            // Keep retrying: another member on the same machine may still hold the port.
             Err(error) => {
                 let reason = port_refused(self.protocol, self.address, &error);
                 self.health.down(self.name, reason);
@@ -156,7 +156,7 @@ impl<S: State> LeaderPort<S> {
             let term = match *self.leadership.borrow_and_update() {
                 Leadership::Leader { term } => term,
                 Leadership::Follower { leader } => {
-                    // Only the leader has to open the port.
+                    // Clear any failure to open the port, because only the leader has to open it.
                     self.port.health.well(self.port.name);
                     return Turn::Follow { leader };
                 }
@@ -176,7 +176,7 @@ impl<S: State> LeaderPort<S> {
     /// Resolves when the leader or the term has changed since the last call of [`LeaderPort::turn`].
     pub async fn changed(&mut self) {
         if self.leadership.changed().await.is_err() {
-            // The member has ended, and its services with it.
+            // The member has stopped, so the leader never changes again. The service is about to stop too.
             std::future::pending().await
         }
     }
@@ -193,8 +193,8 @@ impl<S: State> LeaderPort<S> {
         socket
     }
 
-    /// For a service whose members all serve the port: keeps reporting the term in which this member is the leader.
-    /// Call it while the port is open. Never returns.
+    /// Tells the member in which term it serves as the leader, so that clients are routed to it. For services that keep
+    /// the port open on every member; call it while the port is open. Never returns.
     pub async fn report_term(&mut self) {
         loop {
             let leads = match *self.leadership.borrow_and_update() {

@@ -48,7 +48,7 @@ impl Token {
 pub(crate) struct Authenticator {
     key: hmac::Key,
     own: Token,
-    /// Sequence number of the last datagram sent. At 100 datagrams a second, it lasts for a year.
+    /// Sequence number of the last datagram sent. At 100 datagrams a second, 32 bits last for more than a year.
     number: u32,
     senders: BTreeMap<Token, Sender>,
 }
@@ -57,8 +57,8 @@ pub(crate) struct Authenticator {
 struct Sender {
     /// Highest sequence number accepted from this sender.
     number: u32,
-    /// Value of a counter of accepted datagrams when this sender last sent one. The sender with the lowest is evicted
-    /// first.
+    /// When this sender was last heard, as a position in the sequence of all accepted datagrams. The least recently
+    /// heard sender is evicted first.
     heard: u64,
 }
 
@@ -151,8 +151,8 @@ impl Authenticator {
             return new;
         }
         if self.senders.len() == SENDERS_MAX {
-            // The evicted incarnation ended long ago. Replays of its datagrams carry only outdated heartbeats and
-            // versions.
+            // Evict the least recently heard sender, a process that ended long ago. Replays of its datagrams are
+            // harmless, because they carry only outdated heartbeats and versions.
             let oldest = self.senders.iter().min_by_key(|(_, sender)| sender.heard);
             let oldest = oldest.map(|(token, _)| *token);
             self.senders.remove(&oldest.unwrap_or_default());

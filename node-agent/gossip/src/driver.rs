@@ -57,7 +57,7 @@ pub(crate) async fn start(
         .map_err(StartError::System)?;
     start
         .await
-        .unwrap_or_else(|_| Err(StartError::System(io::Error::other("the thread panicked"))))
+        .unwrap_or_else(|_| Err(StartError::System(io::Error::other("the gossip thread panicked"))))
 }
 
 struct Driver {
@@ -294,8 +294,8 @@ fn config(own: ChitchatId) -> ChitchatConfig {
     }
 }
 
-/// Returns a number that distinguishes this member's incarnations. It grows with each restart, unless the clock was set
-/// back.
+/// Returns chitchat's generation id, which distinguishes the runs of this member. It grows with each restart, unless
+/// the clock was set back.
 #[expect(clippy::disallowed_methods, reason = "this is the driver")]
 fn generation() -> u64 {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -308,8 +308,8 @@ pub(crate) const REFRESH_EVERY: Duration = Duration::from_millis(250);
 /// Minimum interval between updates of the applied index. Sending it on every refresh would exceed all other traffic.
 const INDEX_PUBLISHED_EVERY: Duration = Duration::from_secs(10);
 
-/// How long dead members are still gossiped to new ones. The limit keeps a crash-looping member from filling all
-/// datagrams with its old incarnations.
+/// How long gossip keeps telling new members about a dead one. Without a limit, a crash-looping member would fill all
+/// datagrams with entries for its earlier runs.
 const DEAD_SHARED_FOR: Duration = Duration::from_secs(120);
 
 /// Capacity of the queue of discovered addresses. Dropped addresses are discovered again later.

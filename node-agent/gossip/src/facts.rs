@@ -149,7 +149,7 @@ fn text(value: Option<impl Display>) -> String {
 /// The only key that every member always publishes.
 const STATE: &str = "state";
 
-/// Names of Kubernetes objects have up to 253 bytes.
+/// Maximum length of a member name, which equals the limit for names of Kubernetes objects.
 pub(crate) const NAME_BYTES_MAX: usize = 253;
 
 /// Maximum size of a value: room for four names of maximum length.

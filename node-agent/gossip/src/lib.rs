@@ -85,7 +85,7 @@ pub enum StartError {
     #[error("invalid member name {0:?}: it must have 1 to 253 bytes and no spaces")]
     Name(String),
     /// The secret is empty, so any host could join.
-    #[error("the secret is empty")]
+    #[error("the gossip secret must not be empty")]
     EmptySecret,
     /// The listen address is in use, or does not belong to this machine.
     #[error("cannot listen on {address}/UDP")]

@@ -46,8 +46,8 @@ pub(crate) enum MemberRef {
     Id(ChitchatId),
 }
 
-/// Converts a message from chitchat's encoding to the wire encoding. `short` returns the token of a member whose full
-/// id can be omitted.
+/// Converts a message from chitchat's encoding to the wire encoding. `short` returns the 4-byte token that replaces a
+/// member's full id, or `None` if the full id must be sent.
 pub(crate) fn pack(message: &[u8], short: impl Fn(&ChitchatId) -> Option<Token>) -> Option<Vec<u8>> {
     let (header, mut rest) = message.split_at_checked(HEADER.len())?;
     let kind = header[HEADER.len() - 1];

@@ -38,12 +38,12 @@ impl Clock {
     }
 }
 
-/// All other members known to this one, with one entry per incarnation.
+/// All other members known to this one. Each run of a member (incarnation) has its own entry.
 pub(crate) struct PeerTable {
     own: ChitchatId,
     own_token: Token,
     seen: BTreeMap<ChitchatId, PeerRecord>,
-    /// Token of the member last seen at each address.
+    /// The token (short id) of the member last seen at each address.
     tokens: BTreeMap<SocketAddr, Token>,
 }
 
@@ -53,8 +53,8 @@ pub(crate) struct PeerRecord {
     heartbeat: u64,
     /// When this member first learned of the peer.
     pub(crate) first: Duration,
-    /// Heartbeat history. `None` until the heartbeat has grown, because digests also list members that died minutes
-    /// ago.
+    /// Heartbeat history. `None` until the peer's heartbeat counter has increased: being mentioned in gossip proves
+    /// nothing, because gossip also lists members that died minutes ago.
     arrivals: Option<Arrivals>,
     /// Arrival time and source address of the last datagram received directly from the peer.
     direct: Option<(Duration, SocketAddr)>,
@@ -65,7 +65,7 @@ pub(crate) struct PeerRecord {
 /// Liveness of a member, judged by its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Liveness {
-    /// The member appears in digests, but its heartbeat has not grown yet.
+    /// Other members mention this member, but its heartbeat counter has not increased yet, so it may be dead.
     Unproven,
     Alive,
     Suspected,
@@ -178,7 +178,8 @@ impl PeerTable {
         Some(id)
     }
 
-    /// Returns the token of `id` if that member has been known for so long that all members should recognize it.
+    /// Returns the token (short id) that may replace `id` in messages. `None` while the member is so new that others
+    /// may not recognize its token.
     pub(crate) fn settled(&self, id: &ChitchatId, now: Duration) -> Option<Token> {
         let (token, first) = if *id == self.own {
             (self.own_token, Duration::ZERO)
@@ -189,7 +190,7 @@ impl PeerTable {
         (now.saturating_sub(first) > SETTLED_AFTER).then_some(token)
     }
 
-    /// Returns the id that a token stands for.
+    /// Returns the full member id that a 4-byte token abbreviates; `None` if the token is unknown.
     pub(crate) fn id(&self, token: Token) -> Option<&ChitchatId> {
         if token == self.own_token {
             return Some(&self.own);
@@ -206,16 +207,16 @@ impl PeerTable {
         }
     }
 
-    /// Records the token of the member at `address`.
+    /// Records the token (short id) of the member at `address`. Datagrams to that address must carry it.
     pub(crate) fn learn(&mut self, address: SocketAddr, token: Token) {
         if self.tokens.len() >= ADDRESSES_MAX && !self.tokens.contains_key(&address) {
-            // Later datagrams restore the entries that are still needed.
+            // The table is full, so clear it. Later datagrams restore the entries that are still needed.
             self.tokens.clear();
         }
         self.tokens.insert(address, token);
     }
 
-    /// The token of the member at this address.
+    /// The token (short id) of the member at `address`, or a placeholder if it is unknown.
     pub(crate) fn token(&self, address: SocketAddr) -> Token {
         self.tokens.get(&address).copied().unwrap_or(Token::UNKNOWN)
     }
@@ -288,10 +289,10 @@ impl PeerTable {
     }
 }
 
-/// Returns how long two live members may plausibly exchange no direct datagram in a group of this size.
+/// Returns how long a live member may send this one no direct datagram before the link counts as broken.
 ///
-/// In each gossip round a member contacts 3 others, which respond. If a link works in one direction only, a datagram
-/// arrives only when the sender initiates. Chance exceeds the result in one of a million cases.
+/// In each gossip interval a member contacts 3 random others, which respond. If a link works in one direction only, a
+/// datagram arrives only when the sender initiates. Random choice alone causes a longer gap in one of a million cases.
 pub(crate) fn unheard_after(members: usize) -> Duration {
     let others = u32::try_from(members.saturating_sub(1)).unwrap_or(u32::MAX);
     let heard_in_round = (FANOUT / f64::from(others).max(FANOUT)) * (1.0 - LOSS);
@@ -309,7 +310,8 @@ const PROBE_AFTER: Duration = Duration::from_millis(550);
 /// Maximum number of probes per failure detector run, which limits the extra traffic in large groups.
 const PROBES_MAX: usize = 2;
 
-/// Time after which all members are assumed to know a new member's token. Propagation takes 2 to 3 seconds.
+/// Time after which all members are assumed to know a new member's token (short id), so that its full id can be
+/// omitted. Propagation takes 2 to 3 seconds.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// Time without a heartbeat after which a member counts as down.
@@ -317,8 +319,8 @@ const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// Longest part of a process pause that [`Clock`] counts: more than the driver sleeps, and less than what causes
-/// suspicion.
+/// The most that [`Clock`] advances across a pause of this process. It is longer than the gossip thread's normal sleep,
+/// but too short to make other members look dead.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(300);
 
 /// Maximum number of addresses tracked. A member advertises one address, and may send from a second one.

@@ -15,7 +15,7 @@ pub(crate) struct Arrivals {
     /// Latest time at which the member is known to have been alive.
     last: Duration,
     recent: VecDeque<Interval>,
-    /// Sums over `recent`: microseconds, their squares, and beats.
+    /// Sums over `recent`: the intervals in microseconds, their squares, and the increments of the heartbeat counter.
     sums: [u64; 3],
 }
 
@@ -46,8 +46,9 @@ impl Arrivals {
 
     /// Records that the heartbeat counter grew by `beats` at `now`.
     ///
-    /// Other members relay heartbeats even after their sender has died. A long interval with few beats therefore proves
-    /// liveness only for the time that so many beats usually take, not until `now`.
+    /// Other members relay heartbeats even after their sender has died. If the counter grew only a little over a long
+    /// interval, the member is therefore not taken to be alive at `now`. It is credited only with the time that so many
+    /// increments usually take.
     pub(crate) fn heard(&mut self, now: Duration, beats: u64) {
         let beats = beats.min(BEATS_MAX);
         let [micros, _, usual_beats] = self.sums;
@@ -115,11 +116,12 @@ const MICROS_AT_FIRST: [u64; 8] = [50_000, 450_000, 50_000, 450_000, 50_000, 450
 /// Longer intervals are outages, and are left out of the statistics.
 const INTERVAL_MAX: Duration = Duration::from_secs(3);
 
-/// Tolerance for irregular heartbeats: a member increments its counter once per datagram. Tuned with the simulation in
-/// the tests.
+/// Each increment of a member's heartbeat counter proves it alive for this many times the usual interval per increment.
+/// The margin is needed because the counter grows irregularly, once per datagram. Tuned with the simulation in the
+/// tests.
 const BEAT_WORTH: f64 = 1.5;
 
-/// Upper limit on the beats counted per interval: more than a member produces in [`INTERVAL_MAX`].
+/// Upper limit on the heartbeat increments counted per interval: more than a member produces in [`INTERVAL_MAX`].
 const BEATS_MAX: u64 = 100_000;
 
 /// Acceptable heartbeat pause in seconds. A live process may stall this long because of a slow disk or a busy machine.
@@ -128,7 +130,7 @@ const PAUSE: f64 = 0.25;
 /// Minimum standard deviation in seconds, so that very regular heartbeats do not make a small delay suspicious.
 const DEVIATION_MIN: f64 = 0.15;
 
-/// Beyond this, `ln(1 + exp(x))` is `x` in an `f64`.
+/// For `x` above this value, `ln(1 + exp(x))` equals `x` within the precision of an `f64`.
 const EXP_MAX: f64 = 40.0;
 
 #[cfg(test)]

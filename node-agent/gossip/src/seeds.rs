@@ -9,11 +9,11 @@ use tracing::debug;
 
 use crate::socket::SharedObservations;
 
-/// Calls `contact` for each seed address at which no live member is known, and retries with backoff, also when it
-/// returns false. Never returns.
+/// Keeps calling `contact` for each seed address at which no live member is known, with backoff. The result of
+/// `contact` is ignored. Never returns.
 ///
-/// chitchat supports seeds too, but resolves names only once a minute. The DNS name of a new pod appears a few seconds
-/// after it starts.
+/// chitchat's own support for seeds is too slow: it resolves names only once a minute, while the DNS name of a new pod
+/// appears within seconds.
 pub(crate) async fn search(
     seeds: &[String],
     observations: &SharedObservations,

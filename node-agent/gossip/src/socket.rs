@@ -62,7 +62,7 @@ impl Network {
 impl Transport for Network {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let socket = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let socket = socket.ok_or_else(|| anyhow::anyhow!("the socket is open already"))?;
+        let socket = socket.ok_or_else(|| anyhow::anyhow!("the gossip socket can be opened only once"))?;
         Ok(Box::new(socket))
     }
 }
@@ -115,7 +115,7 @@ impl SealedSocket {
                     }
                     Rejection::Unauthenticated if heard.strangers.note(source.ip(), now) => warn!(
                         %source,
-                        "gossip is ignored: its sender uses another secret, or belongs to a group of another name"
+                        "ignoring a gossip datagram: its sender uses another secret or another group name"
                     ),
                     _ => {}
                 }
@@ -124,14 +124,15 @@ impl SealedSocket {
         };
         heard.peers.hear(from, source, now);
         if body.is_empty() {
-            // An empty body is the response to a datagram with a wrong token. The token is known now, so the driver can
-            // retry.
+            // An empty body only tells this member the sender's token (short id), which an earlier datagram lacked. Ask
+            // the gossip loop to contact the sender again.
             self.found.try_send(source).ok();
             return None;
         }
         let peers = &mut heard.peers;
         let message = unpack(body, |mention| peers.mention(from, mention, now));
-        // Record the sender again: its first datagram is also the first that carries its id.
+        // Record the datagram again: if the sender is new, it was added to the table only while this message was
+        // decoded.
         peers.hear(from, source, now);
         let message = message.and_then(|message| ChitchatMessage::deserialize(&mut &message[..]).ok());
         if message.is_none() {
@@ -178,8 +179,8 @@ impl Socket for SealedSocket {
         let token = peers.token(to);
         if token == Token::UNKNOWN {
             drop(heard);
-            // The target would reject the message without its token. Request the token; the driver retries through
-            // `found`.
+            // The target rejects messages that lack its token (short id). Send an empty datagram to request the token;
+            // the response triggers a retry through `found`.
             self.send_now(token, &[], to);
             return Ok(());
         }
@@ -223,8 +224,8 @@ const DATAGRAM_BYTES_MAX: usize = 65_535;
 /// all datagrams.
 const EMPTY_ACK_BYTES: usize = 5;
 
-/// Every this many messages, the full ids of all members are sent, for receivers that missed some. In a group of 50,
-/// each member gets such a message every few seconds.
+/// One message in this many carries the full ids of all members instead of their short tokens, for receivers that
+/// missed an id. In a group of 50, each member gets such a message every few seconds.
 const FULL_EVERY: u64 = 64;
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);

@@ -137,7 +137,7 @@ impl View {
     }
 }
 
-/// One incarnation of a member.
+/// One run of a member's process, from its start to its exit.
 struct Incarnation<'a> {
     id: &'a ChitchatId,
     published: &'a Published,

@@ -63,7 +63,8 @@ pub(crate) struct Member {
     pub(crate) changed: watch::Sender<()>,
     pub(crate) failure: watch::Sender<Option<String>>,
     pub(crate) alarm: Mutex<Option<String>>,
-    /// The alarm of a member that has left quarantine, until it is ready.
+    /// The alarm that explains why this member is being rebuilt under a new node id. It is set when the member leaves
+    /// quarantine, and cleared when the member is ready.
     pub(crate) rebuilding: Mutex<Option<String>>,
     /// Faults that the service reported.
     pub(crate) health: Health,
@@ -165,8 +166,8 @@ impl Member {
         self.leader_history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Publishes that the service accepts clients in `term`, or (`None`) that it does not. Routing clients to the
-    /// leader waits for this.
+    /// Publishes the Raft term in which the service accepts clients, or `None` if it accepts none. Clients are routed
+    /// to a new leader only after it has published its term.
     pub(crate) fn set_listening(&self, term: Option<u64>) {
         if let (Some(term), Some(running)) = (term, self.running()) {
             let handed_over = *self.handed_over.lock().unwrap_or_else(PoisonError::into_inner);

@@ -108,8 +108,8 @@ impl Node {
         self.member.lease.clone()
     }
 
-    /// The member that transferred leadership to this one for `term`, as long as it is reachable and so still runs its
-    /// service. `None` after an ordinary election.
+    /// The node id of the member that transferred leadership to this one for `term`. `None` after an ordinary election,
+    /// or once that member is unreachable and so may no longer run its service.
     #[must_use]
     pub fn handed_over_by(&self, term: u64) -> Option<NodeId> {
         let running = self.member.running()?;
@@ -126,8 +126,8 @@ impl Node {
     /// Bootstraps a new group with this member as its only voter, restoring the backup in the options if there is one.
     /// Call it once for each group, on one member.
     ///
-    /// With a backup, the last bytes of `group_id` are replaced so that the group is in the backup's lineage
-    /// ([`same_lineage`](crate::same_lineage)). The result has the actual UUID.
+    /// With a backup, the last bytes of `group_id` are replaced by those of the backup's group, which marks the new
+    /// group as its descendant ([`same_lineage`](crate::same_lineage)). The result has the actual UUID.
     ///
     /// # Errors
     /// When this member is already in a group, or the backup cannot be used.
@@ -135,14 +135,14 @@ impl Node {
         initialize(&self.member, group_id).await
     }
 
-    /// Installs the source that fetches the backup named in the options. Call it before the group is bootstrapped. Only
+    /// Sets how to fetch the backup that the options name for a restore. Call it before the group is bootstrapped. Only
     /// the first call has an effect.
     pub fn fetch_backup_with(&self, source: Arc<dyn BackupSource>) {
         self.member.backup_source.get_or_init(|| source);
     }
 
-    /// Admits a member with an empty disk as a learner. Only the leader can. The new node id is the index of
-    /// a log entry of its own, so it is unique.
+    /// Admits a member with an empty disk as a learner. Only the leader can call this. To make the new node id unique,
+    /// the leader commits a blank log entry and uses its index.
     ///
     /// # Errors
     /// When this member does not lead or the change is not committed in time.
@@ -199,8 +199,8 @@ impl Node {
         follow(&self.member, seeds, client_address, window).await
     }
 
-    /// The edge caches that sent requests to this member in the last hour, each with its idle time. That is zero while
-    /// a request is in progress.
+    /// The edge caches that sent requests to this member in the last hour, each with its idle time. The idle time is
+    /// zero while a request is in progress.
     #[must_use]
     pub fn edge_caches(&self) -> Vec<(EdgeCacheReport, Duration)> {
         self.member.edge_caches.list()
@@ -222,9 +222,9 @@ impl Node {
         }
     }
 
-    /// Reports that a process with this member's identity is ready at `address` (`host:port` of its peer port). If a
-    /// probe confirms that and no leader contacts this member, it fails ([`Node::failed`]), and is rebuilt as a new
-    /// member at its next start. Takes up to 2 s.
+    /// Reports a possible clone: another process with this member's identity is ready at `address` (`host:port` of its
+    /// peer port). If a probe confirms the report and no leader contacts this member, this member fails
+    /// ([`Node::failed`]). It is then rebuilt as a new member at its next start. Takes up to 2 s.
     pub async fn sees_twin(&self, address: &str) {
         self.member.yield_to_successor(address).await;
     }

@@ -17,7 +17,8 @@ use crate::raft::elections::FailureDetector;
 use crate::raft::leadership::Lease;
 use crate::raft::timers::{Timers, timers};
 
-/// A follower's election timeout, for simulations that model a network. Times are relative to an arbitrary epoch.
+/// A follower's election timeout, for simulations that model a network. Times are relative to an arbitrary starting
+/// point.
 pub struct Patience {
     detector: FailureDetector,
     timers: Timers,

@@ -66,7 +66,8 @@ impl Kernel {
         };
         // Use loose reverse path filtering: requests arrive on this interface, but responses leave through the parent.
         self.raise(&made, &[(RP_FILTER, 2), (ARP_IGNORE, 1)])?;
-        // Otherwise neighbours would learn two MAC addresses for the virtual IP.
+        // Keep the parent interface from using the virtual IP in ARP. Otherwise neighbours would learn two MAC
+        // addresses for it.
         self.raise(below, &[(ARP_IGNORE, 1), (ARP_ANNOUNCE, 2)])?;
         self.link(libc::RTM_SETLINK, 0, (made.index, true), &[])?;
         Ok(made)

@@ -62,7 +62,8 @@ impl Probe {
 
     /// Another machine that has claimed the address since the probe was sent. Does not wait.
     pub(crate) fn other_claimant(self) -> Option<Mac> {
-        // Linux responds for an address on each of its interfaces, and two of them may be in one network.
+        // Collect this machine's own MAC addresses, so that they do not count as duplicates. Linux responds for an
+        // address on every interface, and two interfaces may be in one network.
         let links = getifaddrs()
             .ok()?
             .filter_map(|found| found.address?.as_link_addr()?.addr());
@@ -70,7 +71,8 @@ impl Probe {
         let mut packet = [0; 128];
         for _ in 0..PACKETS_MAX {
             let (length, from) = recvfrom::<SockaddrStorage>(self.socket.as_raw_fd(), &mut packet).ok()?;
-            // Another network of this machine may use the same private IPv4 addresses.
+            // Ignore packets from other interfaces: another network of this machine may use the same private IPv4
+            // addresses.
             let link = from.as_ref().and_then(SockaddrStorage::as_link_addr);
             let is_here = link.is_none_or(|link| u32::try_from(link.ifindex()) == Ok(self.interface));
             let claimant = claimant(self.address, &packet[..length]);

@@ -12,8 +12,8 @@ use std::marker::PhantomData;
 /// significant bits.
 const BUCKETS: usize = u64::BITS as usize + 1;
 
-/// How often values of each magnitude were recorded. `T` is what the published crate attaches to a slot of
-/// time; there are no slots here.
+/// Counts how often values of each magnitude were recorded. `T` is unused: it exists only to match the interface of the
+/// crate `base2histogram`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: [u64; BUCKETS],

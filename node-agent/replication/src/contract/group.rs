@@ -152,7 +152,7 @@ pub struct MemberInfo {
 /// An ongoing failure of the leader's RPCs to one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerOutage {
-    /// Time since the first of the consecutive failures. For comparison, a member restarts in about a second.
+    /// How long the RPCs have been failing without a success. A mere restart of the member accounts for about a second.
     pub lasts: Duration,
     /// The error of the last RPC, from the network, from TLS, or from the process at that address.
     pub why: String,

@@ -17,9 +17,9 @@ struct Fault {
 }
 
 impl Health {
-    /// Reports that this member cannot serve clients because of `part`. Until [`Health::well`] is called for
-    /// it, the member counts as neither serving nor ready. Reporting the same reason again does nothing; a
-    /// new reason is logged.
+    /// Reports a fault in `part` of the service that keeps this member from serving clients. Until [`Health::well`] is
+    /// called for that part, the member counts as neither serving nor ready. Reporting the same reason again does
+    /// nothing; a new reason is logged.
     pub fn down(&self, part: impl Into<Cow<'static, str>>, reason: impl Into<String>) {
         let reason = reason.into();
         self.report(

@@ -22,7 +22,7 @@ pub fn same_lineage(a: Uuid, b: Uuid) -> bool {
     a.as_bytes()[LINEAGE_AT..] == b.as_bytes()[LINEAGE_AT..]
 }
 
-/// Returns `id` with its lineage bytes replaced by those of `predecessor`.
+/// Marks `id` as a descendant of the group `predecessor`, by copying the last 6 bytes of that group's UUID into it.
 pub(crate) fn in_lineage_of(predecessor: Uuid, id: Uuid) -> Uuid {
     if predecessor.is_nil() {
         return id;
@@ -32,10 +32,10 @@ pub(crate) fn in_lineage_of(predecessor: Uuid, id: Uuid) -> Uuid {
     Uuid::from_bytes(bytes)
 }
 
-/// Offset of the bytes that a lineage shares: the last group of digits in a UUID's text.
+/// Offset of the 6 bytes that the UUID of a restored or recovered group shares with the UUID of the original group.
 const LINEAGE_AT: usize = 10;
 
-/// Whether `group` was recovered from the group of `member`, or from a successor of that group.
+/// Whether disaster recovery has replaced the group of `member` by `group`, directly or over several recoveries.
 #[must_use]
 pub fn replaces(group: Uuid, member: Identity) -> bool {
     let start_ms = group.as_u64_pair().0 >> 16;

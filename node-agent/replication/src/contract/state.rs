@@ -80,11 +80,11 @@ pub trait State: Default + Send + Sync + 'static {
         Self::restore(&bytes)
     }
 
-    /// Makes the state's own counters continue from `number`. Called when a group is restored from a backup; `number`
-    /// is greater than every number that the old group issued.
+    /// Makes the state's own counters continue from `number`, so that a group restored from a backup repeats no number
+    /// of the old group. `number` is greater than every number that the old group issued.
     ///
-    /// This is for client-visible numbers that the state generates itself. Numbers derived from [`LogTime::index`] are
-    /// new anyway.
+    /// Override it if the state generates numbers that clients see. Numbers derived from [`LogTime::index`] need no
+    /// adjustment, because log indexes never repeat.
     fn count_from(&mut self, _number: u64) {}
 
     /// Summarises a command for administrators who inspect the log. Leave out values, passwords and users' messages:

@@ -1,4 +1,5 @@
-//! An edge cache is a group of its own with one member. The UUID of that group marks it as a cache.
+//! Identifies edge caches. Internally, each cache runs its own Raft group with one member, and a prefix in that group's
+//! UUID marks it as a cache.
 
 use uuid::Uuid;
 
@@ -13,8 +14,8 @@ pub(crate) fn is_cache(group: Uuid) -> bool {
     group.as_u64_pair().0 == CACHE
 }
 
-/// The id of the edge cache whose own group this is. It cannot collide with node ids, which are log indexes and far
-/// smaller.
+/// Derives an edge cache's id from the UUID of its internal one-member group. The id cannot collide with node ids,
+/// which are log indexes and far smaller.
 pub(crate) fn cache_id(group: Uuid) -> NodeId {
     group.as_u64_pair().1 | 1 << 63
 }

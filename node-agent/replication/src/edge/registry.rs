@@ -56,7 +56,7 @@ pub(crate) struct EdgeCacheRegistry(Arc<Mutex<BTreeMap<String, Listing>>>);
 #[derive(Debug)]
 struct Listing {
     report: EdgeCacheReport,
-    /// The number of its requests in progress.
+    /// The number of requests from this edge cache that are in progress.
     requests: u32,
     /// When the last response ended.
     until: Instant,
@@ -97,7 +97,8 @@ impl EdgeCacheRegistry {
         Some(ActiveRequest { edge_caches, name })
     }
 
-    /// The listed edge caches, sorted by name, each with its idle time. That is zero while a request is in progress.
+    /// The listed edge caches, sorted by name, each with its idle time. The idle time is zero while a request is in
+    /// progress.
     pub(crate) fn list(&self) -> Vec<(EdgeCacheReport, Duration)> {
         self.list_at(Instant::now())
     }

@@ -33,7 +33,7 @@ use crate::transport::tls::Certificates;
 /// Timeout until a response starts. It covers connecting and the TLS handshake, with a few lost packets.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The name under which the health report says that the seeds belong to an unrelated group.
+/// The key in the health report for the fault that the seeds belong to an unrelated group.
 const FOLLOWED: &str = "followed group";
 
 /// An edge cache's link to the group that it follows. Clones share the connections.
@@ -45,7 +45,7 @@ pub struct UpstreamLink(Arc<LinkState>);
 pub(crate) struct LocalCache {
     /// What the cache reports about itself.
     pub(crate) report: EdgeCacheReport,
-    /// See [`UpstreamLink::cache_id`].
+    /// The id by which the followed group identifies this cache's writes; see [`UpstreamLink::cache_id`].
     pub(crate) cache_id: NodeId,
     pub(crate) service: &'static str,
     pub(crate) certificates: Option<Certificates>,
@@ -58,17 +58,18 @@ struct LinkState {
     seeds: Vec<String>,
     /// The HTTP/2 window: maximum bytes in flight to the cache on each connection.
     window: u32,
-    /// Whether `window` applies to each response instead: see [`UpstreamLink::expect_small_messages`].
+    /// True if `window` limits each response, false if it limits the whole connection. See
+    /// [`UpstreamLink::expect_small_messages`].
     is_per_stream: AtomicBool,
     /// Index of the seed to try first: the one that responded last.
     at: AtomicUsize,
-    /// Open connections, by seed and lane.
+    /// Open connections. Each seed has one for each lane (class of traffic).
     channels: Mutex<BTreeMap<ConnectionKey, Channel>>,
     /// The group whose files or keys the cache holds, if it is known.
     followed: Mutex<Option<Uuid>>,
 }
 
-/// Identifies a connection by the index of its seed and its lane.
+/// Identifies a connection by the index of its seed and its lane (class of traffic).
 type ConnectionKey = (usize, usize);
 
 /// A member of the followed group, as returned by [`UpstreamLink::introduce`].
@@ -109,8 +110,8 @@ impl UpstreamLink {
         self.0.cache.cache_id
     }
 
-    /// Sends a request to the service on a member, and fails over to the other seeds. Each `lane` has its own
-    /// connection. If `lacks` is set, the member lists this cache with that many bytes still to fetch.
+    /// Sends a request to the service on a member, and fails over to the other seeds. `lane` selects the connection:
+    /// each lane has its own. If `lacks` is set, the member lists this cache with that many bytes still to fetch.
     ///
     /// # Errors
     /// When no seed responds. The message has the error of each seed.
@@ -164,13 +165,14 @@ impl UpstreamLink {
         Self::new(self.0.cache.clone(), vec![address], self.0.window, None)
     }
 
-    /// Switches to the next seed, because the current one is of no use.
+    /// Makes later requests start with the next seed. Call it when the current seed cannot serve this cache.
     pub fn turn(&self) {
         let next = (self.0.at.load(Ordering::Relaxed) + 1) % self.0.seeds.len();
         self.0.at.store(next, Ordering::Relaxed);
     }
 
-    /// The group that was last given to [`UpstreamLink::accept_group`], also in an earlier run.
+    /// The UUID of the group whose data this cache holds, as last given to [`UpstreamLink::accept_group`]. It survives
+    /// restarts. `None` if it is not known yet.
     #[must_use]
     pub fn followed_group(&self) -> Option<Uuid> {
         *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner)
@@ -190,7 +192,7 @@ impl UpstreamLink {
         }
         *self.0.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some(group);
         if let Err(error) = self.0.cache.data.set_followed_group(group) {
-            warn!(%error, "followed.json was not written");
+            warn!(%error, "cannot record the followed group in followed.json");
         }
     }
 

@@ -15,11 +15,11 @@ use crate::contract::group::Identity;
 use crate::contract::lineage::replaces;
 use crate::contract::options::Seeds;
 
-/// How long a started seed listens for an existing group before it takes part in a bootstrap. It covers a connection
-/// attempt that times out (1 s), the longest election pause, and the next attempt. Tests of this crate have no lost
-/// packets.
+/// How long a seed waits after its start for an existing group to contact it, before it takes part in a bootstrap. The
+/// time covers a connection attempt that times out (1 s), the longest election pause, and the next attempt. Unit tests
+/// wait less, because they lose no packets.
 const LISTEN_FOR: Duration = Duration::from_millis(if cfg!(test) { 1500 } else { 3000 });
-/// How long a sighting stays valid. Gossip renews its sightings every 10 s.
+/// How long a report that a member of some group runs at an address stays valid. Gossip renews its reports every 10 s.
 const KEPT_FOR: Duration = Duration::from_secs(15);
 /// Maximum number of stored addresses: the maximum size of a group.
 const SIGHTINGS_MAX: usize = 64;
@@ -41,8 +41,8 @@ impl SeedDiscovery {
         }
     }
 
-    /// Without a `group`: why the member has not joined one yet. With one: a warning if members of another group
-    /// contact this member.
+    /// The alarm about finding a group. If `group` is `None`, it says why this member has not joined one yet. Otherwise
+    /// it warns if members of another group contact this member.
     pub(crate) fn alarm(&self, group: Option<Uuid>) -> Option<String> {
         match group {
             None => self.waiting_reason().clone(),
@@ -88,7 +88,8 @@ impl Sightings {
             .collect()
     }
 
-    /// Allows a bootstrap once this process has listened long enough and has sighted no group. The error says why not.
+    /// Checks that this member may bootstrap a group: it has waited long enough, and has seen no member of an existing
+    /// group. The error says which condition is not met.
     pub(crate) fn allow_bootstrap(&self) -> Result<(), String> {
         if let Some((address, group)) = self.recent().first_key_value() {
             return Err(format!(

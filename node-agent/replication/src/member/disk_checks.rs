@@ -35,7 +35,7 @@ impl Member {
             && self.data.service().is_ok_and(|found| found.is_none())
             && let Err(error) = self.data.set_service(self.service)
         {
-            warn!(%error, "service.json was not written");
+            warn!(%error, "cannot record the service's name in service.json");
         }
     }
 
@@ -49,15 +49,15 @@ impl Member {
         StartError(format!("Raft did not start: {error}{other}"))
     }
 
-    /// The stored identity, if there is one and its log can be trusted. Else the data directory is cleared, unless
-    /// it is in quarantine.
+    /// Returns the stored identity if the member's log can be trusted. Otherwise returns `None` and clears the data
+    /// directory, unless the directory is in quarantine.
     pub(crate) async fn usable_identity(&self) -> Result<Option<StoredIdentity>, StartError> {
         let Some(stored) = self
             .data
             .identity()
             .map_err(start_error("cannot read the member's identity"))?
         else {
-            // Files without an identity belong to no member.
+            // Without an identity, any log or snapshot is a leftover: delete it.
             self.data
                 .give_up()
                 .map_err(start_error("cannot clear the data directory"))?;
@@ -101,7 +101,8 @@ impl Member {
                     .await?
                 {
                     None => {
-                        // Opening has synced what an earlier run with relaxed durability left.
+                        // Opening the log has fsynced whatever an earlier run with relaxed durability left unsynced. So
+                        // `boot.json` can now describe this run.
                         let marked = self.data.mark(durability, false);
                         marked.map_err(start_error("cannot write boot.json"))?;
                         return Ok(Some(wal));
@@ -117,8 +118,8 @@ impl Member {
         Ok(None)
     }
 
-    /// The configured durability, unless the disk has no room for the note in `boot.json` that relaxed durability
-    /// needs.
+    /// The durability to use: normally the configured one. Relaxed durability must be recorded in `boot.json`, so
+    /// strict durability is used if the disk is too full for that file.
     fn durability_of_this_run(&self) -> Result<Durability, StartError> {
         if self.options.durability == Durability::Strict {
             return Ok(Durability::Strict);
@@ -150,7 +151,7 @@ impl Member {
             Err(error) => return Err(start_error("cannot read the snapshot")(error)),
         };
         Ok(Some(format!(
-            "{lacks}, and its log holds only what follows entry {purged}"
+            "{lacks}, and its log holds only the entries after {purged}"
         )))
     }
 

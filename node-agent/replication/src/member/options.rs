@@ -17,13 +17,13 @@ pub struct NodeOptions {
     pub data_dir: PathBuf,
     /// Address on which the member listens for peers.
     pub peer_listen: SocketAddr,
-    /// `host:port` where peers reach it.
+    /// `host:port` at which peers reach this member.
     pub peer_advertise: String,
     /// `host:port` of the member's admin port.
     pub admin_advertise: String,
     /// Heartbeat and election timers.
     pub timing: Timing,
-    /// When an entry counts as stored on this member.
+    /// Whether a log entry is acknowledged only after its fsync, or already after its write.
     pub durability: Durability,
     /// Mutual TLS between peers; plain TCP without it.
     pub tls: Option<PeerTls>,

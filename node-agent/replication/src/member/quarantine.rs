@@ -23,15 +23,17 @@ use crate::transport::peers::{FROM, GROUP, TO};
 use crate::transport::proto::Empty;
 use crate::transport::proto::peer_client::PeerClient;
 
-/// The metadata key for the prober's [`Member::process_id`]. It detects a probe that reaches its own sender under
-/// another address.
+/// The gRPC metadata key in which a probe for clones carries its sender's [`Member::process_id`]. It lets a member
+/// notice that it has probed itself under another address.
 const PROBE: &str = "quorate-probe";
-/// Timeout of a probe. It bounds the startup delay of a member whose address has changed.
+/// Timeout of a probe for another process with this member's identity. A member whose address has changed probes at
+/// startup, and is delayed by at most this long.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval between probes. It is shorter than the time after which a leader records a member's new address.
+/// The interval between probes for another process with this member's identity. It is shorter than the time after which
+/// a leader records a member's new address.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
-/// After this long without contact from a leader, a member yields to a ready process with the same node id. It is
-/// longer than a clone needs to find its original.
+/// After this long without contact from a leader, a member gives up its node id if another ready process uses the same
+/// id. The wait is long enough for a clone to detect the original and give up first.
 const UNCALLED_FOR: Duration = Duration::from_secs(5);
 
 /// Why a member must not use its node id.
@@ -44,8 +46,8 @@ pub(crate) enum Cause {
 impl Cause {
     const ALL: [Self; 2] = [Self::RolledBack, Self::Cloned];
 
-    /// The name of the empty marker file. It needs no block on a full disk, and contains the identity so that it does
-    /// not apply to a later one.
+    /// The name of the empty file that marks the data directory as quarantined. An empty file can be created on a full
+    /// disk. The name contains the identity, so that the marker does not apply to a later identity.
     fn mark(self, Identity { group_id, node_id }: Identity) -> String {
         let cause = match self {
             Self::RolledBack => "rolled-back",
@@ -123,40 +125,43 @@ impl Member {
         }
     }
 
-    /// Marks the data directory and fails the member. Returns the reason, which includes `evidence`.
+    /// Quarantines this member: writes a marker file into its data directory, and fails the member. Returns the reason,
+    /// which includes `evidence`.
     pub(crate) fn quarantine(&self, identity: Identity, cause: Cause, evidence: &str) -> String {
         let sentence = cause.sentence(identity);
         if cfg!(simulation) {
             panic!("no simulated disk is rolled back or copied, but {sentence} ({evidence})");
         }
-        // Without a marker the member would fail again at each start, so drop the identity instead. The process that
-        // gave the evidence has the data.
+        // If the marker file cannot be written, the member would fail again at each start, so discard its identity
+        // instead. No data is lost: the leader or the other process with this identity has it.
         let marked = self.data.set_mark(&cause.mark(identity));
         if let Err(error) = marked.or_else(|_| self.data.forget_identity()) {
-            warn!(%error, "the data directory cannot be marked");
+            warn!(%error, "cannot write the quarantine marker, nor remove this member's identity");
         }
         let reason = format!("{sentence} ({evidence}); it is rebuilt as a new member at its next start");
         self.failure.send_replace(Some(reason.clone()));
         reason
     }
 
-    /// Quarantines this member if its group records another address for it, and a process with the same identity runs
-    /// there. A member that has merely moved finds no such process. Returns the reason.
+    /// Quarantines this member if it is a clone: its group records another address for it, and a process with the same
+    /// identity runs there. A member that has merely moved finds no such process. Returns the reason for the
+    /// quarantine, or `None`.
     pub(crate) async fn yield_to_original(&self, identity: Identity, recorded: &str) -> Option<String> {
         let is_copy = recorded != self.options.peer_advertise && self.has_twin_at(identity, recorded).await;
         let evidence = format!("the original runs at {recorded}");
         is_copy.then(|| self.quarantine(identity, Cause::Cloned, &evidence))
     }
 
-    /// Quarantines this member if no leader contacts it, and a process with the same identity runs at `address`. The
-    /// caller knows that process to be ready: the group switched to it while this one was down.
+    /// Quarantines this member if its group switched to a clone at `address` while this member was down. That is the
+    /// case if no leader contacts this member, and a process with the same identity runs there. The caller must know
+    /// that process to be ready.
     pub(crate) async fn yield_to_successor(&self, address: &str) {
         let Some(running) = self.running() else {
             return;
         };
         let is_uncalled = || !self.lease.is_valid() && running.since_leader_contact() >= UNCALLED_FOR;
         if is_uncalled() && self.has_twin_at(running.identity, address).await && is_uncalled() {
-            let evidence = format!("the group uses the one at {address}");
+            let evidence = format!("the group now uses the process at {address}");
             self.quarantine(running.identity, Cause::Cloned, &evidence);
         }
     }
@@ -182,20 +187,21 @@ impl Member {
         matches!(timeout(PROBE_TIMEOUT, client.hello(request)).await, Ok(Ok(_)))
     }
 
-    /// Refuses a probe that this process has sent itself.
+    /// Rejects a probe for clones that this process has sent itself, so that it does not mistake itself for a clone.
     pub(crate) fn refuse_own_probe<T>(&self, request: &Request<T>) -> Result<(), Status> {
         match request.metadata().get(PROBE) {
             Some(caller) if *caller == self.process_id.to_string() => Err(Status::new(
                 Code::AlreadyExists,
-                "the probe has reached its own sender",
+                "this check for a clone was sent by this same process",
             )),
             _ => Ok(()),
         }
     }
 }
 
-/// Keeps probing for the original while the group records another address for this member, because the original may
-/// start later than its clone. A leader does not yield: it may hold entries that the original lacks.
+/// Keeps checking whether this member is a clone, as long as the group records another address for it. One check at
+/// startup is not enough, because the original may start later. A leader never quarantines itself: it may hold entries
+/// that the original lacks.
 pub(crate) async fn watch_for_original(member: Arc<Member>, running: Running) {
     let identity = running.identity;
     let is_elsewhere = |recorded: &String| *recorded != member.options.peer_advertise;

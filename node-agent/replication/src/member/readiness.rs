@@ -9,8 +9,8 @@ const UNAPPLIED_MAX: u64 = 1024;
 /// always committed but not yet applied.
 #[derive(Debug)]
 pub(crate) struct Readiness {
-    /// The index that must be applied for readiness: the commit index when the member was first seen with a leader and
-    /// little lag.
+    /// The log index that the member must apply to become ready. It is the commit index at the first check at which the
+    /// member had a leader and little lag; `u64::MAX` before that.
     must_apply: AtomicU64,
 }
 

@@ -21,7 +21,7 @@ pub(crate) async fn answer(
 ) -> Result<impl Stream<Item = Result<proto::Message, Status>> + Send + use<>, Status> {
     let request_handler = member
         .request_handler()
-        .ok_or_else(|| Status::unavailable("the service of this member is not up yet"))?;
+        .ok_or_else(|| Status::unavailable("the service on this member is still starting"))?;
     let mut is_busy = member.applied.is_busy().subscribe();
     // This cannot fail, because the member holds the sender.
     is_busy.wait_for(|is_busy| !is_busy).await.ok();

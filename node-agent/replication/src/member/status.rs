@@ -53,7 +53,8 @@ pub(crate) fn status(member: &Member) -> NodeStatus {
     if metrics.state == ServerState::Leader {
         running.confirm_log();
     }
-    // A restarted member reports the leader of its previous run, but its disk may have been rolled back since.
+    // After a restart, Raft still names the leader of the previous run. That alone does not count as having a leader,
+    // because the disk may have been rolled back since.
     let has_leader =
         leader.is_some() && *running.is_log_confirmed.borrow() && membership.get_node(&own_id).is_some();
     let ready = member.readiness.look(has_leader, applied_index, commit_index);

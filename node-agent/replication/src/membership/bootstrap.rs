@@ -53,7 +53,7 @@ use crate::storage::space::no_space_to_join;
 use crate::transport::dial::{Lane, reason};
 use crate::transport::proto::{self, Introduction, Place};
 
-/// The pause between two rounds of introductions.
+/// The pause between two attempts to find or bootstrap a group through the seeds.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// After this long without contact from a leader, a member checks whether it has been removed, and repeats the check at
 /// this interval.
@@ -97,7 +97,7 @@ async fn rounds(member: &Arc<Member>, seeds: Seeds) {
 
 /// Introduces this member to the seeds, and acts on their responses. An error says what the member is waiting for.
 async fn round(member: &Arc<Member>, bootstrap: &SeedDiscovery) -> Result<(), String> {
-    // Otherwise each round would have the leader admit a member that cannot join.
+    // Check for disk space first. Otherwise every attempt would make the leader admit a member that then cannot join.
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
         return Err(why);
     }
@@ -205,7 +205,7 @@ pub(crate) async fn end_when_removed(member: &Arc<Member>) {
             let Some(running) = member.running() else {
                 continue;
             };
-            // A leader receives no heartbeats, so check the lease, too.
+            // A leader receives no heartbeats, so for a leader a valid lease is the sign of contact with the group.
             let is_alone =
                 !member.lease.is_valid() && running.since_leader_contact() >= REMOVAL_CHECK_INTERVAL;
             if is_alone && is_removed(member, running.identity).await {
@@ -239,7 +239,7 @@ async fn is_removed(member: &Member, Identity { group_id, node_id }: Identity) -
         .bootstrap
         .get()
         .map_or(&[][..], |bootstrap| bootstrap.seeds.addresses());
-    // All seeds may have been replaced by other machines.
+    // Ask the known members as well as the seeds, because all seeds may have been replaced by other machines.
     let members = member.running().map(Running::peer_addresses).unwrap_or_default();
     let mut others: BTreeSet<&String> = seeds.iter().chain(&members).collect();
     others.remove(&member.options.peer_advertise);

@@ -17,7 +17,7 @@ use crate::membership::step::{STEP_TIMEOUT, Step, committed, not_leader, running
 use crate::raft::running::Running;
 use crate::storage::types::MemberNode;
 
-/// How far behind the leader's last entry a learner may be when it becomes a voter.
+/// How many log entries a learner may lag behind the leader when it is promoted to voter.
 const PROMOTE_LAG_MAX: u64 = 50;
 
 pub(crate) async fn add_learner(member: &Arc<Member>, node: MemberNode) -> Step<Identity> {

@@ -44,7 +44,9 @@ pub(crate) async fn adopt_identity(
         };
     }
     if stored.identity.node_id == 0 {
-        return Err(MembershipError::Invalid("a node id is at least 1".to_owned()));
+        return Err(MembershipError::Invalid(
+            "a node id must be at least 1".to_owned(),
+        ));
     }
     let failed = |error: String| MembershipError::Invalid(format!("this member cannot join: {error}"));
     if let Some(why) = no_space_to_join(&member.platform, member.data.path()) {
@@ -55,7 +57,9 @@ pub(crate) async fn adopt_identity(
     member.begin_rebuilding();
     match member.quarantined() {
         Some(kept) if kept == stored.identity => {
-            return Err(failed("its node id is in quarantine".to_owned()));
+            return Err(failed(
+                "its node id is in quarantine and must not be used again".to_owned(),
+            ));
         }
         Some(kept) if kept.group_id != stored.identity.group_id => {
             let data = member.data.clone();
@@ -63,7 +67,8 @@ pub(crate) async fn adopt_identity(
             let note = set_aside.flatten().map_err(|error| failed(error.to_string()))?;
             warn!(note, "the data in quarantine was set aside");
         }
-        // A quorum has committed the new node id, so the group has everything without this disk.
+        // The quarantined data can be deleted: a quorum has committed the new node id, so the group does not depend on
+        // this disk.
         Some(_) => member.data.give_up().map_err(|error| failed(error.to_string()))?,
         None => {}
     }

@@ -18,11 +18,12 @@ use crate::member::Member;
 use crate::membership::step::{Metrics, committed, take};
 use crate::raft::running::Running;
 
-/// The delay after a failed attempt. A new leader has to commit an entry of its own term first, and the quorum may be
-/// lost.
+/// The delay before retrying to complete a membership change. An attempt fails until a new leader has committed an
+/// entry of its own term, or while there is no quorum.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// Leaves any joint configuration whenever this member is the leader. Returns when Raft shuts down.
+/// Completes any unfinished change of voters (joint consensus) whenever this member is the leader. Returns when Raft
+/// shuts down.
 pub(crate) async fn finish_changes(member: Arc<Member>, running: Running) {
     let mut metrics = running.raft.metrics();
     loop {
@@ -42,7 +43,7 @@ fn is_unfinished(metrics: &Metrics) -> bool {
 
 async fn finish(member: &Arc<Member>, running: Running) -> Result<(), MembershipError> {
     take(member, |member| async move {
-        // A membership change that was still running may have completed it by now.
+        // Check again: the change may have been merely in progress, and have completed by now.
         let left = is_unfinished(&running.raft.metrics().borrow_watched());
         if left {
             info!("completing an unfinished membership change");

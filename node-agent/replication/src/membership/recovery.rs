@@ -1,6 +1,6 @@
 //! Disaster recovery: one surviving member of a group that has lost its quorum becomes a new group with its data.
 //!
-//! 1. [`recover`] stores a [`RecoveryStep`] step and fails the member.
+//! 1. [`recover`] stores a [`RecoveryStep`] and fails the member.
 //! 2. The next start runs that step before Raft (`disk.rs`). The member applies its whole log and becomes the only
 //!    voter of a new group. Members with empty disks then join it as usual.
 //! 3. When a member of the old group calls a member of the new one, the error names the new group. The caller exits,
@@ -35,7 +35,7 @@ use crate::transport::proto;
 
 /// How long a member waits for its peers to report their group. A starting member serves no clients meanwhile.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause between two probes of a member that has no leader, or of a leader that cannot reach a member.
+/// The pause between two checks of whether disaster recovery has replaced this member's group.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) fn log_end(member: &Member) -> LogEnd {
@@ -71,7 +71,7 @@ pub(crate) fn recover(member: &Member, group: Uuid) -> Result<(), MembershipErro
     if let Err(error) = member.data.set_pending(&pending) {
         return refuse(format!("cannot write recovery.json: {error}"));
     }
-    // The alarm of an earlier attempt would be taken for the outcome of this one.
+    // Clear the alarm, so that the failure of an earlier recovery is not mistaken for the outcome of this one.
     *member.alarm.lock().unwrap_or_else(PoisonError::into_inner) = None;
     end(
         member,
@@ -105,8 +105,9 @@ pub(crate) async fn end_if_replaced(member: &Member) -> bool {
     true
 }
 
-/// Probes the peers whenever this member has no leader, or leads and cannot reach one of them. Members of a replaced
-/// group are always in one of these states, or follow a leader that is: the survivor refuses their calls.
+/// Keeps checking whether disaster recovery has replaced this member's group. It asks the peers whenever this member
+/// has no leader, or leads and cannot reach a peer. That is enough: the recovered member rejects calls from the old
+/// group, so the old group either has no leader or has one that cannot reach that member.
 pub(crate) async fn end_when_replaced(member: &Arc<Member>) {
     let probing = async {
         loop {
@@ -122,7 +123,8 @@ pub(crate) async fn end_when_replaced(member: &Arc<Member>) {
     member.stop.run_until_cancelled(probing).await;
 }
 
-/// The group that has replaced this member's, if a peer is in one.
+/// Asks the peers for the group that disaster recovery has created in place of this member's group. `None` if no peer
+/// is in such a group.
 async fn find_successor(running: &Running) -> Option<Uuid> {
     let own = running.identity;
     let peers = running.raft.with_raft_state(move |state| {

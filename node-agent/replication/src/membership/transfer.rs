@@ -17,9 +17,10 @@ use crate::raft::running::Running;
 use crate::storage::codec;
 use crate::storage::types::TypeConfig;
 
-/// How long a transfer of leadership may take before the next candidate is tried.
+/// How long the leader waits for one voter to take over leadership before it tries the next voter.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(300);
-/// A transfer is abandoned when no quorum has responded for this long. A shorter time would trip over busy members.
+/// A leadership transfer is abandoned when no quorum has responded for this long. With a shorter time, members that are
+/// merely busy would abort the transfer.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a transfer checks whether a quorum still responds.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -114,7 +115,8 @@ async fn trigger_transfer(member: &Member, running: &Running, to: NodeId) -> Ste
     let led = running.raft.with_raft_state(move |state| {
         let vote = codec::stored_vote(state.vote_ref());
         let leads = vote.committed && vote.node == me;
-        // If this member is not the leader of its current term, it may still win that term, which was not transferred.
+        // Find the last term whose lease stays revoked. If this member does not lead its current term, it may still win
+        // that term, so only earlier terms are revoked.
         if leads {
             vote.term
         } else {
@@ -126,7 +128,8 @@ async fn trigger_transfer(member: &Member, running: &Running, to: NodeId) -> Ste
     Ok(term)
 }
 
-/// Whether [`is_over`] resolves within `time`. Fails if too few members respond to elect a new leader.
+/// Waits up to `time` for a new leader after a leadership transfer, and returns whether there is one ([`is_over`]).
+/// Fails if too few members respond to elect one.
 async fn is_over_within(
     time: Duration,
     running: &Running,

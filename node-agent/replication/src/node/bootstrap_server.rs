@@ -140,7 +140,8 @@ impl bootstrap_server::Bootstrap for BootstrapServer {
     type AskStream = ResponseStream;
 
     async fn ask(&self, request: Request<proto::Question>) -> Result<Response<ResponseStream>, Status> {
-        // Mandatory mTLS has authenticated the caller. Without it, serve edge caches only if any caller may also join.
+        // If mTLS is mandatory, it has authenticated the caller. Otherwise serve edge caches only in a group that uses
+        // seeds, where any caller could also join and read the data.
         let certificates = self.member.certificates.as_ref();
         if certificates.is_none_or(|certificates| certificates.are_optional) {
             self.bootstrap()?;
@@ -169,7 +170,8 @@ fn is_removed(member: &Member, place: &Place) -> bool {
         .membership()
         .get_node(&place.node)
         .is_some();
-    // A node id is the index of an entry. A leader that has applied that entry knows the node, unless it was removed.
+    // A node id is the index of a log entry. If the leader has applied that entry and the node is not in the
+    // membership, the node was removed.
     member.lease.is_valid()
         && place.group == running.identity.group_id.to_string()
         && metrics
@@ -186,8 +188,8 @@ fn other_leader(member: &Member) -> Option<String> {
     Some(running.node(leader)?.peer_address)
 }
 
-/// Removes the members that have the newcomer's name or address. The newcomer's disk is empty, so their node ids can
-/// never be used again.
+/// Removes any member that has the same name or address as the joining member. The joining member has lost its disk, so
+/// its old node id can never be used again.
 async fn make_room(member: &Member, newcomer: &MemberNode) -> Result<(), MembershipError> {
     let running = running(member)?;
     let own = running.identity.node_id;

@@ -76,7 +76,7 @@ async fn begin(member: &Arc<Member>) -> Result<(), StartError> {
 async fn serve_peers(member: &Arc<Member>) -> Result<(), StartError> {
     let listen: SocketAddr = member.options.peer_listen;
     let refused = |error| StartError(format!("peers: {}", port_refused("TCP", listen, &error)));
-    // A listener belongs to the runtime in which it was bound.
+    // Bind on Raft's runtime, because a Tokio listener belongs to the runtime in which it was bound.
     let bound = member.runtime.spawn(TcpListener::bind(listen)).await;
     let bound = bound.map_err(|error| StartError(format!("peer port: {error}")))?;
     let listener = bound.map_err(refused)?;
@@ -98,14 +98,14 @@ async fn serve_peers(member: &Arc<Member>) -> Result<(), StartError> {
             incoming::accept(listener, certificates),
             stop.clone().cancelled_owned(),
         );
-        // A peer that is stopping as well, or paused, may never close its connection.
+        // Limit the wait: a peer that is paused, or is stopping as well, may never close its connection.
         let drained = async {
             stop.cancelled().await;
             tokio::time::sleep(PEERS_DRAIN).await;
         };
         tokio::select! {
             served = serving => if let Err(error) = served {
-                warn!(%error, "the peer port closed");
+                warn!(%error, "the peer port has stopped accepting connections");
             },
             () = drained => {}
         }

@@ -95,9 +95,12 @@ fn disk_full() -> Status {
     Status::resource_exhausted("the disk of this member is full")
 }
 
-/// Passes entries or a heartbeat to Raft. A heartbeat is acknowledged as soon as Raft has accepted its leader. Raft
-/// itself would also wait for earlier writes to reach the disk, so a stalled disk would end the leader's lease. The
-/// promise that the response implies needs no disk: see [`Promise`](crate::raft::promise::Promise).
+/// Passes entries or a heartbeat to Raft. A heartbeat is acknowledged as soon as Raft has accepted its sender as the
+/// leader. Raft itself would also wait for earlier writes to reach the disk, so a stalled disk would end the leader's
+/// lease.
+///
+/// The acknowledgement promises not to elect another leader for a while. Keeping that promise needs no disk write: see
+/// [`Promise`](crate::raft::promise::Promise).
 async fn append(
     running: &Running,
     request: AppendEntriesRequest<TypeConfig>,
@@ -162,10 +165,11 @@ impl peer_server::Peer for PeerServer {
             AppendEntriesResponse::Success => Ok(None),
             AppendEntriesResponse::PartialSuccess(id) => Ok(id),
             AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-            // A heartbeat names the last entry that this member has acknowledged to this leader.
+            // A heartbeat names the last entry that this member has acknowledged to this leader. If the log lacks that
+            // entry, the disk was rolled back.
             AppendEntriesResponse::Conflict => {
                 let index = acknowledged.map_or(0, |id| id.index);
-                let evidence = format!("its leader, node {leader}, knows of entry {index}");
+                let evidence = format!("its leader, node {leader}, expects it to have log entry {index}");
                 let reason = self
                     .member
                     .quarantine(running.identity, Cause::RolledBack, &evidence);
@@ -206,8 +210,8 @@ impl peer_server::Peer for PeerServer {
         let replies = replies.then(move |reply| {
             let mut confirmed = confirmed.clone();
             async move {
-                // A leader must never see a conflict at an entry that was acknowledged. The first heartbeat rules that
-                // out.
+                // Delay reporting a log conflict until a heartbeat has confirmed that the disk was not rolled back. A
+                // leader must never see a conflict at an entry that this member had acknowledged.
                 if matches!(reply, Ok(Err(StreamAppendError::Conflict { .. }))) {
                     confirmed
                         .wait_for(|is_confirmed| *is_confirmed)
@@ -223,7 +227,8 @@ impl peer_server::Peer for PeerServer {
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Reply<proto::VoteReply> {
         let (running, _) = self.accept(&request)?;
         let request = VoteRequest::try_from(request.into_inner())?;
-        // In a leadership transfer the leader itself requests the election, so the promise to it does not apply.
+        // A voter normally refuses to vote while its leader's lease may be valid. In a leadership transfer it may vote,
+        // because the leader itself has requested the election.
         if !request.leadership_transfer {
             running.promise.is_over().await;
             caught_up().await;
@@ -296,7 +301,7 @@ impl peer_server::Peer for PeerServer {
         let request = request.into_inner();
         let from = request
             .from
-            .ok_or_else(|| Status::invalid_argument("the transfer lacks its vote"))?;
+            .ok_or_else(|| Status::invalid_argument("the leadership transfer request has no vote field"))?;
         // All voters are notified of a transfer, but only one of them is its target.
         if request.to == running.identity.node_id {
             self.member.note_handed_over(from.term, sender);

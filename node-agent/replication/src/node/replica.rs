@@ -51,7 +51,8 @@ impl<S: State> Clone for Replica<S> {
 impl<S: State> Replica<S> {
     pub(crate) fn new(member: Arc<Member>, state: Arc<Applied<S>>) -> Self {
         let replica = Self { member, state };
-        // The first call reads the wall clock; from then on the log's time follows the uptime.
+        // Start the clock that timestamps log entries. This first call reads the wall clock; from then on the clock
+        // advances with the machine's uptime.
         let _: u64 = replica.unix_ms();
         replica
     }
@@ -83,8 +84,8 @@ impl<S: State> Replica<S> {
     }
 
     /// Like [`Replica::propose`], but caps the entry's timestamp at `latest_ms` (milliseconds since the Unix epoch).
-    /// The timestamp is still never before the previous entry's. A service uses this to hold the log's time back until
-    /// it has checked what would expire.
+    /// The timestamp is still never before the previous entry's. Leases and TTLs expire by these timestamps, so a
+    /// service can use the cap to postpone expiry.
     ///
     /// # Errors
     /// As [`Replica::propose`].
@@ -145,11 +146,12 @@ impl<S: State> Replica<S> {
         Ok(self.local(read))
     }
 
-    /// The index up to which a member must have applied the log to see every command that was acknowledged before the
-    /// call. Together with [`Replica::applied_to`], it lets any member read linearizably.
+    /// Returns the log index that a member must have applied to see every command acknowledged before this call.
+    /// Together with [`Replica::applied_to`], it lets any member read linearizably.
     ///
-    /// Only the leader can call this. A quorum must have acknowledged an RPC that it sent at most `age_max` before the
-    /// call (zero: after the call). It waits for that for at most `wait`, or for one lease period if `wait` is `None`.
+    /// Only the leader can call this. It confirms its leadership first: a quorum must have acknowledged an RPC sent at
+    /// most `age_max` before the call (with zero, after the call). It waits for the confirmation for at most `wait`, or
+    /// for one lease period if `wait` is `None`.
     ///
     /// # Errors
     /// When this member is not the leader, or no quorum confirms that it is.
@@ -238,8 +240,8 @@ impl<S: State> Replica<S> {
     }
 
     /// Waits until every applied entry and the commit index are on this member's disk. After a restart the member then
-    /// shows at least this state, even without a quorum. Otherwise, an isolated member can lose up to 200 ms of applied
-    /// entries from view after a power failure.
+    /// shows at least this state, even without a quorum. Without this call, a member that restarts after a power
+    /// failure and has no quorum may not show the entries applied in its last 200 ms.
     ///
     /// # Errors
     /// When the log has failed; the process is about to exit.
@@ -256,9 +258,9 @@ impl<S: State> Replica<S> {
         self.member.leadership.subscribe()
     }
 
-    /// The newest format of log entries and snapshots that every voter and learner is known to read: at most
-    /// [`LOG_FORMAT`](crate::LOG_FORMAT), and 2 while a member is older or has not been heard yet. A service proposes
-    /// a command only if this is at least the format that introduced it.
+    /// The newest format version of log entries and snapshots that every voter and learner is known to read. It is at
+    /// most [`LOG_FORMAT`](crate::LOG_FORMAT), and is 2 while any member has not reported its version. A service must
+    /// not propose a command that was introduced by a later format version.
     #[must_use]
     pub fn group_format(&self) -> u32 {
         self.member.running().map_or(UNSTATED_FORMAT, |running| {
@@ -343,8 +345,8 @@ impl<S: State> Replica<S> {
             .collect()
     }
 
-    /// Whether `ids` (this member's own included, when it is among them) are a majority of the voters; in a
-    /// joint membership, of both sets.
+    /// Whether `ids` are a majority of the voters. This member counts only if its id is in `ids`. During a change of
+    /// voters, they must be a majority of both the old and the new voters.
     #[must_use]
     pub fn is_quorum(&self, ids: &BTreeSet<NodeId>) -> bool {
         let Some(running) = self.member.running() else {

@@ -15,8 +15,8 @@ pub trait Service: Sized + Send + 'static {
     /// The replicated state.
     type State: State;
 
-    /// Runs on every member until `until` is requested; serves clients only while [`Replica::leadership`]
-    /// says so.
+    /// Runs the service on a member until shutdown is requested through `until`. It serves clients only while
+    /// [`Replica::leadership`] reports this member as the leader.
     fn serve(
         options: Self::Options,
         replica: Replica<Self::State>,

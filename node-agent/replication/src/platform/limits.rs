@@ -1,4 +1,4 @@
-//! The limits of log compaction that a simulation lowers.
+//! The default thresholds of log compaction. Simulations use lower ones.
 
 /// A snapshot is taken after this many log entries: each entry costs memory, and replay time at the next start.
 pub(crate) const LOG_ENTRIES_MAX: u64 = 50_000;
@@ -9,9 +9,9 @@ pub(crate) const KEEP_BYTES: u64 = if cfg!(test) { 256 << 10 } else { 8 << 20 };
 /// Thresholds of log compaction. Simulated members use lower ones, so that they compact sooner.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CompactionLimits {
-    /// See [`LOG_ENTRIES_MAX`].
+    /// The number of log entries after which a snapshot is taken; see [`LOG_ENTRIES_MAX`].
     pub(crate) entries_max: u64,
-    /// See [`KEEP_BYTES`].
+    /// Bytes of entries that stay in the log after a snapshot; see [`KEEP_BYTES`].
     pub(crate) keep_bytes: u64,
 }
 

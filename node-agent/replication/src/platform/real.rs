@@ -66,8 +66,9 @@ pub(crate) fn uptime() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
-/// Raft is a chain of tasks that wait for each other. With more threads each step wakes another thread, which costs a
-/// commit a sixth of its CPU time and latency. Slow work runs elsewhere ([`blocking`]).
+/// Raft runs on one thread, because its tasks mostly wait for each other. With more threads, each step wakes another
+/// thread, and those wake-ups take a sixth of a commit's CPU time and latency. Slow work runs on other threads
+/// ([`blocking`]).
 const RAFT_THREADS: usize = 1;
 
 /// A dedicated runtime for Raft, so that a busy service cannot delay heartbeats. Dropping it inside another runtime

@@ -20,7 +20,7 @@ use wal::simulation::{Completion, Disk};
 
 use crate::platform::limits::CompactionLimits;
 
-/// openraft draws its random numbers from the seed.
+/// The async runtime for openraft in a simulation. Its random numbers come from the simulation's seed.
 pub(crate) type AsyncRuntime =
     openraft_rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
 

@@ -19,11 +19,11 @@ pub const LOG_FORMAT: u32 = 3;
 /// The format assumed for a member that states none.
 pub(crate) const UNSTATED_FORMAT: u32 = 2;
 
-/// In responses: the follower's [`LOG_FORMAT`].
+/// The gRPC metadata key under which a follower reports its [`LOG_FORMAT`] to the leader.
 const FORMAT: &str = "quorate-format";
-/// In responses: for how many milliseconds the follower promises to elect no other leader.
+/// The gRPC metadata key under which a follower reports for how many milliseconds it promises to elect no other leader.
 const PROMISE: &str = "quorate-promise-ms";
-/// In heartbeats: the formats that the leader knows, as `NODE=FORMAT,NODE=FORMAT`.
+/// The gRPC metadata key under which heartbeats list each member's log format, as `NODE=FORMAT,NODE=FORMAT`.
 const FORMATS: &str = "quorate-formats";
 
 /// The capabilities of this member, and what it has learned about those of its peers.
@@ -34,7 +34,8 @@ pub(crate) struct Capabilities {
     peers: Mutex<PeerCapabilities>,
 }
 
-/// One entry for each member at most: see [`Capabilities::retain`].
+/// What the peers have reported about their log formats and timing. [`Capabilities::retain`] removes former members,
+/// which bounds the size.
 #[derive(Debug, Default)]
 struct PeerCapabilities {
     formats: BTreeMap<NodeId, u32>,
@@ -107,8 +108,8 @@ impl Capabilities {
         formats.fold(LOG_FORMAT, u32::min)
     }
 
-    /// For how long after a response this leader may rely on `voter` to elect no other leader. A voter that does
-    /// not state its promise may have any profile, so the shortest one counts.
+    /// How long after each of its responses `voter` promises to elect no other leader. If the voter has not reported
+    /// this time, the shortest one of any timing profile is assumed.
     pub(crate) fn promise_of(&self, voter: NodeId) -> Duration {
         if voter == self.own_id {
             return self.own_promise;

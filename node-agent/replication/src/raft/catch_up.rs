@@ -11,9 +11,9 @@ use crate::storage::types::{TypeConfig, Vote};
 /// How long after its start a member waits to catch up. Without a quorum it would wait for ever.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
-/// The number of heartbeats from one leader after which the commit index is known to be newer than this member's start.
-/// A leader sends them one at a time: the first may have been in flight before the start, and the second queued behind
-/// it.
+/// How many heartbeats a restarted member needs from one leader to be sure of a commit index from after its restart. A
+/// leader sends heartbeats one at a time. The first may have been in flight before the restart, and the second queued
+/// behind it.
 const HEARTBEATS_NEEDED: u8 = 3;
 
 #[derive(Clone)]
@@ -33,7 +33,7 @@ struct Heartbeats {
 }
 
 impl CatchUp {
-    /// Call it when the member starts.
+    /// Starts tracking heartbeats, and starts the timeout for catching up. Call it when the member starts.
     pub(crate) fn begin() -> Self {
         Self {
             started: Instant::now(),

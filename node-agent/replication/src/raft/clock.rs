@@ -16,18 +16,20 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// The log's time may be faster or slower than real time by one part in this many.
+/// Limits gradual clock corrections: entry timestamps advance at most 1 % (one part in 100) faster or slower than real
+/// time.
 const CORRECTION: u32 = 100;
 /// The wall clock is compared with the member's time at most this often.
 const SLEW_INTERVAL: Duration = Duration::from_secs(1);
-/// The correction is computed for at most this much elapsed time, even after a longer gap.
+/// One clock correction accounts for at most this much elapsed time, so that a long idle period causes no large jump.
 const SLEW_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// A larger offset of the wall clock is not drift: the clock is set wrong, or was at startup.
+/// If the wall clock differs from the member's time by more than this, the cause is not drift: the wall clock is set
+/// wrong, or was wrong at startup.
 const FAR_OFF: Duration = Duration::from_secs(600);
 /// How long the offset must exceed [`FAR_OFF`] before the member's time is stepped to the wall clock.
 const FAR_OFF_FOR: Duration = Duration::from_secs(600);
 
-/// A member's estimate of the log's time.
+/// The clock from which a member takes the timestamps of new log entries.
 #[derive(Debug, Default)]
 pub(crate) struct Clock(Mutex<ClockState>);
 

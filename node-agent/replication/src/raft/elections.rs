@@ -30,8 +30,9 @@ type Ended = Result<(), Fatal<TypeConfig>>;
 /// between the socket and Raft, and each wakes the next.
 const TURNS: usize = 8;
 
-/// A leader without a quorum stops sending heartbeats after this many lease periods, pauses equally long, and then
-/// alternates. Otherwise a leader that can send but not receive would prevent elections for ever.
+/// A leader that hears from no quorum stops sending heartbeats after this many lease periods. It then pauses and sends
+/// in turns of the same length. Without the pauses, a leader that can send but not receive would prevent elections for
+/// ever.
 const UNHEARD_MAX: u32 = 5;
 
 /// Yields until this member has processed the messages that arrived while it was not scheduled.
@@ -58,7 +59,8 @@ struct Intervals {
 }
 
 impl Intervals {
-    /// The averages cover about 15 seconds of heartbeats, yet react within a second when the CPUs get busy.
+    /// The weight of each new interval in the moving averages. They cover about 15 seconds of heartbeats, yet react
+    /// within a second when the CPUs get busy.
     const SHARE: f64 = 1.0 / 500.0;
     /// The leader is suspected after an interval this many standard deviations above the mean. That is phi = 8: one
     /// interval in 10^8 would be longer if they were normally distributed.
@@ -184,7 +186,8 @@ impl CampaignTimer {
             .map_or(Duration::ZERO, |last| self.pause.saturating_sub(last.elapsed()));
         let since_heard = match heard.await? {
             None => Duration::ZERO,
-            // This member has voted. The candidate needs time to become the leader, and more on a slow system.
+            // This member has voted in an election. Give the candidate time to become the leader, and more time on a
+            // slow system.
             Some((silence, false)) => self.pause.max(detector.suspicious()).saturating_sub(silence),
             Some((silence, true)) => detector
                 .election_timeout(self.pause, timers)

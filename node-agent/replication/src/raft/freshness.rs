@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A follower is current while it has applied everything that was committed this long ago. It outlasts an election.
+/// A follower counts as up to date while it has applied everything that was committed this long ago. The time is longer
+/// than an election takes.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
 /// Compares the applied index with the commit indexes in the leader's heartbeats.

@@ -27,7 +27,8 @@ const LEASE_MARGIN: f64 = 0.9;
 #[derive(Clone)]
 pub struct Lease {
     epoch: Instant,
-    /// Until when a quorum has promised not to elect another leader, in microseconds after `epoch`; else 0.
+    /// Until when a quorum has promised not to elect another leader, in microseconds after the instant `epoch`. 0 if
+    /// this member has no lease.
     until_us: Arc<AtomicU64>,
     /// The term that this member leads, or led last.
     term: Arc<AtomicU64>,
@@ -73,7 +74,8 @@ impl Lease {
             micros(until.saturating_duration_since(self.epoch)).max(1)
         });
         if until != 0 {
-            // The term goes first: a reader of the new time must not compare it with an older term.
+            // Store the term before the expiry time, so that a thread that reads the new time never pairs it with an
+            // older term.
             self.term.store(term, Ordering::Release);
         }
         self.until_us.store(until, Ordering::Release);
@@ -113,8 +115,8 @@ fn serves_until(metrics: &Metrics, capabilities: &Capabilities, now: Instant) ->
     quorum_bound_until(voter_sets, bound_until)
 }
 
-/// The time until which a majority of each voter set is bound by its promise. There are two sets during a membership
-/// change.
+/// The time until which a majority of the voters has promised to elect no other leader. During a membership change,
+/// this must hold for both the old and the new voters.
 fn quorum_bound_until<T: Ord>(
     voter_sets: &[BTreeSet<NodeId>],
     bound_until: impl Fn(NodeId) -> Option<T>,

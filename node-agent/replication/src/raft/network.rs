@@ -29,8 +29,8 @@ use crate::transport::dial::{Lane, SNAPSHOT_STALL, reason};
 use crate::transport::peers::{Client, Peers};
 use crate::transport::proto::{self, Appended};
 
-/// The lowest assumed throughput of link and disk, in bytes per second. After the last chunk is sent, the peer still
-/// has to receive, verify and store the snapshot, and reports no progress meanwhile.
+/// The lowest assumed throughput of link and disk, in bytes per second. It sets the timeout after a snapshot's last
+/// chunk, while the peer receives, verifies and stores the snapshot without reporting progress.
 const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 type RpcError = RPCError<TypeConfig>;
@@ -190,8 +190,9 @@ fn parts(
     stream::iter([first]).chain(rest)
 }
 
-/// Awaits `call` as long as `moved` signals progress; returns `None` if it stalls. `patience` creates the stall timer.
-/// Its argument is true once `moved` has closed, so that no further progress can be observed.
+/// Awaits `call` with a stall timeout that restarts whenever `moved` signals progress. Returns `None` on timeout.
+/// `patience` creates the timer; its argument is true once `moved` has closed, so that no further progress can be
+/// observed.
 async fn while_it_moves<T, P: Future<Output = ()>>(
     call: impl Future<Output = T>,
     mut moved: watch::Receiver<()>,
@@ -322,7 +323,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        // openraft's time limit is for the whole snapshot, and none fits every snapshot.
+        // Ignore openraft's timeout: it covers the whole transfer, and no fixed time suits snapshots of every size.
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client()?;
@@ -361,7 +362,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         if reply.refused.is_empty() {
             Ok(Ok(()))
         } else {
-            // openraft only logs the reason.
+            // The error type does not matter here, because openraft only logs why the peer refused.
             Err(NetworkError::from_string(reply.refused).into())
         }
     }

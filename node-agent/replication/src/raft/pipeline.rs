@@ -41,7 +41,8 @@ struct PipelineState {
     waiting: Option<Waker>,
     /// Whether the requests have ended.
     has_ended: bool,
-    /// Whether they ended because of [`lacks_what_follows`].
+    /// Whether the request stream ended because the entries that the follower needs next were purged
+    /// ([`lacks_what_follows`]).
     is_lacking: bool,
 }
 
@@ -123,8 +124,9 @@ where
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        // openraft records a request as in flight when it produces it. Holding the lock keeps that from happening
-        // between the check in `PipelineState::answered` and the handling of that response.
+        // Hold the lock while openraft produces a request, which it at once records as in flight. Otherwise a new
+        // request could appear between the check in `PipelineState::answered` and openraft's handling of that response,
+        // and count as acknowledged.
         let mut state = this.shared.state();
         if state.has_ended {
             return Poll::Ready(None);

@@ -23,7 +23,8 @@ pub(crate) struct Promise {
 }
 
 impl Promise {
-    /// Assumes that the last promise was made just now. Call it before Raft starts.
+    /// Assumes that this member promised just now, before its restart, to elect no other leader. Call it before Raft
+    /// starts.
     pub(crate) fn of_former_run() -> Self {
         let lease = Timers::longest_promise();
         #[cfg(simulation)]
@@ -33,8 +34,8 @@ impl Promise {
         }
     }
 
-    /// Ends the promise at once if there is no other voter to whom it could have been made: in a new member,
-    /// or in the only voter of a group.
+    /// Lets the member vote at once if no other voter can rely on a promise from before its restart. That is the case
+    /// for a new member, and for the only voter of a group.
     pub(crate) async fn to_others(
         self,
         raft: &Raft<TypeConfig, StateMachine>,
@@ -53,7 +54,7 @@ impl Promise {
         })
     }
 
-    /// Whether this member is still bound.
+    /// Whether this restarted member must still neither vote nor campaign.
     pub(crate) fn is_binding(&self) -> bool {
         Instant::now() < self.until
     }

@@ -35,8 +35,8 @@ pub(crate) struct Running {
     pub(crate) committed_at_start: u64,
     pub(crate) catch_up: CatchUp,
     pub(crate) freshness: Arc<Mutex<Freshness>>,
-    /// Whether the log is known not to have been rolled back: this process has been the leader, or a heartbeat has
-    /// confirmed the entries that it acknowledged.
+    /// Whether this member's disk is known not to have been rolled back. It becomes true when the member becomes the
+    /// leader, or when a heartbeat shows that its log still has all entries that it acknowledged.
     pub(crate) is_log_confirmed: watch::Sender<bool>,
     /// When the last RPC from a leader arrived.
     pub(crate) heard_leader: Arc<Mutex<Instant>>,
@@ -78,7 +78,8 @@ impl Running {
         self.freshness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets [`Running::is_log_confirmed`]. Returns true if it was not set before.
+    /// Records that this member's disk was not rolled back ([`Running::is_log_confirmed`]). Returns true the first
+    /// time.
     pub(crate) fn confirm_log(&self) -> bool {
         let confirm = |is_confirmed: &mut bool| !std::mem::replace(is_confirmed, true);
         self.is_log_confirmed.send_if_modified(confirm)

@@ -23,20 +23,20 @@ use crate::storage::types::{EntryPayload, LogId, Reply, SnapshotMeta, StoredMemb
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(16);
 
-/// How many times `apply` retries the write lock without sleeping. A reader that holds the lock longer, such as a
-/// backup, probably holds it for a long time.
+/// How many times `apply` retries the state's write lock before it starts to sleep between attempts. A reader that
+/// still holds the lock by then is probably a slow one, such as a backup.
 const SHORT_READS: u32 = 200;
 /// The delay between further attempts to get the write lock.
 const LONG_READ_PAUSE: Duration = Duration::from_millis(1);
-/// After this many further attempts, `apply` blocks on the write lock, which also blocks new readers. Otherwise
-/// overlapping short reads could starve it.
+/// After this many attempts with a pause in between, `apply` blocks on the write lock, which also blocks new readers.
+/// Otherwise overlapping short reads could starve it.
 const LONG_READS: u32 = 1000;
 
 /// Why an entry cannot be applied on Raft's thread now.
 pub(crate) enum Deferred {
     /// A reader holds the state.
     Read,
-    /// See [`State::may_take_long`].
+    /// Applying the command may take more than a few milliseconds; see [`State::may_take_long`].
     Long,
 }
 
@@ -192,7 +192,7 @@ impl<S: State> Machine for Applied<S> {
         };
         Ok(Box::new(move || {
             let former = mem::replace(&mut *self.write_lock(), held);
-            // Freeing a large state takes a while. Others read the new one meanwhile.
+            // Free the old state only after releasing the lock, because freeing a large state takes a while.
             drop(former);
         }))
     }
@@ -256,8 +256,8 @@ impl StateMachine {
         Self { applied, file }
     }
 
-    /// Applies one entry without blocking Raft's only thread, which heartbeats need. A reader may hold the state for
-    /// long (a backup), and so may an entry (deleting a million keys).
+    /// Applies one entry without blocking Raft's only thread, which must keep sending heartbeats. Both waiting for a
+    /// reader (a backup) and applying the entry (deleting a million keys) can take long.
     async fn apply_one(&self, id: LogId, payload: EntryPayload) -> io::Result<Reply> {
         for tries in 0..SHORT_READS + LONG_READS {
             match self.applied.try_apply(id, &payload) {
@@ -298,7 +298,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         loop {
             let (applied, file) = (self.applied.clone(), self.file.clone());
             let view = self.view.take();
-            // The view is dropped there, too: this thread is Raft's, and heartbeats need it.
+            // Write and drop the captured state on a blocking thread, because Raft's thread must stay free for
+            // heartbeats.
             let written = blocking(move || file.write(&view.unwrap_or_else(|| applied.view()))).await?;
             match written {
                 Ok(snapshot) => {
@@ -309,7 +310,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 }
                 // A full disk is not fatal: the log is still complete, and space may be freed.
                 Err(error) if is_disk_full(&error) => {
-                    warn!(%error, "no space for a snapshot; trying again");
+                    warn!(%error, "no disk space for a snapshot; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(SNAPSHOT_RETRY_MAX);
                 }
@@ -345,7 +346,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let applied = self.applied.clone();
         SnapshotBuilder {
             applied: self.applied.clone(),
-            // This fails only when the view panics, and then it panics in the builder, too.
+            // Capturing the state fails only by a panic. The snapshot builder then captures it again, and hits the same
+            // panic.
             view: blocking(move || applied.view()).await.ok(),
             file: self.file.clone(),
         }

@@ -74,8 +74,9 @@ fn profile(timing: Timing) -> Timers {
 }
 
 impl Timers {
-    /// Timers for an election timeout between `min` and `max`, with two heartbeats in the shortest timeout, as in the
-    /// Raft paper. The promise is shorter than `min`, because members receive the last heartbeat at different times.
+    /// Builds the timers for an election timeout between `min` and `max`. Two heartbeats fit in the shortest timeout,
+    /// as in the Raft paper. A voter's promise to elect no other leader is shorter than `min`, because members receive
+    /// the last heartbeat at different times.
     fn after_silence(min: u64, max: u64) -> Self {
         let promise = min * 4 / 5;
         Self {
@@ -94,17 +95,18 @@ impl Timers {
         Duration::from_millis(self.promise)
     }
 
-    /// The shortest promise of any profile.
+    /// The shortest time, over all timing profiles, for which a voter promises to elect no other leader.
     pub(crate) fn shortest_promise() -> Duration {
         timers(Timing::Lan).promise()
     }
 
-    /// The longest promise of any profile.
+    /// The longest time, over all timing profiles, for which a voter promises to elect no other leader.
     pub(crate) fn longest_promise() -> Duration {
         timers(Timing::Edge).promise()
     }
 
-    /// The heartbeat interval to use when the shortest promise of any voter is `promise`.
+    /// The heartbeat interval that renews the lease in time. `promise` is the shortest time for which any voter
+    /// promises to elect no other leader.
     pub(crate) fn heartbeat_within(&self, promise: Duration) -> Duration {
         if promise < self.promise() {
             timers(Timing::Lan).heartbeat()
@@ -124,8 +126,8 @@ impl Timers {
         Duration::from_micros(range.new_rand_election_timeout::<AsyncRuntime>())
     }
 
-    /// The upper limit of the adaptive election timeout. It must stay below five promises, after which the status
-    /// reports that the group has no leader.
+    /// The upper limit of the adaptive election timeout. It must stay below five times `promise`, because the status
+    /// then reports that the group has no leader.
     pub(crate) fn patience_max(&self) -> Duration {
         4 * self.promise()
     }
@@ -148,7 +150,7 @@ pub(crate) fn config(timing: Timing, group: &Uuid) -> Result<Config, StartError>
     let config = Config {
         cluster_name: group.to_string(),
         // `raft/elections.rs` sends the heartbeats and starts the elections. So these three values only set the timeout
-        // of a heartbeat, the timeout of a vote request, and the length of the promise.
+        // of a heartbeat, the timeout of a vote request, and how long a voter refuses to elect another leader.
         heartbeat_interval: answer_within,
         election_timeout_min: promise / 2,
         election_timeout_max: promise,

@@ -49,7 +49,7 @@ pub struct BackupHeader {
     pub secret: Option<String>,
 }
 
-/// Lets a service add to backups and restores what its members share outside the replicated state, such as a secret
+/// Lets a service include data from outside the replicated state in backups and restores. An example is a shared secret
 /// without which a part of the state is unreadable.
 pub trait BackupHook: Send + Sync {
     /// The secret to store in a backup beside the state, if there is one.

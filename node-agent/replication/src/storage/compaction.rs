@@ -12,9 +12,9 @@ const LOG_BYTES_MIN: u64 = if cfg!(test) { 1 << 20 } else { 16 << 20 };
 /// The log may also grow to this many times the size of the last snapshot, so that writing snapshots costs a
 /// fraction of writing the log.
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
-/// A large snapshot raises the limit on log entries, to one entry per this many snapshot bytes. Otherwise a store of
-/// several gigabytes would be rewritten every minute, and a follower that receives it would always find the following
-/// entries purged and need the next snapshot.
+/// Raises the entry count that triggers a snapshot when the state is large: the log may hold one entry per this many
+/// snapshot bytes. Otherwise a store of several gigabytes would be rewritten every minute. A follower that had just
+/// received one snapshot would then always need the next.
 const SNAPSHOT_BYTES_PER_LOG_ENTRY: u64 = 16 << 10;
 /// When the disk has no room for another segment, a snapshot is taken as soon as the log has this many bytes. That
 /// frees a segment for reuse.

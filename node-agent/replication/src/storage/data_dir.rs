@@ -21,8 +21,8 @@ pub(crate) struct StoredIdentity {
     #[serde(flatten)]
     pub(crate) identity: Identity,
     /// True while this member is bootstrapping the group and has not written the first log entry; a restart then
-    /// completes that. Afterwards it stays false, so that a member that lost its log can never bootstrap the group
-    /// again.
+    /// completes the bootstrap. Afterwards it stays false, so that a member that lost its log can never bootstrap the
+    /// group again.
     #[serde(default, rename = "founding")]
     pub(crate) is_bootstrapping: bool,
 }
@@ -42,7 +42,7 @@ struct Boot {
 pub(crate) enum RecoveryStep {
     /// The member with this identity becomes the only voter of a new group.
     Recover { member: Identity },
-    /// A recovered group has replaced the group of the member with this identity.
+    /// Disaster recovery has replaced this member's group: move its data aside, so that it can join the new group.
     SetAside { member: Identity },
 }
 
@@ -216,8 +216,8 @@ impl DataDir {
             return Ok(());
         }
         match self.write("boot.json", &boot) {
-            // A missing file also means that the log is trusted. A stale one would cost the member its data after a
-            // reboot.
+            // The disk is full, so delete `boot.json` instead. Without the file the log is trusted, which is correct
+            // here. An outdated file would make the member discard its data after a reboot.
             Err(error) if is_disk_full(&error) && (is_strict || clean) => self.forget("boot.json"),
             written => written,
         }

@@ -179,7 +179,8 @@ impl<W: Write> Write for ChecksumWriter<W> {
     }
 }
 
-/// A writer that keeps its last error. Serialisers replace it with one of their own, which hides that the disk is full.
+/// A writer that remembers its last I/O error. Serialisers replace that error with their own, which would hide that the
+/// disk is full.
 struct KeepsError<'a> {
     to: &'a mut dyn Write,
     error: Option<io::Error>,

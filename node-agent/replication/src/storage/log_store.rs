@@ -48,9 +48,11 @@ pub(crate) async fn stored(
 ) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     submit(wal, Box::new(move |result| drop(sender.send(result))))?;
-    receiver
-        .await
-        .unwrap_or_else(|_| Err(io::Error::other("the log's writer ended")))
+    receiver.await.unwrap_or_else(|_| {
+        Err(io::Error::other(
+            "the writer thread of the write-ahead log has stopped",
+        ))
+    })
 }
 
 fn decode(entry: &wal::Entry) -> io::Result<Entry> {
@@ -87,8 +89,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start..end, READ_BYTES_MAX).await?;
-        // The first entries may have been purged meanwhile. openraft would send the others as if they
-        // followed what the peer has, and leave a gap.
+        // Check that the first requested entry was not purged meanwhile. openraft would send the remaining entries
+        // anyway, and leave a gap in the follower's log.
         let is_whole = entries.first().is_none_or(|first| first.log_id.index == start);
         Ok(if is_whole { entries } else { Vec::new() })
     }

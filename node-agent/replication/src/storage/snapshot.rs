@@ -66,7 +66,7 @@ pub(crate) struct SnapshotData {
     file: Arc<File>,
     /// The temporary file, until it is renamed to `snapshot`.
     staged: Arc<Mutex<Option<StagedFile>>>,
-    /// The decoded state, if it was decoded before installation.
+    /// The decoded state, if it was decoded ahead of the snapshot's installation.
     ready: Arc<Mutex<Option<InstallState>>>,
 }
 
@@ -139,7 +139,7 @@ impl SnapshotData {
         })
     }
 
-    /// The index of the last entry that it covers; 0 if it covers none.
+    /// The index of the last log entry that the snapshot covers; 0 if it covers none.
     fn last_index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |id| id.index)
     }
@@ -176,8 +176,8 @@ fn bad(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("snapshot unreadable: {what}"))
 }
 
-/// The error for a file that does not start with [`MAGIC`]. A snapshot of another format version is unsupported, not
-/// corrupt: a member discards corrupt data, and would lose a good state.
+/// The error for a file that does not start with [`MAGIC`]. A snapshot of another format version is reported as
+/// unsupported rather than corrupt, because a member discards corrupt data and would lose a valid state.
 fn unknown(bytes: &[u8]) -> io::Error {
     let (name, version) = MAGIC.split_at(6);
     let is_other = bytes.starts_with(name) && bytes.len() >= PREFIX_BYTES;
@@ -336,7 +336,7 @@ impl SnapshotFile {
         }
         match data.take_staged() {
             Some(staged) => staged.commit(&self.path(), Fsync::Yes),
-            // At start openraft installs the snapshot that was just read.
+            // Nothing to do: at startup, openraft installs the snapshot that is already the current file.
             None if Some(data.last_index()) == present => Ok(()),
             None => {
                 let (staged, mut file) = self.create()?;

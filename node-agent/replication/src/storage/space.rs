@@ -25,8 +25,8 @@ const ENTRY_OVERHEAD_BYTES: u64 = 256;
 /// Upper bound for one member in a membership entry: a name and two DNS names with ports.
 const NODE_BYTES: u64 = 640;
 
-/// Checks the free space for a first start in `data_dir`, which need not exist yet, and returns the error message.
-/// Returns `None` if there is enough space, or if the directory has a member's data, which can be opened on a full
+/// Returns an error message if `data_dir` has too little free space for a first start. The directory need not exist
+/// yet. Returns `None` if there is enough space, or if the directory has a member's data, which can be opened on a full
 /// disk.
 ///
 /// An edge cache (`is_cache`) needs more space than a member, because it creates its log during the start.
@@ -88,8 +88,8 @@ impl DiskSpace {
         self.reserve(bytes as u64 + ENTRY_OVERHEAD_BYTES, true)
     }
 
-    /// Reserves log space for a leader's entries; `None` if the disk is too full. Raft's own entries may use the space
-    /// that commands must leave, because a new leader serves reads only after it has committed one.
+    /// Reserves log space for entries received from the leader; `None` if the disk is too full. Raft's own entries may
+    /// also use a reserve that commands may not. A new leader has to commit one such entry before it can serve reads.
     pub(crate) fn reserve_entries(&self, entries: &[Entry]) -> Option<Reservation> {
         let payload_bytes = |entry: &Entry| match &entry.payload {
             EntryPayload::Blank => 0,

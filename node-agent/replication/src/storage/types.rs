@@ -32,7 +32,7 @@ pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MemberNode {
     pub(crate) name: String,
-    /// `host:port` where peers reach it.
+    /// `host:port` at which peers reach the member.
     pub(crate) peer_address: String,
     /// `host:port` of its admin port.
     pub(crate) admin_address: String,

@@ -60,9 +60,9 @@ impl Lane {
     }
 }
 
-/// The HTTP/2 window of a connection whose streams carry small messages. h2 counts up to 255 bytes for each small DATA
-/// frame that is not read yet, and sends GOAWAY once these reach half of this window. With this size, flow control
-/// stops a stream first.
+/// The HTTP/2 connection window for streams of small messages. The crate `h2` charges up to 255 bytes for each unread
+/// small DATA frame, and closes the connection (GOAWAY) once the charges reach half of this window. The result is so
+/// large that a stream's own flow control stops the sender first.
 pub(crate) fn connection_window(stream_window: u32) -> u32 {
     // RFC 9113 §6.9.1: no window is larger.
     stream_window.saturating_mul(512).min(i32::MAX.cast_unsigned())
@@ -100,7 +100,7 @@ pub(crate) fn channel(
         None => CONNECT_TIMEOUT,
         Some(_) => CONNECT_TIMEOUT + HANDSHAKE_TIMEOUT,
     };
-    // Not `https`: tonic would make the TLS connection itself, with certificates that never change.
+    // Use `http` even with TLS. With `https`, tonic would do the handshake itself, and never reload the certificates.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(connect_timeout)
         .initial_stream_window_size(STREAM_WINDOW)
@@ -127,7 +127,7 @@ fn lazily(
                 None => Either::Left(stream),
                 Some(tls) => match tls.connect(stream).await {
                     Ok(stream) => Either::Right(stream),
-                    // The peer may have no certificate yet.
+                    // TLS is optional and the peer may have no certificate yet: fall back to plaintext.
                     Err(_) if tls.are_optional => Either::Left(address_book.connect(to, &uri).await?),
                     Err(refused) => return Err(refused),
                 },

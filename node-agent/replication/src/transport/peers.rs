@@ -37,12 +37,12 @@ pub(crate) const TO: &str = "quorate-to";
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 /// A warning is logged once when RPCs to a peer have failed for this long.
 const LOG_TROUBLE_AFTER: Duration = Duration::from_secs(3);
-/// After RPCs to a peer have failed for this long, TCP is in retransmission backoff (RFC 6298 §5.5). It may then wait
-/// as long again before it retransmits, even if the link is already back.
+/// After RPCs to a peer have failed for this long, the connection counts as stalled. TCP is then in retransmission
+/// backoff (RFC 6298 §5.5), and may wait as long again even if the link is already back.
 const STALLED_AFTER: Duration = Duration::from_millis(200);
 /// Maximum number of queued service messages for each peer; further ones are dropped.
 const TELL_QUEUE_MAX: usize = 256;
-/// How often a starting member tries to announce its address to a peer, and the delay between attempts.
+/// How many times a starting member tries to announce its address to a peer, and the delay between attempts.
 const ANNOUNCEMENTS_MAX: u32 = 60;
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(500);
 /// The delay before a broken stream of service messages is reopened.
@@ -249,9 +249,9 @@ impl Peers {
         Ok(with(&links[&to]))
     }
 
-    /// Drops the connections to `to` after a different member has responded at its address. The next RPC resolves the
-    /// address again. Recently opened connections are kept: otherwise each heartbeat to a member that lost its disk and
-    /// its node id would reconnect.
+    /// Drops the connections to `to` after a different member has responded at its address, so that the next RPC
+    /// resolves the address again. Recently opened connections are kept. Otherwise every heartbeat to a member that has
+    /// lost its disk, and so its node id, would cause a reconnect.
     pub(crate) fn reconnect(&self, to: NodeId) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let is_old = |link: &PeerChannels| link.opened.elapsed() >= RECONNECT_AFTER;

@@ -17,7 +17,8 @@ const PENDING: u64 = 1 << 63;
 struct Slot {
     term: u64,
     node: u64,
-    /// The segment's sequence number; or [`PENDING`] and the number of the `append` call.
+    /// Where the entry is. For a stored entry, the sequence number of its segment. Otherwise the flag [`PENDING`] and
+    /// the number of its `append` call.
     home: u64,
     offset: u32,
     length: u32,
@@ -114,7 +115,8 @@ impl Index {
         self.window.push_back(entry.payload.clone());
     }
 
-    /// Records where an entry of the call `ticket` was stored, unless it has been truncated or purged meanwhile.
+    /// Records the disk location of an entry that the `append` call number `ticket` added. Does nothing if the entry
+    /// has been truncated or purged meanwhile.
     pub(crate) fn store(&mut self, index: u64, ticket: u64, segment: u64, offset: u32) {
         let Some(at) = index
             .checked_sub(self.first)
@@ -234,8 +236,8 @@ impl Index {
             .sum()
     }
 
-    /// The highest index that can be purged while keeping the newest entries up to `upto` whose payloads fit in
-    /// `bytes_max`.
+    /// The highest index that can be purged if `bytes_max` bytes of payload, counted back from the entry `upto`, must
+    /// stay in the log.
     pub(crate) fn before_youngest(&self, upto: u64, bytes_max: u64) -> u64 {
         let (mut index, mut bytes) = (upto, 0);
         while let Some(slot) = self.slot(index) {
@@ -248,7 +250,7 @@ impl Index {
         index
     }
 
-    /// Whether the entry is still at this location.
+    /// Whether the entry is still stored at `expected`, and has not been truncated or purged.
     pub(crate) fn is_at(&self, expected: &DiskLocation) -> bool {
         self.slot(expected.position.index)
             .is_some_and(|slot| place(slot, expected.position) == *expected)

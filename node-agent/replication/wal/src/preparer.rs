@@ -104,8 +104,8 @@ impl Preparer {
         // a lost segment. Also, a spare's header may change only after its rename is durable.
         match gone.and_then(|()| disk.sync_names()) {
             Ok(()) => {
-                // After an unclean stop a sequence number is used again, and its old spare
-                // is overwritten here.
+                // The name may be listed already: after an unclean stop a sequence number is reused, and the rename
+                // overwrites the old spare file.
                 if keep && !self.spares.contains(&spare) {
                     self.spares.push(spare);
                 }
@@ -113,7 +113,8 @@ impl Preparer {
             }
             Err(error) => {
                 tracing::warn!(segment = used, %error, "cannot recycle or remove an obsolete log segment");
-                // If the rename was done and only its sync failed, the next attempt finds no such file.
+                // Retry later, unless the file is gone. It is gone if an earlier attempt renamed it and only the
+                // directory sync failed.
                 if error.kind() != io::ErrorKind::NotFound {
                     self.shared.lock().freed.push_front(segment);
                 }

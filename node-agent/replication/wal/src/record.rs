@@ -61,7 +61,7 @@ impl Seed {
 /// The header of a batch. A batch is the data of one write, and is recovered either completely or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Batch {
-    /// Counts all batches of the log, without gaps, over all segments.
+    /// The batch's sequence number. Batches are numbered without gaps across all segments.
     pub(crate) number: u64,
     /// The oldest segment that is needed once this batch is stored; older ones may be gone.
     pub(crate) oldest: u64,

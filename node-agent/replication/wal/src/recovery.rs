@@ -117,8 +117,8 @@ pub(crate) fn recover(disk: &dyn Disk, options: &Options) -> Result<RecoveredLog
 
 /// Sequence number of a log's very first segment.
 const FIRST_SEGMENT: u64 = 1;
-/// This many of the last segments are read bypassing the page cache, because a failed fsync may have affected them: the
-/// one written last, and the one prepared after it.
+/// How many of the last segments recovery reads from the disk rather than the page cache. After a failed fsync, the
+/// cache may hold data that the disk lacks. That can affect the segment written last and the one prepared after it.
 const SEGMENTS_REREAD: usize = 2;
 
 fn scan_all(disk: &dyn Disk, sequences: &[u64], replay: &mut Replay) -> Result<Vec<Scanned>, OpenError> {
@@ -132,7 +132,8 @@ fn scan_all(disk: &dyn Disk, sequences: &[u64], replay: &mut Replay) -> Result<V
             .last()
             .map(|before| (before.segment.sequence, before.end as u64));
         let scanned = scan(disk, sequence, reread, end, replay)?;
-        // A segment is first written when the one before it is complete and synced.
+        // A segment is written only after its predecessor is complete and fsynced. So batches after an empty segment
+        // mean corruption.
         let before = all.last().filter(|before| before.batches == 0);
         if let (Some(before), true) = (before, scanned.batches > 0) {
             let reason = "this segment has no valid batch, but a later segment has one";
@@ -162,7 +163,7 @@ fn scan(
     let read = || -> io::Result<_> {
         let file = disk.open(&name)?;
         if reread {
-            // What a killed process wrote but did not sync must be durable before anything is built on it.
+            // A killed process may have left unsynced writes. Make them durable before the log relies on them.
             file.sync()?;
             file.forget_cached();
         }
@@ -221,8 +222,8 @@ fn whole_batch(bytes: &[u8], at: usize, seed: Seed) -> Option<(Batch, usize)> {
     (next == end).then_some((batch, end))
 }
 
-/// Finds a batch beyond `bad` whose synced mark is beyond `bad`, too. It proves that the batch at `bad` was
-/// on the disk once: that one is corrupt, not torn.
+/// Looks for proof that the invalid batch at offset `bad` is corrupt, not torn by a power failure. The proof is a later
+/// batch whose header says that the segment had been fsynced beyond `bad`.
 fn proof_of_corruption(bytes: &[u8], bad: usize, seed: Seed) -> Option<usize> {
     (bad..bytes.len())
         .step_by(ALIGN)
@@ -310,7 +311,7 @@ fn finish(
     }
     disk.sync_names()
         .map_err(|e| io_error("sync the log's directory", e))?;
-    // A saved commit index can be beyond the stored entries. Then all of those are committed.
+    // The saved commit index can be beyond the last stored entry. Cap it at that entry.
     let last = replay.index.last().or(replay.purged);
     if replay
         .committed

@@ -31,9 +31,9 @@ pub(crate) const VERSION: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"QUORWAL\0";
 const HEADER_BYTES: usize = 32;
-/// The header has a page of its own.
+/// The size reserved for the header: a whole page, so that writing batches never rewrites it.
 const HEAD_PAGE: usize = 4096;
-/// Zeros are written in pieces of this size.
+/// The buffer of zeros from which new segments are filled.
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 /// A segment in use or ready for use.
@@ -72,9 +72,10 @@ pub(crate) fn sequence_of(name: &str, ending: &str) -> Option<u64> {
         .flatten()
 }
 
-/// Generates a salt that the authors of entries cannot predict.
+/// Generates the random salt of a segment's checksums. Clients must not be able to predict it, or a payload could
+/// imitate a valid record.
 pub(crate) fn fresh_salt() -> u64 {
-    // The standard library seeds it from the operating system.
+    // The standard library seeds `RandomState` from the operating system's random source.
     RandomState::new().build_hasher().finish()
 }
 
@@ -99,7 +100,7 @@ pub(crate) fn decode_header(bytes: &[u8], sequence: u64) -> Result<Seed, BadHead
     if &header[..8] != MAGIC || u32_at(header, 12) != header_crc(header) {
         return Err(BadHeader::Damaged);
     }
-    // Every version keeps these first 16 bytes.
+    // The first 16 bytes have the same layout in every format version, so the version can always be read.
     if u32_at(header, 8) != VERSION {
         return Err(BadHeader::Version(u32_at(header, 8)));
     }

@@ -14,13 +14,13 @@ use crate::{Done, Entry, Options, Position, Stats, Vote};
 pub(crate) enum Op {
     Append {
         entries: Vec<Entry>,
-        /// Marks the entries in the index until they are stored.
+        /// The number of this `append` call. It identifies the call's entries in the index until they are stored.
         ticket: u64,
     },
     Vote(Vote),
     Truncate(Option<Position>),
     Purge(Position),
-    /// Writes nothing. When it is done, all that was queued before is stored and synced.
+    /// Writes no record. It completes when all earlier operations are written and fsynced.
     Flush,
 }
 
@@ -35,19 +35,19 @@ pub(crate) struct State {
     pub(crate) index: Index,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<Position>,
-    /// The commit index that the writer has taken last.
+    /// The commit index that the writer thread last picked up for writing.
     pub(crate) committed_taken: Option<Position>,
     /// Whether the writer waits without a time limit, so that a new commit index has to wake it.
     pub(crate) is_asleep: bool,
     pub(crate) purged: Option<Position>,
 
     pub(crate) queue: VecDeque<Request>,
-    /// Bytes that all requests which are not yet done will need on the disk.
+    /// Disk space needed by all requests that have not completed yet, in bytes.
     pub(crate) queued_bytes: u64,
     pub(crate) tickets: u64,
     /// The reason of the first failed write or fsync. It is never cleared.
     pub(crate) failed: Option<String>,
-    /// The last handle is gone: drain and stop.
+    /// Whether the last handle was dropped, so that the writer must finish the queue and stop.
     pub(crate) stopping: bool,
     /// The writer has stopped.
     pub(crate) stopped: bool,
@@ -60,7 +60,7 @@ pub(crate) struct State {
     pub(crate) next_sequence: u64,
     /// Segments no longer needed, oldest first.
     pub(crate) freed: VecDeque<Arc<Segment>>,
-    /// Why no segment could be prepared; `None` once one could.
+    /// Why the next segment could not be prepared; `None` after a success.
     pub(crate) full: Option<String>,
     /// Whether writes fail for lack of space even in a preallocated segment.
     pub(crate) stalled: bool,
@@ -165,7 +165,8 @@ impl Shared {
     }
 }
 
-/// One part in this many of a segment is reserved: 256 KiB of 8 MiB, about 2,500 votes of 104 bytes each.
+/// The reserve for votes, truncations and purges is a segment's size divided by this: 256 KiB of 8 MiB, or about 2,500
+/// votes of 104 bytes each.
 const RESERVE_SHARE: u64 = 32;
 
 pub(crate) fn failure(reason: &str) -> io::Error {

@@ -106,8 +106,8 @@ impl SimDisk {
 }
 
 impl Sim {
-    /// The image after a power cut that followed the first `count` events. `keep` says of each unsynced
-    /// sector, and of each unsynced change of a name, whether it reached the disk; names change in order.
+    /// The files as they would be after a power failure that followed the first `count` events. `keep` decides for each
+    /// unsynced sector and directory change whether it reached the disk. Directory changes reach the disk in order.
     pub(crate) fn cut(&self, count: usize, keep: &mut dyn FnMut() -> bool) -> Image {
         self.cut_at(&self.events[..count], keep)
     }
@@ -156,7 +156,7 @@ impl Sim {
             .collect()
     }
 
-    /// How many unsynced sectors and names there are after the first `count` events.
+    /// The number of unsynced sectors and directory changes after the first `count` events.
     pub(crate) fn unsynced(&self, count: usize) -> usize {
         let mut pieces = 0;
         self.cut(count, &mut || {

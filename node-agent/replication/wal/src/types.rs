@@ -46,8 +46,8 @@ pub struct Vote {
 pub struct Entry {
     /// The entry's log id.
     pub position: Position,
-    /// The content, opaque to the log; at most [`ENTRY_BYTES_MAX`] bytes. While the entry is in the memory
-    /// window, so is the whole buffer that this is a slice of.
+    /// The content, opaque to the log; at most [`ENTRY_BYTES_MAX`] bytes. If it is a slice of a larger buffer, that
+    /// whole buffer stays in memory while the entry is cached.
     pub payload: Bytes,
 }
 
@@ -82,7 +82,7 @@ impl Default for Options {
         Self {
             durability: Durability::Strict,
             segment_bytes: 8 << 20,
-            // Enough for followers that keep up. The others are served from the kernel's cache of the files.
+            // 4 MiB is enough for followers that keep up. Slower ones are served from the kernel's page cache.
             cache_bytes_max: 4 << 20,
             commit_idle: Duration::from_millis(200),
             retry_after: Duration::from_secs(1),
@@ -108,7 +108,7 @@ pub struct Recovered {
     pub committed: Option<Position>,
     /// The last entry purged.
     pub purged: Option<Position>,
-    /// The last entry present; without any, the last one purged.
+    /// The last entry in the log; if the log is empty, the last purged entry.
     pub last: Option<Position>,
     /// Bytes of torn batches that recovery discarded, as far as they can be identified.
     pub torn_bytes_cut: u64,
@@ -116,25 +116,25 @@ pub struct Recovered {
     pub closed_cleanly: bool,
 }
 
-/// Whether ordinary proposals should still be accepted.
+/// How much disk space the log has left, which decides whether it should accept clients' commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Space {
-    /// Yes: there is room for further segments.
+    /// There is room for further segments. Commands are accepted.
     Ok,
-    /// Yes, but not for long: no further segment can be prepared, and entries go into what is left of the
-    /// current one.
+    /// No further segment can be prepared. Commands are still accepted, into the rest of the current segment.
     Low,
-    /// No: the remaining room is for entries that are under way, and for votes, truncations and purges.
+    /// Commands should be rejected. The remaining room is reserved for entries in flight, and for votes, truncations
+    /// and purges.
     Full,
 }
 
-/// Bytes of further records that fit into the blocks that the log has already.
+/// How many more bytes the log can store in its preallocated segments, even if the disk is full.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Room {
     /// Bytes available for entries of any kind.
     pub entries: u64,
-    /// Bytes available for ordinary proposals. This is less, to leave room for the entries of several hundred
-    /// elections.
+    /// Bytes available for clients' commands. This is less than `entries`, to leave room for the entries of several
+    /// hundred elections.
     pub commands: u64,
 }
 

@@ -135,7 +135,8 @@ impl Wal {
             );
             return Err(io::Error::new(io::ErrorKind::WouldBlock, reason));
         }
-        // While a segment is prepared, or will be, there is room. Batch headers come out of the reserve.
+        // Space can run out only if no further segment can be prepared. Batch headers are not counted here, because the
+        // reserve covers them.
         let reserve = self.handle.shared.reserve();
         let last_segment = state.full.is_some() && state.prepared.is_none();
         if last_segment && state.queued_bytes + bytes + reserve + BATCH_SLACK > state.room {
@@ -299,7 +300,7 @@ impl Wal {
         self.handle.shared.lock().committed
     }
 
-    /// The last entry; without any, the last one purged.
+    /// The last entry in the log; if the log is empty, the last purged entry.
     #[must_use]
     pub fn last(&self) -> Option<Position> {
         let state = self.handle.shared.lock();
@@ -318,20 +319,20 @@ impl Wal {
         self.handle.shared.lock().index.first_index()
     }
 
-    /// Bytes of the payloads of all entries after this one.
+    /// Total payload bytes of all entries after `index`.
     #[must_use]
     pub fn bytes_after(&self, index: u64) -> u64 {
         self.handle.shared.lock().index.bytes_after(index)
     }
 
-    /// The highest index that can be purged while keeping the newest entries up to `upto` whose payloads fit in
-    /// `bytes_max`.
+    /// The highest index that can be purged if `bytes_max` bytes of payload, counted back from the entry `upto`, must
+    /// stay in the log.
     #[must_use]
     pub fn before_youngest(&self, upto: u64, bytes_max: u64) -> u64 {
         self.handle.shared.lock().index.before_youngest(upto, bytes_max)
     }
 
-    /// Whether ordinary proposals should still be accepted.
+    /// How much disk space the log has left, which decides whether it should accept clients' commands.
     #[must_use]
     pub fn space(&self) -> Space {
         let under_way = self.handle.shared.options.segment_bytes_checked() / UNDER_WAY_SHARE;
@@ -381,13 +382,13 @@ impl Wal {
     pub fn flush(&self) -> io::Result<()> {
         let (sender, receiver) = mpsc::sync_channel(1);
         let done: Done = Box::new(move |result| {
-            // The receiver waits below.
+            // This cannot fail, because the receiver waits for the result below.
             let _ = sender.send(result);
         });
         self.control(Op::Flush, done, |_| {})?;
         receiver
             .recv()
-            .unwrap_or_else(|_| Err(failure("the writer thread is gone")))
+            .unwrap_or_else(|_| Err(failure("the writer thread of the write-ahead log has stopped")))
     }
 
     /// Like [`Wal::flush`], but calls `done` instead of blocking.
@@ -433,7 +434,7 @@ impl Wal {
     }
 }
 
-/// One part in this many of a segment is reserved for entries that were proposed before space ran out: 2 MiB of 8 MiB,
+/// The reserve for entries that were proposed before space ran out is a segment's size divided by this: 2 MiB of 8 MiB,
 /// or a thousand entries of the largest usual size.
 const UNDER_WAY_SHARE: u64 = 4;
 /// Bytes set aside for batch headers when the remaining room is calculated.

@@ -1,4 +1,4 @@
-//! The writer thread (group commit). Each round turns the queued operations into a batch, writes and fsyncs it, and
+//! The writer thread (group commit). Each iteration turns the queued operations into a batch, writes and fsyncs it, and
 //! runs the callbacks.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,8 +13,7 @@ use crate::{Done, Durability, Entry, Position, Vote};
 
 mod stall;
 
-/// A batch is written when it has this size, so that its first callers need not wait for the
-/// last ones' bytes.
+/// A batch is written as soon as it has this many bytes, so that early callers do not wait for the data of later ones.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The batch buffer is freed after a batch larger than this.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -27,7 +26,7 @@ enum Refusal {
     Failed(String),
 }
 
-/// What one round takes from the queue.
+/// The work that the writer takes from the queue in one iteration.
 pub(crate) struct Work {
     requests: VecDeque<Request>,
     /// The commit index at the time the requests were taken.
@@ -58,9 +57,10 @@ pub(crate) struct Writer {
     synced: u64,
     /// The next batch's number.
     number: u64,
-    /// The oldest segment that is needed, the batch being formed included.
+    /// The sequence number of the oldest segment that is still needed once the current batch is stored.
     oldest: u64,
-    /// The last vote and purge mark, which a new segment's first batch repeats.
+    /// The last vote and the last purged entry. Each segment's first batch repeats them, so that older segments can be
+    /// deleted.
     vote: Option<Vote>,
     purged: Option<Position>,
     committed: Option<Position>,
@@ -75,9 +75,9 @@ pub(crate) struct Writer {
     records: u64,
     /// The entries in `buffer`: index, ticket, offset.
     entries: Vec<(u64, u64, u32)>,
-    /// Requests whose last record is in `buffer`, or that need none: callback, and bytes in the queue.
+    /// The requests that complete when `buffer` is stored: each one's callback, and its share of the queued bytes.
     waiting: Vec<(Done, u64)>,
-    /// The flushes to complete at the end of the round: callback, and bytes in the queue.
+    /// The flushes that complete at the end of this iteration: each one's callback, and its share of the queued bytes.
     flushes: Vec<(Done, u64)>,
     /// The batch must be synced even in [`Durability::Relaxed`].
     must_sync: bool,
@@ -133,8 +133,8 @@ impl Writer {
         };
         let mut state = self.shared.lock();
         loop {
-            // The commit index changes soon after each batch. That need not wake the writer, which checks it after this
-            // timed wait.
+            // Wait with a timeout first. The commit index changes soon after each batch; the writer checks it after
+            // this wait, so that change need not wake it.
             let waited = work.wait_timeout_while(state, idle, |state| is_quiet(state));
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             if !is_idle(&state) {
@@ -164,8 +164,8 @@ impl Writer {
             match self.put_op(op) {
                 Ok(()) => self.waiting.push((done, bytes)),
                 Err(Refusal::Full(reason)) if is_append => self.refuse(&reason, done, bytes, &mut requests),
-                // The in-memory state already shows the change. Continuing without its record would put the records out
-                // of order.
+                // Fail the log: the in-memory state already shows the change, and later records must not be written
+                // without it.
                 Err(Refusal::Full(reason) | Refusal::Failed(reason)) => {
                     self.waiting.push((done, bytes));
                     self.fail(&reason, requests);
@@ -173,7 +173,7 @@ impl Writer {
                 }
             }
         }
-        // The commit index goes last: it may belong to what the round's last request changed.
+        // Write the commit index last, because it may refer to entries from the last of these requests.
         let written = self.finish_round(work.committed);
         if let Err(Refusal::Failed(reason)) = written {
             self.fail(&reason, VecDeque::new());
@@ -199,7 +199,7 @@ impl Writer {
                 self.purged = Some(upto);
                 self.mark_obsolete(upto);
             }
-            // It needs no record; `finish_round` does the rest.
+            // A flush writes no record; `finish_round` does the fsync.
             Op::Flush => {}
         }
         Ok(())
@@ -247,7 +247,8 @@ impl Writer {
         }
         self.buffer.resize(BATCH_HEAD, 0);
         if self.at == SEGMENT_HEAD {
-            // A segment's first batch repeats the vote and the purge mark, so that older segments can be deleted.
+            // A segment's first batch repeats the vote and the last purged entry, so that older segments can be
+            // deleted.
             let vote = self.vote.map(Record::Vote);
             let purged = self.purged.map(Record::Purge);
             for record in [vote, purged].into_iter().flatten() {
@@ -317,7 +318,7 @@ impl Writer {
 
     /// Switches to the next segment, waiting until the preparer has one ready or has failed.
     fn next_segment(&mut self) -> Result<(), Refusal> {
-        // Recovery relies on it: a segment is only written when the one before it is complete on the disk.
+        // Fsync the current segment before starting the next. Recovery relies on this order to detect corruption.
         self.sync()?;
         let mut state = self.shared.lock();
         let next = loop {

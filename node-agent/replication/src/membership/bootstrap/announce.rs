@@ -11,7 +11,7 @@ use crate::member::Member;
 use crate::membership::bootstrap::client::{Client, introduction};
 use crate::transport::dial::dial;
 
-/// The interval between introductions to a seed, and the timeout of each.
+/// The interval between the `Introduce` RPCs that tell a seed about this group, and the timeout of each.
 const CALL_PAUSE: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -35,7 +35,8 @@ async fn call_seed(member: &Member, seeds: &Seeds, seed: &str) {
             client = dial(seed, member.certificates.clone()).ok().map(Client::new);
         }
         if let Some(client) = &mut client {
-            // The seed may be gone for good. Only the call matters, not its response.
+            // Ignore errors, because the seed may be gone for good. The call only has to tell the seed that a group
+            // exists.
             let called = client.introduce(introduction(member, seeds));
             timeout(CALL_TIMEOUT, called).await.ok();
         }

@@ -11,7 +11,8 @@ use crate::transport::dial::{dial, reason, with_secret_hint};
 use crate::transport::proto::Introduction;
 use crate::transport::proto::bootstrap_client::BootstrapClient;
 
-/// Timeout of an RPC to a seed. A join has to be committed first, and may require a removal before that.
+/// Timeout of an RPC to a seed. It is long because a join commits a membership change, and may first have to remove the
+/// member's old node id.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Client = BootstrapClient<tonic::transport::Channel>;

@@ -18,7 +18,7 @@ use crate::storage::data_dir::StoredIdentity;
 use crate::storage::snapshot::StateView;
 use crate::transport::proto::{self, Introduction};
 
-/// Builds the plan for these seeds. Node ids start at 1, in the order of their addresses.
+/// Builds the bootstrap plan: the seeds get node ids from 1 upwards, in the order of their addresses.
 fn plan_for(group_id: Uuid, seeds: &BTreeMap<String, Introduction>) -> BootstrapPlan {
     let members = (1..).zip(seeds.values()).map(|(node_id, seed)| InitialMember {
         node_id,

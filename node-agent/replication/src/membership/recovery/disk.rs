@@ -26,8 +26,8 @@ use crate::storage::data_dir::{DataDir, RecoveryStep, StoredIdentity};
 use crate::storage::snapshot::{SnapshotFile, StateView};
 use crate::storage::types::MemberNode;
 
-/// The folder of a data directory in which a member keeps what it held before its group was replaced. It has a complete
-/// data directory for each such group, named by the group's UUID.
+/// The subdirectory in which a member keeps its old data after disaster recovery has replaced its group. It holds a
+/// complete data directory for each replaced group, named by that group's UUID.
 pub const SET_ASIDE_DIR: &str = "set-aside";
 
 /// The prefix of the alarm after a failed recovery. The member then continues in its old group.
@@ -40,15 +40,15 @@ const STAGED_DIR: &str = "recovery.staged";
 /// The files that a recovery replaces. The service's own files stay as they are.
 const MEMBER_FILES: [&str; 3] = ["snapshot", "log", "identity.json"];
 
-/// How far the new group's first term is beyond the survivor's. The lost members may have held further elections, and
-/// Kubernetes refuses a leader whose term is below one that was published.
+/// How much disaster recovery adds to the surviving member's Raft term. The lost members may have reached higher terms,
+/// and the Kubernetes integration refuses a leader whose term is below one that was published.
 const TERM_MARGIN: u64 = 1000;
 /// Bytes of log entries that are in memory at a time while the log is applied.
 const READ_BYTES_MAX: usize = 2 << 20;
 
 /// Runs the step that the previous run stored in `recovery.json`, if any. Returns an alarm for the member's status.
 pub(crate) async fn take_pending_step<S: State>(options: &NodeOptions) -> Result<Option<String>, StartError> {
-    // The start itself reports a directory that cannot be used.
+    // Ignore the error here: the normal startup opens the directory next, and reports it.
     let Ok(data) = DataDir::open(&options.data_dir) else {
         return Ok(None);
     };
@@ -90,7 +90,8 @@ fn recover<S: State>(
             return Ok(None);
         }
         remove(&partial)?;
-        // A full disk or an entry that cannot be applied must not keep the only copy from starting.
+        // Catch errors and panics. This may be the only copy of the data, so the member must still start if the disk is
+        // full or an entry cannot be applied.
         let staging = std::panic::AssertUnwindSafe(|| stage::<S>(data, &partial, old, own, now_ms));
         let built = std::panic::catch_unwind(staging)
             .unwrap_or_else(|_| Err(io::Error::other("a log entry cannot be applied")));
@@ -125,8 +126,8 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
     let term = log.vote().map_or(0, |vote| vote.term) + TERM_MARGIN;
     drop(log);
 
-    // As after a restore, indexes continue from the time in microseconds: the lost members may have used more of them
-    // than this one knows.
+    // The new group's log indexes start at the current time in microseconds, as after a restore. The lost members may
+    // have used indexes beyond this member's last one, and those must not be reused.
     let start_ms = now_ms.max(applied.view().clock_ms).max(last / 1000 + 1);
     let index = start_ms * 1000;
     applied.count_from(index);
@@ -145,7 +146,7 @@ fn stage<S: State>(data: &DataDir, to: &Path, old: Identity, own: MemberNode, no
         node: identity.node_id,
         committed: false,
     };
-    // The flush reports a failure of the vote's write, too.
+    // The callback can ignore the result: if writing the vote fails, the flush below fails too.
     log.save_vote(vote, Box::new(drop))?;
     log.flush()?;
     drop(log);
@@ -202,8 +203,8 @@ pub(crate) fn set_aside(data: &DataDir, old: Identity) -> io::Result<Option<Stri
 }
 
 /// Copies a data directory without doubling its disk usage. The snapshot and the files in subdirectories are never
-/// modified in place, so they become hard links. The other files at the top level (where `skipped` is not empty) are
-/// small, and are copied.
+/// modified in place, so they become hard links. The other top-level files are small, and are copied. `skipped` lists
+/// names to leave out, and is non-empty only at the top level.
 fn copy_tree(from: &Path, to: &Path, skipped: &[&str]) -> io::Result<()> {
     fs::create_dir(to)?;
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;
